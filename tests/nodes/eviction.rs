@@ -230,7 +230,7 @@ fn full_node() -> (Cluster, Client) {
 fn workers_drain_a_full_node_while_producers_are_refused() {
     let (_cluster, mut client) = full_node();
     let take = "return redis.call('ZADD', KEYS[2], 1, redis.call('LPOP', KEYS[1]))";
-    let add = "redis.call('RPUSH', KEYS[1], 'job') redis.call('DEL', KEYS[2])";
+    let add = "redis.call('ZREM', KEYS[2], 'absent') redis.call('RPUSH', KEYS[1], 'job')";
     for reserved in ["{q}:reserved", "q:reserved"] {
         // A pipeline's programs over several slots share a draft, but not the overdraft.
         let eval = |script| vec!["EVAL", script, "2", "q", reserved];
@@ -242,7 +242,9 @@ fn workers_drain_a_full_node_while_producers_are_refused() {
         let multi = [vec!["MULTI"], eval(take), vec!["RPUSH", "q", "job"], vec!["EXEC"]];
         assert!(is_oom(&client.pipeline(&multi)[3]));
     }
-    assert_eq!(client.run(&["LLEN", "q"]), Reply::Int(496));
+    let activate = "redis.call('RPOPLPUSH', 'q', 'active') return redis.call('SET', 'lock', 1)";
+    assert_eq!(client.run(&["EVAL", activate, "3", "q", "active", "lock"]), ok());
+    assert_eq!(client.run(&["LLEN", "q"]), Reply::Int(495));
     assert_eq!(client.run(&["SMOVE", "{s}from", "{s}to", "a"]), Reply::Int(1));
     for key in ["q", "{s}to", "kept:0"] {
         assert_eq!(client.run(&["EXPIRE", key, "3600"]), Reply::Int(1), "{key}");
@@ -260,7 +262,7 @@ fn scripts_exceed_the_memory_limit_by_a_bounded_amount() {
     );
     assert_eq!(client.run(&["FUNCTION", "LOAD", &library]), bulk("l"));
     assert_eq!(client.run(&["FCALL", "f", "1", "k"]), ok());
-    let leak = "redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], string.rep('v', 5e4))";
+    let leak = "redis.call('LPOP', 'q') return redis.call('SET', KEYS[1], string.rep('v', 5e4))";
     let refused = (0..20).find(|key| is_oom(&client.run(&["EVAL", leak, "1", &key.to_string()])));
     assert!(refused.is_some_and(|count| (5..=13).contains(&count)), "{refused:?}");
 }

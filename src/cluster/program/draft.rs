@@ -440,11 +440,14 @@ impl<'d> Draft<'d> {
             Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
         }
         Effect { key, command: self.command.wire(), change }.put(&mut writes.effects);
+        let is_void = matches!(change, Change::Remove)
+            && entry.base.as_ref().is_some_and(|base| !base.seen().is_live);
+        if !is_void {
+            self.overdraft.note_change(&change);
+        }
         let may_overdraw = self.overdraft == Overdraft::Granted
             && Feature::Overdraft.is_at(self.options.cluster_level);
         writes.needs_memory |= self.command.row().needs_memory() && !may_overdraw;
-        let is_void = matches!(change, Change::Remove)
-            && entry.base.as_ref().is_some_and(|base| !base.seen().is_live);
         // After a failover, an early tombstone of a watched key would abort the next attempt.
         writes.needs_intent |= !is_void || entry.is_watched;
         let is_edit = matches!(change, Change::Splice { .. } | Change::Announce);

@@ -1,15 +1,17 @@
 //! Which writes of a program may exceed the memory limit.
 //!
-//! As in Redis, the first write command of a script decides. If a full node accepts that command,
-//! the script may finish, so that a worker can pop a job and record it elsewhere.
+//! A script that removes something before it adds anything may finish, so that a worker can pop a
+//! job and record it elsewhere. Redis also accepts a removal that finds nothing. Here, that would
+//! let producers use up the memory that the workers need.
 
-use crate::command::CommandSpec;
+use crate::command::{CommandSpec, Id};
+use crate::peer::wire::transaction::Change;
 
 /// Whether the current command may use the store's overdraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overdraft {
     Denied,
-    /// A script has not run a write command yet.
+    /// A script has neither added nor removed anything yet.
     Undecided,
     Granted,
 }
@@ -17,8 +19,17 @@ pub(super) enum Overdraft {
 impl Overdraft {
     /// Notes a command that is about to run.
     pub(super) fn note_command(&mut self, row: &CommandSpec) {
-        if *self == Self::Undecided && row.is_write() {
-            *self = if row.needs_memory() { Self::Denied } else { Self::Granted };
+        let moves = matches!(row.id, Id::LMove | Id::RPopLPush);
+        if *self == Self::Undecided && row.needs_memory() && !moves {
+            *self = Self::Denied;
+        }
+    }
+
+    /// Notes that the current command has changed a key.
+    pub(super) fn note_change(&mut self, change: &Change<'_>) {
+        let is_expiry = matches!(change, Change::Expire(_) | Change::FieldExpiry(_));
+        if *self == Self::Undecided && !is_expiry {
+            *self = Self::Granted;
         }
     }
 }
