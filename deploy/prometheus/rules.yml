@@ -115,6 +115,23 @@ groups:
             `chickadee status` says when. The applications must write these keys again. Find out why
             all nodes with a copy failed together; zones or more replicas make that less likely.
 
+      - alert: ChickadeeRolledBack
+        expr: max by (cluster) (chickadee_slots_rolled_back) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} slots of {{ $labels.cluster }} went back to a snapshot"
+          runbook: >-
+            All nodes with a copy had crashed, and any later writes are lost. Delete the keys whose
+            old values would do harm.
+
+      - alert: ChickadeeCommandQuarantined
+        expr: max by (cluster) (chickadee_quarantined_commands) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} refuses a command that has crashed or hung a node"
+          runbook: >-
+            Stop the client that gets this error, and read the log of the node that failed.
+
       - alert: ChickadeeWritesDropped
         expr: increase(chickadee_provisional_writes_dropped_total[15m]) > 0
         labels: {severity: warning}

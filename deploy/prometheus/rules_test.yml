@@ -10,6 +10,8 @@ tests:
       - {series: 'chickadee_foreign_clusters{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_slots_lost{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_slots_rolled_back{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_quarantined_commands{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_provisional_writes_dropped_total{cluster="c",instance="a"}', values: '4x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="failing_commands"}', values: '0x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="dropped_messages"}', values: '0x80'}
@@ -66,6 +68,8 @@ tests:
       - {series: 'chickadee_foreign_clusters{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_minority{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_slots_lost{cluster="c",instance="a"}', values: '5461x80'}
+      - {series: 'chickadee_slots_rolled_back{cluster="c",instance="a"}', values: '5461x80'}
+      - {series: 'chickadee_quarantined_commands{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_provisional_writes_dropped_total{cluster="c",instance="a"}', values: '0x70 9x9'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="failing_commands"}', values: '1x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="dropped_messages"}', values: '1x80'}
@@ -118,6 +122,8 @@ tests:
           - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
           - {labels: '{alertname="ChickadeeUnderReplicated"}', value: 1}
           - {labels: '{alertname="ChickadeeKeysLost"}', value: 1}
+          - {labels: '{alertname="ChickadeeRolledBack"}', value: 1}
+          - {labels: '{alertname="ChickadeeCommandQuarantined"}', value: 1}
           - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
           - {labels: '{alertname="ChickadeeCommandsFailing"}', value: 1}
           - {labels: '{alertname="ChickadeeMessagesDropped"}', value: 1}

@@ -198,6 +198,11 @@ impl ClusterState {
         self.roles.snapshot_clock()
     }
 
+    /// Records that this node has continued to serve after the snapshot that it loads.
+    pub(crate) fn note_snapshot_behind(&self) {
+        self.roles.warm_restart().note_behind();
+    }
+
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
         self.roles.note_restart(last_write);

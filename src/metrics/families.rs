@@ -198,6 +198,10 @@ family! {
             "Slots of the cluster that began empty because no copy was left; 0 after ten minutes without a loss."
             slots_lost;
         }
+        Gauge "chickadee_slots_rolled_back" {
+            "Slots of the cluster that went back to a snapshot after a crash; 0 after ten minutes without another."
+            slots_rolled_back;
+        }
         Gauge "chickadee_symptom" {
             "1 while the node has a symptom that the verdict reports, by kind."
             failing_commands [kind = "failing_commands"] "Commands keep failing through no fault of their clients.";

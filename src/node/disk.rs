@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `snapshot` | the data for the next start | the node, after it was loaded completely, unless snapshots are kept |
 //! | `keep-snapshots` | nothing; a client has asked for a snapshot | an operator |
+//! | `served-since-snapshot` | nothing; `snapshot` may lack writes | the node, when it stops in order |
 //! | `snapshot-unused-N` | data that was not loaded, and may have no other copy | an operator |
 //! | `snapshot-superseded` | older data than the cluster has | the next superseded file |
 //!
@@ -22,6 +23,9 @@ use crate::persist::{Files, SnapshotReader, Storage, StorageError, aside};
 
 use super::disk_health::DiskHealth;
 
+/// The file that marks the snapshot as *behind*: the node has continued to serve after it.
+const BEHIND_NAME: &str = "served-since-snapshot";
+
 /// The snapshot files of a node.
 pub(super) struct Disk {
     pub(super) files: Files,
@@ -32,6 +36,7 @@ pub(super) struct Disk {
     pub(super) had_snapshot: bool,
     /// Whether a client has ever asked this node for a snapshot.
     was_requested: AtomicBool,
+    is_behind: AtomicBool,
     /// The number of unused files at the last count.
     unused: AtomicUsize,
     /// Whether setting the snapshot file aside failed, so that it still has its usual name.
@@ -53,6 +58,7 @@ impl Disk {
             snapshot_lock: Semaphore::new(1),
             had_snapshot: storage.contains(NAME)?,
             was_requested: storage.contains(KEEP_NAME)?.into(),
+            is_behind: storage.contains(BEHIND_NAME)?.into(),
             unused: AtomicUsize::new(0),
             is_stuck: AtomicBool::new(false),
             unused_gauge: metrics.cluster.snapshots_unused.clone(),
@@ -79,6 +85,25 @@ impl Disk {
         self.files.run(|storage| storage.write(KEEP_NAME, &[])).await?;
         self.was_requested.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns whether the node has continued to serve after its snapshot.
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
+    }
+
+    /// Records that for the next start. The caller holds `snapshot_lock`.
+    pub(super) async fn set_behind(&self, is_behind: bool) {
+        if is_behind == self.is_behind() {
+            return;
+        }
+        let mark = move |storage: &dyn Storage| {
+            if is_behind { storage.write(BEHIND_NAME, &[]) } else { storage.remove(BEHIND_NAME) }
+        };
+        match self.files.run(mark).await {
+            Ok(()) => self.is_behind.store(is_behind, Ordering::Relaxed),
+            Err(error) => tracing::warn!(%error, "the snapshot's marker could not be updated"),
+        }
     }
 
     /// Returns whether unused files prevent writing a snapshot, as of the last count.

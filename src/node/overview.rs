@@ -168,6 +168,7 @@ impl NodeState {
             self.overview.send_replace(Arc::new(OverviewSnapshot::new(observer.observe(scene))));
         }
         self.metrics.view.slots_lost.set(observer.lost_slots());
+        self.metrics.view.slots_rolled_back.set(observer.rolled_back_slots());
     }
 
     /// Returns the input of the overview: the cluster layer's view, the state of this node's
@@ -216,6 +217,7 @@ impl NodeState {
         let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());
         let warnings = [
             (FigureId::PERSISTENT_EVICTIONS, evicted),
+            (FigureId::QUARANTINED_COMMANDS, self.vitals.quarantine.count() as u64),
             (FigureId::OVERLOADED, u64::from(self.is_overloaded.load(Ordering::Relaxed))),
             (FigureId::FOREIGN_CLUSTER, self.members.ids().foreign.first().map_or(0, |id| id.0)),
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),

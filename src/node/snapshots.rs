@@ -124,6 +124,7 @@ impl NodeState {
             tracing::error!(unused, "no snapshot is written until unused ones are removed");
             return Err(SnapshotError::Blocked);
         }
+        let is_final = self.stopping.is_open();
         let began = self.clock.now();
         let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
         match self.write_snapshot(head).await {
@@ -133,6 +134,10 @@ impl NodeState {
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
                 self.show_snapshot(head);
                 tracing::info!(keys, bytes, ?took, "snapshot written");
+                // Copies that are still those of the previous file are as complete as that was.
+                if !self.shared.has_unproved_copies() {
+                    self.disk.set_behind(!is_final).await;
+                }
                 Ok(())
             }
             Err(error) => {

@@ -22,6 +22,9 @@ const CALM_SAMPLES_AFTER_DROPS: u32 = 60;
 /// The wait from which a nearby replica is slow, and the one from which any replica is.
 const SLOW_WAIT: Duration = Duration::from_millis(40);
 const SLOW_WAIT_MAX: Duration = Duration::from_millis(500);
+/// The wait from which a nearby replica is slow if another is `OUTLIER_FACTOR` times faster.
+const OUTLIER_WAIT: Duration = Duration::from_millis(10);
+const OUTLIER_FACTOR: u32 = 10;
 /// The round trip from which a peer is distant.
 const DISTANT: Duration = Duration::from_millis(10);
 /// The duration above which a command is slow, without and with distant peers. Both are bounds of
@@ -110,8 +113,11 @@ impl SymptomMeter {
         self.slow_commands.record(exceeded_millis(&sample, previous), now, CALM_SAMPLES);
         self.relaying.record(sample.relayed_peer.map_or(0, peer_figure), now, 1);
         self.slow_peers.retain(|node, _| sample.waits.contains_key(node));
+        let fastest = sample.waits.values().map(|it| it.mean).filter(|it| !it.is_zero()).min();
         for (node, wait) in &sample.waits {
-            let is_slow = wait.mean >= (SLOW_WAIT + 2 * wait.shortest).min(SLOW_WAIT_MAX);
+            let is_outlier = fastest.is_some_and(|fastest| wait.mean >= OUTLIER_FACTOR * fastest);
+            let margin = if is_outlier { OUTLIER_WAIT } else { SLOW_WAIT };
+            let is_slow = wait.mean >= (margin + 2 * wait.shortest).min(SLOW_WAIT_MAX);
             let amount = if is_slow { millis(wait.mean) } else { 0 };
             self.slow_peers.entry(*node).or_default().record(amount, now, CALM_SAMPLES);
         }
@@ -204,6 +210,21 @@ mod tests {
         };
         assert!(is_slow(80, 1) && is_slow(900, 800));
         assert!(!is_slow(80, 70) && !is_slow(20, 1));
+    }
+
+    #[test]
+    fn a_replica_that_has_become_much_slower_than_another_is_slow() {
+        let is_slow = |shortest, other| {
+            let [mean, shortest, other] = [20_000, shortest, other].map(Duration::from_micros);
+            let waits = BTreeMap::from([
+                (NodeId(1), WaitSample { mean, shortest }),
+                (NodeId(2), WaitSample { mean: other, shortest: other }),
+            ]);
+            !reported(FigureId::SLOW_PEER, |it, _| it.waits.clone_from(&waits)).is_empty()
+        };
+        assert!(is_slow(200, 200));
+        assert!(!is_slow(18_000, 200), "another zone");
+        assert!(!is_slow(200, 15_000), "load on all nodes");
     }
 
     #[test]

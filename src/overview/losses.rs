@@ -47,6 +47,11 @@ const LOST_SLOTS: LossKind = LossKind {
     total: FigureId::RECENT_LOST_SLOTS,
     time: FigureId::SLOTS_LOST_AT,
 };
+const ROLLED_BACK_SLOTS: LossKind = LossKind {
+    count: |it| it.get(FigureId::ROLLED_BACK_SLOTS).unwrap_or(0),
+    total: FigureId::RECENT_ROLLED_BACK_SLOTS,
+    time: FigureId::ROLLED_BACK_AT,
+};
 const DROPPED_WRITES: LossKind = LossKind {
     count: |it| it.get(FigureId::DROPPED_WRITES).unwrap_or(0),
     total: FigureId::RECENT_DROPPED_WRITES,
@@ -92,6 +97,8 @@ impl LossLedger {
             let run = Run::of(member);
             let count = (kind.count)(figures);
             let before = match self.last_counts.insert(member.node, (run, count)) {
+                // Releases that report no start retract nothing, so this one has restarted.
+                Some((_, before)) if run.started == 0 && count < before => 0,
                 Some((last, before)) if last == run => before,
                 _ if member.is_self || has_started_since(figures, own) => 0,
                 _ => count,
@@ -131,6 +138,7 @@ fn overlay(one: Series, other: Series) -> Series {
 #[derive(Debug, Default)]
 pub(super) struct Losses {
     slots: LossLedger,
+    rolled_back: LossLedger,
     writes: LossLedger,
 }
 
@@ -140,6 +148,11 @@ impl Losses {
         self.slots.known()
     }
 
+    /// Returns the slots that went back to a snapshot.
+    pub(super) fn rolled_back(&self) -> Series {
+        self.rolled_back.known()
+    }
+
     /// Returns the provisional writes that were dropped.
     pub(super) fn writes(&self) -> Series {
         self.writes.known()
@@ -147,13 +160,18 @@ impl Losses {
 
     /// Records a scene, and returns the number of newly lost slots.
     pub(super) fn observe(&mut self, scene: &Scene) -> u64 {
+        self.rolled_back.observe(scene, &ROLLED_BACK_SLOTS);
         self.writes.observe(scene, &DROPPED_WRITES);
         self.slots.observe(scene, &LOST_SLOTS)
     }
 
     /// Adds the sums that younger nodes inherit to this node's figures.
     pub(super) fn report(&self, figures: &mut Figures) {
-        for (ledger, kind) in [(&self.slots, LOST_SLOTS), (&self.writes, DROPPED_WRITES)] {
+        for (ledger, kind) in [
+            (&self.slots, LOST_SLOTS),
+            (&self.rolled_back, ROLLED_BACK_SLOTS),
+            (&self.writes, DROPPED_WRITES),
+        ] {
             if let Some((at, total)) = ledger.passed_on {
                 figures.set(kind.time, at.0);
                 figures.set(kind.total, total);
@@ -226,6 +244,17 @@ mod tests {
             assert_eq!(nodes.lost_after(MINUTE), [200; 3], "after the restart of {node}");
         }
         assert_eq!(nodes.lost_after(4 * MINUTE), [0; 3]);
+    }
+
+    #[test]
+    fn the_restart_of_an_older_release_retracts_nothing() {
+        let mut losses = Losses::default();
+        let mut scene = scene(3);
+        for lost in [0, 100, 0] {
+            scene.members[1].figures.as_mut().unwrap().lost = lost;
+            losses.observe(&scene);
+        }
+        assert_eq!(losses.slots(), Some((scene.now, 100)));
     }
 
     #[test]

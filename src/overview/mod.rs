@@ -262,8 +262,12 @@ impl Observer {
 
     /// Returns the number of slots that the cluster has lost recently.
     pub(crate) fn lost_slots(&self) -> u16 {
-        let (_, slots) = self.losses.slots().unwrap_or_default();
-        u16::try_from(slots).unwrap_or(SLOTS).min(SLOTS)
+        slot_count(self.losses.slots())
+    }
+
+    /// Returns the number of slots that have recently gone back to a snapshot.
+    pub(crate) fn rolled_back_slots(&self) -> u16 {
+        slot_count(self.losses.rolled_back())
     }
 
     /// Adds the recent losses to this node's figures, for the nodes that start later.
@@ -295,8 +299,18 @@ impl Observer {
         let recovery_eta = self.recovery_eta(scene);
         let failures = self.history.failures();
         let loss = self.losses.slots();
+        let rollback = self.losses.rolled_back();
         let dropped_writes = self.losses.writes();
-        Observations { disagree, is_lost, unserved, loss, dropped_writes, recovery_eta, failures }
+        Observations {
+            disagree,
+            is_lost,
+            unserved,
+            loss,
+            rollback,
+            dropped_writes,
+            recovery_eta,
+            failures,
+        }
     }
 
     /// Sets each member's `silent_since`, the time at which it stopped answering. For a dead
@@ -365,6 +379,10 @@ impl Observer {
         let took = now.saturating_sub(began);
         Some(Duration::from_millis(took * u64::from(short) / done))
     }
+}
+
+fn slot_count(series: losses::Series) -> u16 {
+    series.map_or(0, |(_, slots)| u16::try_from(slots).unwrap_or(SLOTS).min(SLOTS))
 }
 
 /// Returns the number of keys in the slots whose primary is alive and answers.

@@ -24,13 +24,18 @@ fn is_starved(member: &Member) -> bool {
 }
 
 /// Returns whether a lack of CPU time explains every member that does not answer. A node without
-/// CPU time misses its deadlines, so to that node all others seem silent.
+/// CPU time misses its deadlines, so to that node all others seem silent. Failing commands show
+/// that slots are really not served.
 pub(super) fn is_silence_from_stalls(scene: &Scene) -> bool {
     let is_self_starved = scene.members.iter().any(|it| it.is_self && is_starved(it));
-    scene.members.iter().all(|it| {
-        let is_explained = it.is_suspect() && (is_self_starved || is_starved(it));
-        it.is_well() || is_explained || it.is_mended && scene.minority.is_none()
-    })
+    let is_failing = reporting(scene, FigureId::FAILING_COMMANDS).next().is_some();
+    let lacks_copies = scene.slots.gone > 0 && !is_self_starved;
+    !is_failing
+        && !lacks_copies
+        && scene.members.iter().all(|it| {
+            let is_explained = it.is_suspect() && (is_self_starved || is_starved(it));
+            it.is_well() || is_explained || it.is_mended && scene.minority.is_none()
+        })
 }
 
 pub(super) fn lacks_cpu_time(scene: &Scene) -> Option<Verdict> {
@@ -105,6 +110,18 @@ mod tests {
         assert_eq!(said(2, 2), "node3 lacks CPU time.");
         assert_eq!(said(0, 2), "node1 lacks CPU time.");
         assert_eq!(said(2, 1), "30 % of the keys are not served. node3 lacks CPU time.");
+    }
+
+    #[test]
+    fn a_lack_of_cpu_time_hides_no_missing_copies() {
+        let mut scene = scene(3);
+        set_figure(&mut scene, 2, FigureId::STALLED_PERCENT, 80);
+        scene.slots.short = 5_000;
+        let said = verdict_on(&scene, Observations::default()).said;
+        assert!(said.starts_with("Copies are being made."), "{said}");
+        (scene.slots.gone, scene.slots.unserved) = (5_000, 5_000);
+        let observations = Observations { unserved: true, ..Observations::default() };
+        assert_eq!(verdict_on(&scene, observations).level, Level::Bad);
     }
 
     #[test]

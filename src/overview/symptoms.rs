@@ -10,9 +10,10 @@ use super::verdict::{Verdict, named};
 use super::words::count;
 
 /// The figure of each symptom, with a phrase that follows the name of its node.
-const PHRASES: [(FigureId, &str); 6] = [
+const PHRASES: [(FigureId, &str); 7] = [
     (FigureId::STALLED_PERCENT, "lacks CPU time"),
     (FigureId::FAILING_COMMANDS, "fails commands"),
+    (FigureId::QUARANTINED_COMMANDS, "has commands in quarantine"),
     (FigureId::REFUSED_CLIENTS, "refuses clients"),
     (FigureId::DROPPED_MESSAGES, "has dropped messages"),
     (FigureId::SLOW_PEER, "waits for a replica"),
@@ -41,6 +42,15 @@ pub(super) fn has_failing_commands(scene: &Scene) -> Option<Verdict> {
         format!("Commands are failing on {nodes}."),
         format!("{total} commands have failed so far, through no fault of their clients."),
         "The error replies give the reason, and `INFO errorstats` counts them.",
+    ))
+}
+
+pub(super) fn has_quarantined_commands(scene: &Scene) -> Option<Verdict> {
+    let (nodes, _) = sum(scene, FigureId::QUARANTINED_COMMANDS)?;
+    Some(warning(
+        format!("Commands are in quarantine on {nodes}."),
+        "They have crashed or hung a node, and are refused for some minutes.".to_owned(),
+        "Stop the client that gets this error, and read the log of the node that failed.",
     ))
 }
 

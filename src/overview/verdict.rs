@@ -14,7 +14,8 @@ use super::scene::{Member, Scene, SlotsShort};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::strangers::with_foreign_cluster;
 use super::symptoms::{
-    has_dropped_messages, has_failing_commands, has_slow_commands, has_slow_writes, refuses_clients,
+    has_dropped_messages, has_failing_commands, has_quarantined_commands, has_slow_commands,
+    has_slow_writes, refuses_clients,
 };
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::weights::memory_advice_for;
@@ -46,6 +47,8 @@ pub(super) struct Observations {
     /// When slots were last reset because no copy was left, and how many were reset in that series
     /// of losses. A series ends after ten minutes without a loss.
     pub(super) loss: Option<(WallMillis, u64)>,
+    /// The same for slots that went back to a snapshot.
+    pub(super) rollback: Option<(WallMillis, u64)>,
     /// The same for provisional writes that were dropped.
     pub(super) dropped_writes: Option<(WallMillis, u64)>,
     /// The estimated time until all copies are restored.
@@ -68,7 +71,9 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         cause,
         starvation,
         has_lost_data(scene, observations),
+        has_rolled_back(observations),
         has_dropped_writes(scene, observations),
+        has_quarantined_commands(scene),
         has_failing_commands(scene),
         refuses_clients(scene),
         has_dropped_messages(scene),
@@ -82,7 +87,10 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
 
 /// Returns the scene as it would be if all suspects answered.
 fn without_silence(scene: &Scene) -> Scene {
-    let mut scene = Scene { minority: None, slots: SlotsShort::default(), ..scene.clone() };
+    // The copies of a suspect are not counted, so the shortage is unknown while there is one.
+    let is_counted = !scene.members.iter().any(Member::is_suspect);
+    let slots = if is_counted { scene.slots } else { SlotsShort::default() };
+    let mut scene = Scene { minority: None, slots, ..scene.clone() };
     for member in scene.members.iter_mut().filter(|it| it.is_suspect()) {
         member.state = MemberState::Alive;
         member.answers = true;
@@ -330,6 +338,18 @@ fn has_lost_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
         _ => NOT_NOW,
     };
     Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn has_rolled_back(observations: Observations) -> Option<Verdict> {
+    let (at, _) = observations.rollback?;
+    let slots = super::slot_count(observations.rollback).into();
+    let said = format!(
+        "{} of the keys went back to a snapshot at {}: any later writes were lost.",
+        part(slots),
+        time(at)
+    );
+    let cost = format!("All nodes with a copy of {} slots had crashed.", count(slots));
+    Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
 }
 
 fn has_dropped_writes(scene: &Scene, observations: Observations) -> Option<Verdict> {

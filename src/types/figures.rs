@@ -127,10 +127,20 @@ impl FigureId {
     pub const SLOW_PEER: Self = Self(17);
     /// The milliseconds that the slowest of those replicas takes.
     pub const SLOW_PEER_MILLIS: Self = Self(18);
+    /// The commands that the node refuses because they have crashed or hung a node.
+    pub const QUARANTINED_COMMANDS: Self = Self(19);
     /// The operations a second that the node runs on the keys of its primary slots.
     pub const KEY_OPERATIONS: Self = Self(20);
     /// The operations a second on the node's busiest primary slot.
     pub const BUSIEST_SLOT_OPERATIONS: Self = Self(21);
+    /// 1 while the node recovers with a snapshot after which it had continued to serve.
+    pub const SNAPSHOT_BEHIND: Self = Self(22);
+    /// The slots that went back to such a snapshot on the node since its start.
+    pub const ROLLED_BACK_SLOTS: Self = Self(23);
+    /// Those slots in the whole cluster recently, for nodes that have started since.
+    pub const RECENT_ROLLED_BACK_SLOTS: Self = Self(24);
+    /// When the last of them went back, in milliseconds since 1970.
+    pub const ROLLED_BACK_AT: Self = Self(25);
     /// 1 if commands have mostly had to wait for a shard thread in the last seconds.
     pub const OVERLOADED: Self = Self(30);
     /// One more than the tag of the first peer that the node reaches only through a relay.

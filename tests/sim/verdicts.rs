@@ -86,6 +86,21 @@ fn a_loss_is_reported_after_an_outage_of_any_length_or_size() {
 }
 
 #[test]
+fn a_return_to_periodic_snapshots_is_reported() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |it| it.snapshot.interval = Duration::from_secs(6));
+        stage.expect(0, "SET key# value", "OK");
+        assert!(!stage.loses_keys(&[0], Duration::ZERO));
+        for node in [1, 2] {
+            stage.crash(node);
+            stage.restart(node);
+        }
+        stage.settle();
+        stage.expect_verdict("went back to a snapshot");
+    });
+}
+
+#[test]
 fn a_slow_node_is_named_until_it_recovers() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, defaults);

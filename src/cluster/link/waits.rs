@@ -45,7 +45,8 @@ impl ReplicaWaits {
 
     /// Ends the current interval, and returns its waits.
     pub(in crate::cluster) fn end_interval(&self) -> WaitSample {
-        let mean = self.micros.swap(0, Relaxed) / self.messages.swap(0, Relaxed).max(1);
+        let messages = self.messages.swap(0, Relaxed);
+        let mean = self.micros.swap(0, Relaxed).checked_div(messages).map_or(0, |it| it.max(1));
         self.last_mean.store(mean, Relaxed);
         let shortest = Duration::from_micros(self.shortest.load(Relaxed));
         WaitSample { mean: Duration::from_micros(mean), shortest }

@@ -165,12 +165,25 @@ impl Ownership {
         if slots.is_empty() {
             return;
         }
-        let without_trace = self.slots_without_trace(view, slots, attempt);
+        let damage = self.assess_damage(view, slots, attempt);
         let mut lost = 0;
+        let mut rolled_back = 0;
         for slot in slots.iter() {
             let is_hollow = self.promote(view, slot, attempt);
             let has_begun = || self.context.store.lock(slot).header(slot).copy.is_in_sync();
-            lost += usize::from(is_hollow || without_trace.contains(slot) && has_begun());
+            if is_hollow || damage.lost.contains(slot) && has_begun() {
+                lost += 1;
+            } else if damage.rolled_back.contains(slot) && has_begun() {
+                rolled_back += 1;
+            }
+        }
+        if rolled_back > 0 {
+            self.roles.warm_restart().count_rolled_back(rolled_back);
+            tracing::warn!(slots = rolled_back, "slots went back to a snapshot");
+        }
+        if lost + rolled_back > 0 {
+            self.has_new_loss.store(true, Ordering::Relaxed);
+            self.roles.request_round();
         }
         if lost == 0 && view.table.members.len() == 1 {
             return;
@@ -179,8 +192,6 @@ impl Ownership {
         self.context.metrics.cluster.promoted.increment(slots as u64);
         if lost > 0 {
             self.roles.count_lost(lost);
-            self.has_new_loss.store(true, Ordering::Relaxed);
-            self.roles.request_round();
             tracing::warn!(slots = lost, "slots had no copy left and begin empty");
         } else {
             tracing::info!(slots, "no copy was in sync: this node's was declared in sync");

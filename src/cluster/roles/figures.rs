@@ -69,6 +69,8 @@ impl MemberFigures {
         let optional = [
             (FigureId::STARTED_AT, self.started.0),
             (FigureId::HAS_SNAPSHOT, roles.warm_restart().has_snapshot().into()),
+            (FigureId::SNAPSHOT_BEHIND, roles.warm_restart().is_behind().into()),
+            (FigureId::ROLLED_BACK_SLOTS, roles.warm_restart().rolled_back()),
             (FigureId::CUSTODY_DECLINED, roles.custody_declined_under()),
             (FigureId::RECOVERED_SLOTS, roles.slots_recovered() as u64),
             (FigureId::DROPPED_WRITES, roles.provisional.dropped()),

@@ -308,6 +308,9 @@ impl Roles {
             }
         }
         state.defeat = Some(Defeat { severity: notice.severity, companions });
+        if state.confirmed_at.is_none() {
+            self.warm_restart.retract_rollback();
+        }
         if let Some(outage) = state.outage.take() {
             self.retract_losses(&outage);
         }

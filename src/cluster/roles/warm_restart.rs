@@ -51,6 +51,10 @@ pub(in crate::cluster) struct WarmRestart {
     clock_was_ahead: AtomicBool,
     /// Whether at least a part of a snapshot was loaded, and not rejected.
     is_restored: AtomicBool,
+    /// Whether this node had continued to serve after that snapshot.
+    is_behind: AtomicBool,
+    /// The slots that this node has promoted from such snapshots.
+    rolled_back: AtomicU64,
 }
 
 impl WarmRestart {
@@ -65,6 +69,8 @@ impl WarmRestart {
             started,
             clock_was_ahead: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
+            is_behind: AtomicBool::new(false),
+            rolled_back: AtomicU64::new(0),
         }
     }
 
@@ -105,6 +111,27 @@ impl WarmRestart {
 
     pub(in crate::cluster) fn note_restored(&self) {
         self.is_restored.store(true, Ordering::SeqCst);
+    }
+
+    pub(in crate::cluster) fn note_behind(&self) {
+        self.is_behind.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.has_snapshot() && self.is_behind.load(Ordering::SeqCst)
+    }
+
+    pub(in crate::cluster) fn count_rolled_back(&self, slots: usize) {
+        self.rolled_back.fetch_add(slots as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn rolled_back(&self) -> u64 {
+        self.rolled_back.load(Ordering::Relaxed)
+    }
+
+    /// Records that others have served the slots all along.
+    pub(super) fn retract_rollback(&self) {
+        self.rolled_back.store(0, Ordering::Relaxed);
     }
 
     /// Returns whether this node is recovering from a restart with the copies of its snapshot.

@@ -127,6 +127,9 @@ impl NodeState {
 
     async fn load_own(&self, reader: SnapshotReader, last_write: u64) {
         let head = reader.head;
+        if self.disk.is_behind() {
+            self.shared.note_snapshot_behind();
+        }
         let began = self.clock.now();
         let outdated = self.as_outdated(head, last_write);
         if let Some(snapshot) = outdated {
@@ -245,7 +248,12 @@ impl NodeState {
             }
         }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
-        if !self.keeps_snapshots() && !self.stopping.is_open() {
+        if self.stopping.is_open() {
+            return;
+        }
+        if self.keeps_snapshots() {
+            self.disk.set_behind(true).await;
+        } else {
             self.disk.discard().await;
         }
     }
