@@ -5,8 +5,8 @@ use crate::types::{FigureId, Phase};
 
 use super::Level;
 use super::scene::{Member, Scene};
-use super::verdict::{NOT_NOW, Verdict, named};
-use super::words::names;
+use super::verdict::{NOT_NOW, Verdict};
+use super::words::{named, names};
 
 pub(super) fn reporting(scene: &Scene, figure: FigureId) -> impl Iterator<Item = &Member> {
     scene.members.iter().filter(move |member| member.is_well() && member.figure(figure) > 0)

@@ -6,8 +6,8 @@ use crate::types::{FigureId, Phase};
 use super::Level;
 use super::scene::{Member, Scene};
 use super::strain::{peer_in, reporting};
-use super::verdict::{Verdict, named};
-use super::words::count;
+use super::verdict::Verdict;
+use super::words::{count, named};
 
 /// The figure of each symptom, with a phrase that follows the name of its node.
 const PHRASES: [(FigureId, &str); 7] = [

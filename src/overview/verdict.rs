@@ -19,7 +19,7 @@ use super::symptoms::{
 };
 use super::upgrade::{incompatible_releases, pending_upgrade};
 use super::weights::memory_advice_for;
-use super::words::{about, count, names, time};
+use super::words::{about, count, named, time};
 
 /// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,10 +154,6 @@ fn verdict(level: Level, said: String, cost: String, advice: impl Into<String>) 
 
 fn of(scene: &Scene, is: impl Fn(&Member) -> bool) -> Vec<&Member> {
     scene.members.iter().filter(|member| is(member)).collect()
-}
-
-pub(super) fn named(members: &[&Member]) -> String {
-    names(members.iter().map(|member| member.name.as_str()))
 }
 
 /// Returns `one` for a single member, else `more`.

@@ -6,6 +6,8 @@ use time::OffsetDateTime;
 
 use crate::types::WallMillis;
 
+use super::scene::Member;
+
 /// The number of names that are listed before the rest are only counted. If only one name would be
 /// left to count, it is listed instead.
 const NAMES_MAX: usize = 3;
@@ -36,6 +38,11 @@ pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
         Some((last, [])) => (*last).to_owned(),
         Some((last, before)) => format!("{} and {last}", before.join(", ")),
     }
+}
+
+/// Formats the names of members as a list.
+pub(super) fn named(members: &[&Member]) -> String {
+    names(members.iter().map(|member| member.name.as_str()))
 }
 
 /// Formats a time as RFC 3339, to the second. All sentences must use this form, because the status

@@ -49,8 +49,11 @@ impl Ownership {
         let behind: Vec<NodeId> =
             restored.iter().copied().filter(|it| has(*it, FigureId::SNAPSHOT_BEHIND)).collect();
         let absent = restart.former_members().iter().filter(|it| view.table.get(**it).is_none());
-        let has_snapshots =
-            !restored.is_empty() && absent.count() < usize::from(view.table.facts.replicas);
+        let absent = absent.count();
+        let replicas = usize::from(view.table.facts.replicas);
+        let has_snapshots = !restored.is_empty() && absent < replicas;
+        // This holds under any placement, even if the restored nodes are not on the ring yet.
+        let has_all_slots = has_snapshots && absent + emptied.len() < replicas;
         let mut damage = Damage::default();
         for slot in slots.iter().filter(|slot| !attempt.held_elsewhere.contains(*slot)) {
             let shard = self.context.store.lock(slot);
@@ -61,6 +64,10 @@ impl Ownership {
             let witnesses = || view.replica_set(slot).filter(|it| !emptied.contains(&it.node));
             if header.has_entries() || header.copy.as_of() != 0 {
                 if behind.contains(&view.me) {
+                    damage.rolled_back.insert(slot);
+                }
+            } else if has_all_slots && witnesses().next().is_none() {
+                if behind == restored {
                     damage.rolled_back.insert(slot);
                 }
             } else if !has_snapshots || witnesses().next().is_none() {
