@@ -382,5 +382,35 @@ groups:
         annotations:
           summary: "The certificate for each {{ $labels.use }} of {{ $labels.instance }} ends within a week"
           runbook: >-
-            `chickadee cert show FILE` says when. Replace the certificate, then run `systemctl
-            reload chickadee`. After the end new connections fail, and open ones stay.
+            `chickadee cert show FILE` says when. Replace the files, and the node loads them. After
+            the end new connections fail, and open ones stay.
+
+      - alert: ChickadeeCertificateExpired
+        expr: chickadee_tls_certificate_not_after_timestamp_seconds - time() < 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate for each {{ $labels.use }} of {{ $labels.instance }} has expired"
+          runbook: >-
+            New connections fail. Replace the files, and restart no node until then. If the files
+            are new, the node's log says why they are not used.
+
+      - alert: ChickadeeCertificateNotLoaded
+        expr: chickadee_tls_renewal_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its changed certificate files"
+          runbook: >-
+            The node's log names the fault. The old certificate stays in use, but the next start
+            may fail.
+
+      - alert: ChickadeeLogBlocked
+        expr: increase(chickadee_log_lines_dropped_total[5m]) > 0 or chickadee_log_queue_bytes > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The log of {{ $labels.instance }} is delayed or loses lines"
+          runbook: >-
+            Check the journal, or the collector that reads the node's stderr, and log.level. Clients
+            are not affected.

@@ -45,6 +45,9 @@ tests:
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-0.2x80'}
       - {series: 'chickadee_config_last_reload_successful{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="client"}', values: '700000x80'}
+      - {series: 'chickadee_tls_renewal_failing{cluster="c",instance="a"}', values: '0x80'}
+      - {series: 'chickadee_log_lines_dropped_total{cluster="c",instance="a"}', values: '9x80'}
+      - {series: 'chickadee_log_queue_bytes{cluster="c",instance="a"}', values: '0x80'}
     promql_expr_test:
       - expr: count(ALERTS{alertstate="firing"})
         eval_time: 39m
@@ -107,6 +110,9 @@ tests:
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-2x80'}
       - {series: 'chickadee_config_last_reload_successful{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="client"}', values: '600000x80'}
+      - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="peer"}', values: '60x80'}
+      - {series: 'chickadee_tls_renewal_failing{cluster="c",instance="a"}', values: '1x80'}
+      - {series: 'chickadee_log_lines_dropped_total{cluster="c",instance="a"}', values: '0+9x80'}
       - {series: 'chickadee_peers_relayed{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_overloaded{cluster="c",instance="a"}', values: '1x80'}
     promql_expr_test:
@@ -147,7 +153,10 @@ tests:
           - {labels: '{alertname="ChickadeeConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="ChickadeeClockSkew"}', value: 1}
           - {labels: '{alertname="ChickadeeConfigReloadFailed"}', value: 1}
-          - {labels: '{alertname="ChickadeeCertificateEnds"}', value: 1}
+          - {labels: '{alertname="ChickadeeCertificateEnds"}', value: 2}
+          - {labels: '{alertname="ChickadeeCertificateExpired"}', value: 1}
+          - {labels: '{alertname="ChickadeeCertificateNotLoaded"}', value: 1}
+          - {labels: '{alertname="ChickadeeLogBlocked"}', value: 1}
       - expr: cluster:chickadee_commands:rate5m
         eval_time: 39m
         exp_samples:

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::admin::OverviewSnapshot;
+use crate::metrics::LogMessages;
 use crate::overview::{Scene, SnapshotState, Verdict};
 use crate::runtime::beat;
 use crate::runtime::tasks::{Executor, lock};
@@ -225,10 +226,26 @@ impl NodeState {
             (FigureId::DISK_SHORTFALL, faults.shortfall),
             (FigureId::MINORITY, u64::from(self.minority.minority().is_some())),
         ];
-        for (id, value) in warnings.into_iter().filter(|(_, value)| *value > 0) {
+        for (id, value) in
+            warnings.into_iter().chain(self.host_figures()).filter(|(_, value)| *value > 0)
+        {
             figures.set(id, value);
         }
         (sample, figures)
+    }
+
+    /// Returns the figures on this node's certificates and log.
+    fn host_figures(&self) -> [(FigureId, u64); 4] {
+        let now = self.clock.wall();
+        let client_end = self.server.certificate_end();
+        let peer_end = self.transport.certificate_end();
+        [
+            (FigureId::CLIENT_CERTIFICATE_EXPIRED, client_end.is_some_and(|end| end <= now)),
+            (FigureId::PEER_CERTIFICATE_EXPIRED, peer_end.is_some_and(|end| end <= now)),
+            (FigureId::RENEWAL_FAILING, self.is_renewal_failing.load(Ordering::Relaxed)),
+            (FigureId::LOG_BLOCKED, LogMessages::if_started().is_some_and(|it| it.is_blocked(now))),
+        ]
+        .map(|(id, is_set)| (id, u64::from(is_set)))
     }
 
     /// Returns the verdict on the current scene, so that it matches the rest of a status.

@@ -14,11 +14,12 @@
 //! what this node knows about the cluster at one moment.
 //!
 //! `scene` defines the input, and `losses` adds up the data that was lost. `symptoms`, `strain`,
-//! `disk`, `upgrade` and `weights` hold rules of the verdict, and `words` formats numbers, names
-//! and times.
+//! `disk`, `host`, `upgrade` and `weights` hold rules of the verdict, and `words` formats numbers,
+//! names and times.
 
 mod disk;
 mod history;
+mod host;
 mod hot_spot;
 mod journal;
 mod losses;

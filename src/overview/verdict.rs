@@ -9,6 +9,7 @@ use crate::types::{FigureId, Figures, MemberState, Phase, SLOTS, WallMillis};
 
 use super::Level;
 use super::disk::has_disk_faults;
+use super::host::host_faults;
 use super::hot_spot::hot_spots;
 use super::scene::{Member, Scene, SlotsShort};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
@@ -79,7 +80,8 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         has_dropped_messages(scene),
         has_slow_writes(scene),
     ];
-    let judged = findings.into_iter().flatten().reduce(|first, next| combine(first, &next));
+    let findings = findings.into_iter().flatten().chain(host_faults(scene));
+    let judged = findings.reduce(|first, next| combine(first, &next));
     let judged = judged.or_else(|| has_slow_commands(scene));
     let judged = judged.unwrap_or_else(|| is_well(scene, observations));
     with_foreign_cluster(scene, with_hot_spots(scene, judged))
@@ -109,7 +111,8 @@ fn combine(mut first: Verdict, warning: &Verdict) -> Verdict {
     append(&mut first.said, &warning.said);
     append(&mut first.cost, &warning.cost);
     append(&mut first.advice, &warning.advice);
-    Verdict { level: if first.level == Level::Bad { Level::Bad } else { Level::Care }, ..first }
+    let is_bad = first.level == Level::Bad || warning.level == Level::Bad;
+    Verdict { level: if is_bad { Level::Bad } else { Level::Care }, ..first }
 }
 
 /// Returns the verdict of the first rule that matches.

@@ -163,6 +163,14 @@ impl FigureId {
     pub const HAS_SNAPSHOT: Self = Self(39);
     /// The id of another cluster of the same name that the node has recently kept out.
     pub const FOREIGN_CLUSTER: Self = Self(40);
+    /// 1 if the certificate that the node presents to clients has expired.
+    pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
+    /// 1 if the certificate that the node presents to peers has expired.
+    pub const PEER_CERTIFICATE_EXPIRED: Self = Self(61);
+    /// 1 while the node cannot use its changed certificate files.
+    pub const RENEWAL_FAILING: Self = Self(62);
+    /// 1 if the node's log collector takes no lines, or lines were dropped in the last minute.
+    pub const LOG_BLOCKED: Self = Self(63);
 }
 
 impl Figures {

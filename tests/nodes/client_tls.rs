@@ -246,9 +246,18 @@ fn an_expired_certificate_is_reported_until_a_complete_pair_replaces_it() {
     let findings = String::from_utf8_lossy(&doctor.stdout);
     assert!(findings.contains("the client certificate in use ended at 2021"), "{findings}");
     assert!(!doctor.status.success());
+    let wait_for_verdict = |is_faulty: bool| {
+        wait_for("the verdict matches the certificate", || {
+            let said = node.status()?["verdict"]["said"].to_string();
+            let found = ["has expired", "cannot be used"].map(|text| said.contains(text));
+            (found == [is_faulty; 2]).then_some(())
+        });
+    };
+    wait_for_verdict(true);
 
     fs::copy(&renewed.key, &own.key).unwrap();
     node.wait_logged("changed certificate files were loaded");
+    wait_for_verdict(false);
     let connect =
         || TlsClient::connect(node.address("client_tls"), &authority.file, None, &[&TLS13]);
     let expected = CertificateDer::from_pem_file(&renewed.certificate).unwrap();

@@ -167,6 +167,7 @@ fn a_node_serves_while_its_log_is_blocked_and_writes_the_lines_later() {
     let _node = NodeProcess::start(command, folder.path());
     wait_for_output(folder.path(), &["set", "key", "value"], "");
     wait_for_output(folder.path(), &["get", "key"], "value");
+    wait_for_output(folder.path(), &["status", "--json"], "The log is blocked");
     collector.set_read_timeout(Some(crate::support::WAIT_TIMEOUT)).unwrap();
     assert!(BufReader::new(&collector).lines().any(|line| line.unwrap().contains("node started")));
 }

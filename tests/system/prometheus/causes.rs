@@ -111,10 +111,10 @@ impl MonitoredCluster {
         self.fire(&["ChickadeeCertificateEnds"], |_| {});
         self.certificates.corrupt();
         node.signal("HUP");
-        self.fire(&["ChickadeeConfigReloadFailed"], |_| {});
+        self.fire(&["ChickadeeConfigReloadFailed", "ChickadeeCertificateNotLoaded"], |_| {});
         self.certificates.issue("30d");
         node.signal("HUP");
-        self.clear(&["ChickadeeCertificateEnds", "ChickadeeConfigReloadFailed"]);
+        self.clear(&["ChickadeeCertificate", "ChickadeeConfigReloadFailed"]);
     }
 
     pub(crate) fn too_many_clients_connect(&self) {
