@@ -92,7 +92,7 @@ use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{Executor, Latch, TaskGroup};
 use crate::server::Server;
 use crate::server::stats::BUCKETS;
-use crate::types::{ByteSize, Generation, Instant, NodeId, Phase};
+use crate::types::{ByteSize, Generation, Instant, NodeId, Phase, WallMillis};
 
 pub(crate) use crate::server::UsersError;
 pub use client::Cache;
@@ -370,7 +370,19 @@ impl NodeState {
         self.node_file.remember(self.shared.members_to_remember());
         let table = self.members.table();
         let owner = Owner { name: self.config.node.name.clone(), cluster: self.members.ids().own };
-        self.node_file.note(&table, owner, self.shared.newest_stamp()).await;
+        let newest = self.shared.newest_stamp().max(self.serving_clock());
+        self.node_file.note(&table, owner, newest).await;
+    }
+
+    /// Returns the clock up to which the node has served, even without writes; 0 unless a client
+    /// has asked for a snapshot. The next start judges an outdated snapshot by it.
+    fn serving_clock(&self) -> u64 {
+        /// Half of the least tolerance for outdated snapshots. Each step writes the node file.
+        const STEP_MILLIS: u64 = 30_000;
+        if !self.disk.was_requested() || self.shared.has_unproved_copies() {
+            return 0;
+        }
+        crate::hlc::reading_at(WallMillis(self.clock.wall().0 / STEP_MILLIS * STEP_MILLIS))
     }
 
     fn note_reload(&self, successful: bool) {

@@ -405,9 +405,6 @@ async fn saved_keys_survive_a_power_cut_after_one_node_has_written_a_newer_file(
     fleet.save().await;
     fleet.crash_for(WEEKEND, &[0, 1, 2]).await;
     fleet.restart_after(0, &[2]).await;
-    for key in 0..KEYS {
-        command(fleet.node(0), &[b"SET", format!("later:{key}").as_bytes(), b"value"]).await;
-    }
     fleet.crash_for(0, &[0, 1, 2]).await;
     assert_eq!(fleet.keys().await, all_keys());
 }
