@@ -165,9 +165,8 @@ impl NodeState {
         if fault.is_none() && fate == SnapshotFate::Usable {
             if self.keeps_snapshots() {
                 self.show_snapshot(head);
-            } else {
-                self.retire_snapshot().await;
             }
+            self.retire_snapshot().await;
         }
     }
 
@@ -175,6 +174,8 @@ impl NodeState {
         if self.keeps_snapshots() {
             self.show_snapshot(head);
             tracing::warn!(reason = REASON_SUPERSEDED, "snapshot is kept, but was not used");
+            let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
+            self.disk.set_behind(true).await;
         } else {
             self.disk.set_aside_superseded(REASON_SUPERSEDED).await;
         }
