@@ -28,7 +28,7 @@ macro_rules! examples {
 
 /// The verbs by topic, as the help lists them.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Run a cluster", &["dev", "serve", "leave", "form", "forget"]),
+    ("Run a cluster", &["dev", "serve", "leave", "form", "reload", "forget"]),
     ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
     ("See what fills it", &["usage", "hotkeys"]),
     ("Use its keys", &["get", "set", "del", "ttl", "scan", "explain"]),
