@@ -298,6 +298,9 @@ pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum bytes of messages that are kept for a stalled peer while their publishers go on.
 pub(crate) const SPOOL_MAX: usize = MAILBOX_MAX / 2;
 
+/// The unsent messages of committed programs, in bytes, from which further programs wait.
+pub(crate) const OUTBOX_MAX: usize = 4 * MAILBOX_MAX;
+
 const _: () = assert!(SUBSCRIBER_WAIT.as_millis() < SILENT_PEER_WAIT.as_millis());
 const _: () = assert!(MESSAGE_TIMEOUT.as_millis() < REQUEST_STALE.as_millis());
 

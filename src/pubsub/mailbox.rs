@@ -34,6 +34,8 @@ struct MessageQueue {
     has_overflowed: bool,
     /// Whether a publisher has waited in vain since the queue was last empty.
     is_slow: bool,
+    /// The size above which messages wait, until the queue is down to half of it.
+    crowding_mark: usize,
 }
 
 /// The result of [`Mailbox::take`].
@@ -154,21 +156,28 @@ impl Mailbox {
         }
         waiting.bytes -= taken;
         waiting.is_slow &= waiting.bytes > 0;
-        if taken > 0 && waiting.bytes <= self.limit / 4 {
+        if taken > 0 && waiting.bytes <= waiting.crowding_mark / 2 {
             self.drained.notify_waiters();
         }
         Mail::Messages(messages)
     }
 
+    /// Sets the number of mailboxes that get the same messages. Each is charged in full to the
+    /// budget for client buffers, so many of them are crowded sooner.
+    pub(super) fn share_with(&self, receivers: usize) {
+        let share = (self.limit.saturating_mul(2) / receivers.max(4)).max(self.limit / 32);
+        lock(&self.queue).crowding_mark = share;
+    }
+
     /// Returns whether a message of `bytes` bytes should wait for [`Self::drained`].
     pub(super) fn is_crowded(&self, bytes: usize) -> bool {
         let waiting = lock(&self.queue);
-        let is_filled = waiting.bytes > 0 && waiting.bytes.saturating_add(bytes) > self.limit / 2;
+        let is_filled =
+            waiting.bytes > 0 && waiting.bytes.saturating_add(bytes) > waiting.crowding_mark;
         is_filled && !waiting.is_slow && !self.is_closed()
     }
 
-    /// Waits until the queue is down to a quarter of its capacity, if it is crowded for a message
-    /// of `bytes` bytes.
+    /// Waits until the queue has drained, if it is crowded for a message of `bytes` bytes.
     pub(crate) async fn drained(&self, bytes: usize) {
         let drained = self.drained.notified();
         if self.is_crowded(bytes) {
@@ -218,6 +227,16 @@ impl Mailbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mailbox_among_many_is_crowded_sooner() {
+        let mailbox = Mailbox::new(1, 3_200);
+        mailbox.put(vec![0; 700].into());
+        for (receivers, is_crowded) in [(1, false), (4, false), (10, true)] {
+            mailbox.share_with(receivers);
+            assert_eq!(mailbox.is_crowded(100), is_crowded, "{receivers}");
+        }
+    }
 
     #[tokio::test]
     async fn a_client_that_is_too_far_behind_gets_nothing_more() {

@@ -157,8 +157,12 @@ impl Channels {
         bytes: usize,
     ) -> Vec<Arc<Mailbox>> {
         let channels = lock(&self.names);
-        let mailboxes = channels.receivers(kind, channel).flat_map(|(_, to)| to.values());
-        mailboxes.filter(|mailbox| mailbox.is_crowded(bytes)).cloned().collect()
+        let mailboxes: Vec<_> =
+            channels.receivers(kind, channel).flat_map(|(_, to)| to.values()).collect();
+        for mailbox in &mailboxes {
+            mailbox.share_with(mailboxes.len());
+        }
+        mailboxes.into_iter().filter(|mailbox| mailbox.is_crowded(bytes)).cloned().collect()
     }
 
     /// Returns the channels or patterns of this kind that have subscribers and match `pattern`, if

@@ -298,6 +298,9 @@ impl SlotExecutor {
         receipt: Option<Receipt<'_>>,
         messages: Vec<OwnedCommand>,
     ) -> Option<Result<ExecutionResult, &'static str>> {
+        if !messages.is_empty() && self.publisher.is_outbox_full() {
+            return Some(Ok(ExecutionResult::MemoryBusy));
+        }
         let mut to_drive = ToDrive::new();
         let commit = || {
             let slot = run.slot;

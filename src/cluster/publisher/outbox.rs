@@ -1,8 +1,8 @@
 //! The messages of programs that this node has committed without key locks.
 //!
 //! They are added under the shard lock of their commit, and one thread at a time sends them. So
-//! they arrive in the order of the commits. A program's reply waits for its messages, which bounds
-//! the outbox, and keeps the client's next message from overtaking them.
+//! they arrive in the order of the commits. A program's reply waits for its messages, which keeps
+//! the client's next message from overtaking them.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::cluster::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
 use crate::cluster::transient_memory::MemoryPermit;
 use crate::command::OwnedCommand;
+use crate::limits::OUTBOX_MAX;
 use crate::peer::wire::message::ApplyOutcome;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture, lock};
@@ -34,6 +35,7 @@ pub(in crate::cluster) struct MessageOutbox {
 #[derive(Default)]
 struct State {
     unsent: Vec<OwnedCommand>,
+    unsent_bytes: usize,
     permit: Option<MemoryPermit>,
     /// The writes that a subscriber might not read yet at a replica. The messages wait for them.
     held: Vec<PendingWrite>,
@@ -44,6 +46,12 @@ struct State {
 }
 
 impl Publisher {
+    /// Returns whether a program with messages must wait before it commits. The wait of the replies
+    /// is limited, so it does not bound the outbox while a peer is slow.
+    pub(in crate::cluster) fn is_outbox_full(&self) -> bool {
+        lock(&self.outbox.state).unsent_bytes >= OUTBOX_MAX
+    }
+
     /// Adds the messages of a commit. Call [`Self::send_outbox`] after releasing the shard lock.
     pub(in crate::cluster) fn enqueue(
         &self,
@@ -55,6 +63,7 @@ impl Publisher {
         let state = &mut *lock(&self.outbox.state);
         self.context.transient_memory.charge_more(&mut state.permit, bytes);
         state.unsent.extend(messages);
+        state.unsent_bytes += bytes;
         state.held.extend(held);
         state.commits += 1;
         state.slots.insert(slot, state.commits);
@@ -118,6 +127,7 @@ impl Publisher {
             let (messages, held, _permit, commits) = {
                 let state = &mut *lock(&self.outbox.state);
                 state.is_sending = !state.unsent.is_empty();
+                state.unsent_bytes = 0;
                 (
                     mem::take(&mut state.unsent),
                     mem::take(&mut state.held),
