@@ -131,7 +131,8 @@ podSecurityContext:
 serviceMonitor:
   enabled: false
   interval: 10s
-  # The label `cluster`, which must be unique in a Prometheus. The default is NAMESPACE/CLUSTER.
+  # The label `cluster`, by default the cluster's name. Alerts tell namespaces apart, but the
+  # dashboards do not, so set it for releases of the same name.
   clusterLabel: ""
   labels: {}
 # The rules and the dashboards cover all clusters, so enable them in one release only.

@@ -5,13 +5,13 @@ groups:
   - name: chickadee-recorded
     rules:
       - record: cluster:chickadee_commands:rate5m
-        expr: sum by (cluster) (rate(chickadee_commands_total[5m]))
+        expr: sum by (cluster, namespace) (rate(chickadee_commands_total[5m]))
       - record: instance:chickadee_hit_ratio:rate5m
         expr: >-
-          sum by (cluster, instance) (rate(chickadee_reads_total{result="hit"}[5m]))
-          / sum by (cluster, instance) (rate(chickadee_reads_total[5m]))
+          sum by (cluster, namespace, instance) (rate(chickadee_reads_total{result="hit"}[5m]))
+          / sum by (cluster, namespace, instance) (rate(chickadee_reads_total[5m]))
       - record: cluster:chickadee_members_alive:min
-        expr: min by (cluster) (chickadee_members{state="alive"})
+        expr: min by (cluster, namespace) (chickadee_members{state="alive"})
 
   - name: chickadee
     rules:
@@ -58,7 +58,7 @@ groups:
             synced (chickadee_sync_progress_ratio), or fenced.
 
       - alert: ChickadeeMembershipSplit
-        expr: count by (cluster) (count by (cluster, placement_id) (chickadee_placement_info)) > 1
+        expr: count by (cluster, namespace) (count by (cluster, namespace, placement_id) (chickadee_placement_info)) > 1
         for: 3m
         labels: {severity: critical}
         annotations:
@@ -78,7 +78,7 @@ groups:
             meant to be one cluster, `chickadee status` shows the command that merges them.
 
       - alert: ChickadeePeerSuspect
-        expr: count by (cluster, peer) (chickadee_peer_state{state="suspect"} == 1) >= 2
+        expr: count by (cluster, namespace, peer) (chickadee_peer_state{state="suspect"} == 1) >= 2
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -88,7 +88,7 @@ groups:
             host, chickadee_swim_health_score and chickadee_udp_receive_buffer_bytes.
 
       - alert: ChickadeeMemberFlapping
-        expr: sum by (cluster, instance) (increase(chickadee_swim_refutations_total[15m])) > 3
+        expr: sum by (cluster, namespace, instance) (increase(chickadee_swim_refutations_total[15m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is suspected again and again"
@@ -97,7 +97,7 @@ groups:
             With `gossip.profile = "wan"` the cluster waits longer.
 
       - alert: ChickadeeUnderReplicated
-        expr: sum by (cluster) (chickadee_slots_under_replicated) > 0
+        expr: sum by (cluster, namespace) (chickadee_slots_under_replicated) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -107,7 +107,7 @@ groups:
             one, and watch chickadee_sync_progress_ratio.
 
       - alert: ChickadeeKeysLost
-        expr: max by (cluster) (chickadee_slots_lost) > 0
+        expr: max by (cluster, namespace) (chickadee_slots_lost) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} had no copy left and began empty"
@@ -116,7 +116,7 @@ groups:
             all nodes with a copy failed together; zones or more replicas make that less likely.
 
       - alert: ChickadeeRolledBack
-        expr: max by (cluster) (chickadee_slots_rolled_back) > 0
+        expr: max by (cluster, namespace) (chickadee_slots_rolled_back) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} went back to a snapshot"
@@ -125,7 +125,7 @@ groups:
             old values would do harm.
 
       - alert: ChickadeeCommandQuarantined
-        expr: max by (cluster) (chickadee_quarantined_commands) > 0
+        expr: max by (cluster, namespace) (chickadee_quarantined_commands) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }} refuses a command that has crashed or hung a node"
@@ -184,8 +184,8 @@ groups:
         # Each store shard has its part of the limit, so that a few busy ones lose records long before
         # all of it is used.
         expr: >-
-          max by (cluster, instance, peer) (chickadee_replication_queue_bytes)
-          / on (cluster, instance) group_left max by (cluster, instance) (chickadee_replication_queue_limit_bytes)
+          max by (cluster, namespace, instance, peer) (chickadee_replication_queue_bytes)
+          / on (cluster, namespace, instance) group_left max by (cluster, namespace, instance) (chickadee_replication_queue_limit_bytes)
           > 0.125
         for: 5m
         labels: {severity: warning}
@@ -196,7 +196,7 @@ groups:
             lost for good: repair sends later what does not fit.
 
       - alert: ChickadeeReplicationMissing
-        expr: sum by (cluster, instance) (rate(chickadee_replication_ops_total{result="missed"}[5m])) > 0
+        expr: sum by (cluster, namespace, instance) (rate(chickadee_replication_ops_total{result="missed"}[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -218,9 +218,9 @@ groups:
 
       - alert: ChickadeeEvictingHard
         expr: >-
-          (sum by (cluster, instance) (rate(chickadee_evictions_total{reason="memory"}[5m]))
-          > 0.5 * sum by (cluster, instance) (rate(chickadee_writes_total{origin="client"}[5m])))
-          and on (cluster, instance) chickadee_memory_used_bytes / chickadee_memory_limit_bytes > 0.9
+          (sum by (cluster, namespace, instance) (rate(chickadee_evictions_total{reason="memory"}[5m]))
+          > 0.5 * sum by (cluster, namespace, instance) (rate(chickadee_writes_total{origin="client"}[5m])))
+          and on (cluster, namespace, instance) chickadee_memory_used_bytes / chickadee_memory_limit_bytes > 0.9
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -230,7 +230,7 @@ groups:
             an expiry. If the hit ratio is still good, you need not act.
 
       - alert: ChickadeeWritesRefused
-        expr: sum by (cluster, instance) (rate(chickadee_writes_refused_total[5m])) > 0
+        expr: sum by (cluster, namespace, instance) (rate(chickadee_writes_refused_total[5m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -270,7 +270,7 @@ groups:
             `chickadee doctor` on the instance names that node.
 
       - alert: ChickadeeOutcomesUnknown
-        expr: sum by (cluster, instance) (rate(chickadee_outcome_unknown_total[5m])) > 0.1
+        expr: sum by (cluster, namespace, instance) (rate(chickadee_outcome_unknown_total[5m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -281,9 +281,9 @@ groups:
 
       - alert: ChickadeeSlow
         expr: >-
-          histogram_quantile(0.99, sum by (cluster, instance, le)
+          histogram_quantile(0.99, sum by (cluster, namespace, instance, le)
           (rate(chickadee_command_duration_seconds_bucket{class=~"read|write"}[5m]))) > 0.01
-          and on (cluster, instance) sum by (cluster, instance) (rate(chickadee_commands_total[5m])) > 1
+          and on (cluster, namespace, instance) sum by (cluster, namespace, instance) (rate(chickadee_commands_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -324,7 +324,7 @@ groups:
 
       - alert: ChickadeeGossipRejected
         expr: >-
-          sum by (cluster, instance) (rate(chickadee_gossip_packets_rejected_total{reason=~"aead|replay"}[5m])) > 0.1
+          sum by (cluster, namespace, instance) (rate(chickadee_gossip_packets_rejected_total{reason=~"aead|replay"}[5m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -334,7 +334,7 @@ groups:
 
       - alert: ChickadeeClientsRefused
         expr: >-
-          sum by (cluster, instance) (rate(chickadee_client_rejections_total{reason="limit"}[5m])) > 0
+          sum by (cluster, namespace, instance) (rate(chickadee_client_rejections_total{reason="limit"}[5m])) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -345,8 +345,8 @@ groups:
 
       - alert: ChickadeeConnectionsNearLimit
         expr: >-
-          sum by (cluster, instance) (chickadee_clients)
-          / max by (cluster, instance) (chickadee_clients_limit) > 0.85
+          sum by (cluster, namespace, instance) (chickadee_clients)
+          / max by (cluster, namespace, instance) (chickadee_clients_limit) > 0.85
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -356,7 +356,7 @@ groups:
             client.max_clients and run `systemctl reload chickadee`; LimitNOFILE must be above it.
 
       - alert: ChickadeeClockSkew
-        expr: max by (cluster, instance, peer) (abs(chickadee_peer_clock_offset_seconds)) > 1
+        expr: max by (cluster, namespace, instance, peer) (abs(chickadee_peer_clock_offset_seconds)) > 1
         for: 5m
         labels: {severity: warning}
         annotations:

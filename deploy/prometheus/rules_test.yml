@@ -161,3 +161,14 @@ tests:
         eval_time: 39m
         exp_samples:
           - {labels: 'cluster:chickadee_commands:rate5m{cluster="c"}', value: 33.333333333333336}
+
+  - name: clusters of one name in two namespaces are not split
+    interval: 1m
+    input_series:
+      - series: chickadee_placement_info{cluster="cache", namespace="a", placement_id="1"}
+        values: 1x20
+      - series: chickadee_placement_info{cluster="cache", namespace="b", placement_id="2"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: ChickadeeMembershipSplit
+        eval_time: 15m

@@ -21,7 +21,7 @@ spec:
           replacement: chickadee
         - targetLabel: cluster
           {{- $cluster := get (include "chickadee.settings" . | fromYaml) "cluster.name" }}
-          replacement: {{ .Values.serviceMonitor.clusterLabel | default (print .Release.Namespace "/" $cluster) | quote }}
+          replacement: {{ .Values.serviceMonitor.clusterLabel | default $cluster | quote }}
         - targetLabel: node
           sourceLabels: [__meta_kubernetes_pod_name]
 {{- end }}
