@@ -229,7 +229,7 @@ impl Node {
     /// a file descriptor.
     pub async fn start(config: Config) -> Result<Self, Error> {
         let storage = DirectoryStorage::open(&config.node.data_dir)?;
-        start::on_threads(config, Arc::new(storage)).await
+        Box::pin(start::on_threads(config, Arc::new(storage))).await
     }
 
     /// Starts a node on the caller's single-threaded runtime, with the network, clock and storage

@@ -60,10 +60,11 @@ mod injected {
 
     /// Returns the numbers of a key's primary, its replica, and the third node.
     fn nodes_of(cluster: &Cluster, key: &str) -> [usize; 3] {
-        let located = cluster.nodes[0].json(&format!("/v1/ring/locate?key={key}")).unwrap();
+        let located =
+            cluster.nodes[0].json(&format!("/v1/ring/locate?key={key}")).expect("the node answers");
         let [primary, replica] = [0, 1].map(|copy| {
-            let name = located["replicas"][copy]["name"].as_str().unwrap();
-            cluster.nodes.iter().position(|node| node.name == name).unwrap()
+            let name = located["replicas"][copy]["name"].as_str().expect("the copy has a node");
+            cluster.nodes.iter().position(|node| node.name == name).expect("the node is known")
         });
         [primary, replica, 3 - primary - replica]
     }

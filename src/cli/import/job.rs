@@ -81,7 +81,7 @@ impl<'a> Job<'a> {
                 }
                 Fetched::Absent => converter.handle_absence(key),
                 Fetched::Refused(why) => {
-                    converter.handle_failure(key, &format!("the source says: {why}"))
+                    converter.handle_failure(key, &format!("the source says: {why}"));
                 }
             }
             if converter.has_full_batch() {

@@ -44,7 +44,7 @@ impl Cache {
     /// |---|---|
     /// | the loader takes long | the others keep waiting, so give it a timeout |
     /// | it fails, panics or is cancelled | only its caller fails, and another caller loads |
-    /// | that load fails too | those who waited for both, and for 100 ms, get [`Error::LoadFailed`] |
+    /// | that load fails too | those who waited for both, and 100 ms, get [`Error::LoadFailed`] |
     /// | the value cannot be stored | it is returned all the same, and the log has a warning |
     /// | its node dies or stops | another caller loads after about 5 seconds |
     /// | the key is written meanwhile | that value stays, and is returned |

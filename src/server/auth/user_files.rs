@@ -35,7 +35,7 @@ impl UserFiles {
         };
         match within(READ_TIMEOUT, read).await.flatten() {
             Some((users, _turn)) => {
-                self.record_read(users.map(Arc::new).map_err(|error| error.to_string()))
+                self.record_read(users.map(Arc::new).map_err(|error| error.to_string()));
             }
             None => self.record_read(Err("the ACL file could not be read in time".to_owned())),
         }
