@@ -4,7 +4,7 @@
 //! empty slots.
 
 use crate::cluster::view::View;
-use crate::types::{FigureId, NodeId, SlotSet};
+use crate::types::{FigureId, NodeId, Phase, SlotSet};
 
 use super::Ownership;
 use super::attempt::ClaimAttempt;
@@ -27,7 +27,10 @@ impl Ownership {
         attempt: &ClaimAttempt,
     ) -> Damage {
         let own = self.roles.own_report();
-        let is_founder = own.kept == 0 && own.in_sync.is_empty();
+        // A node without a record of an earlier run may still replace one in a running cluster.
+        let is_newcomer = view.phase != Phase::Active
+            && self.roles.reports().peers().values().any(|peer| !peer.report.in_sync.is_empty());
+        let is_founder = own.kept == 0 && own.in_sync.is_empty() && !is_newcomer;
         if is_founder {
             return Damage::default();
         }

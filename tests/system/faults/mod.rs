@@ -78,6 +78,18 @@ fn a_crash_of_two_nodes_is_a_loss_at_every_node() {
     }
 }
 
+#[test]
+fn two_hosts_that_are_replaced_with_empty_disks_are_a_loss() {
+    let mut scenario = Scenario::new("two hosts replaced at once", "accept");
+    scenario.preload(100);
+    for victim in [1, 2] {
+        scenario.cluster.nodes[victim].kill();
+    }
+    let [first, second] = ["node.name=n1", "node.name=n2"].map(|it| scenario.cluster.add(&[it]));
+    scenario.cluster.wait_agreed(&[0, first, second], 3);
+    scenario.expect_verdict(&[0, first, second], "of the keys were lost");
+}
+
 /// Kills each node in turn, and restarts it after a moment with the same node id but an empty
 /// store.
 fn kill_in_turn(shortfall: &str) {
