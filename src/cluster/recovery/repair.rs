@@ -119,6 +119,11 @@ impl CopyTransfer {
             if view.standing(node) != Liveness::Alive || (!full && link.dirty_slots().is_empty()) {
                 continue;
             }
+            // An excluded peer is not compared, so the round is incomplete.
+            if link.health.exclusion.is_set() {
+                divergent = None;
+                continue;
+            }
             let slots = if full { SlotSet::full() } else { link.dirty_slots().dirty() };
             match self.repair_with(node, &slots).await {
                 Ok(more) => divergent = divergent.map(|so_far| so_far + more),

@@ -200,12 +200,8 @@ impl MonitoredCluster {
     /// Repeatedly stalls a node under load, until it is suspected and for some seconds more.
     pub(crate) fn a_node_stalls(&self) {
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
-        let mut left = vec![
-            "ChickadeePeerSuspect",
-            "ChickadeeMemberFlapping",
-            "ChickadeeReplicationBacklog",
-            "ChickadeeReplicationMissing",
-        ];
+        let mut left =
+            vec!["ChickadeePeerSuspect", "ChickadeeMemberFlapping", "ChickadeeReplicationMissing"];
         let deadline = now() + STALL_ALERTS_TIMEOUT;
         while !left.is_empty() {
             assert!(now() < deadline, "{left:?} did not fire");
@@ -237,6 +233,32 @@ impl MonitoredCluster {
             wait_for("the stall is over", || (now() > until).then_some(()));
             node.signal("CONT");
             load.receive();
+        });
+        self.clear(&[""]);
+    }
+
+    /// Sends large writes for a replica whose stalls are too short to get it excluded.
+    pub(crate) fn a_replica_falls_behind(&self) {
+        let is_replicated_to_third = |key: &String| {
+            let located =
+                self.cluster.nodes[0].json(&format!("/v1/ring/locate?key={key}")).unwrap();
+            located["replicas"][0]["name"] == "n0" && located["replicas"][1]["name"] == "n2"
+        };
+        let keys = (0..1_000).map(|number| format!("page{number}")).filter(is_replicated_to_third);
+        let mut writers: Vec<_> =
+            keys.take(CLIENTS / 2).map(|key| (key, self.cluster.client(0))).collect();
+        let value = "v".repeat(400_000);
+        self.fire(&["ChickadeeReplicationBacklog"], |cluster| {
+            cluster.nodes[2].signal("STOP");
+            let until = now() + 3 * BRIEF_STALL;
+            for (key, client) in &mut writers {
+                client.send(&["SET", key.as_str(), value.as_str()]).unwrap();
+            }
+            wait_for("the stall is over", || (now() > until).then_some(()));
+            cluster.nodes[2].signal("CONT");
+            for (_, client) in &mut writers {
+                let _reply_or_error = client.receive().unwrap();
+            }
         });
         self.clear(&[""]);
     }

@@ -284,6 +284,7 @@ fn alerts_fire_for_real_causes_and_clear_when_these_end() {
     monitored.flushes_find_no_primary();
     monitored.a_node_stalls();
     monitored.a_node_is_slow();
+    monitored.a_replica_falls_behind();
     monitored.memory_is_full();
 }
 
