@@ -245,9 +245,14 @@ impl MonitoredCluster {
             located["replicas"][0]["name"] == "n0" && located["replicas"][1]["name"] == "n2"
         };
         let keys = (0..1_000).map(|number| format!("page{number}")).filter(is_replicated_to_third);
-        let mut writers: Vec<_> =
-            keys.take(CLIENTS / 2).map(|key| (key, self.cluster.client(0))).collect();
-        let value = "v".repeat(400_000);
+        let mut writers: Vec<_> = keys
+            .take(10)
+            .cycle()
+            .take(CLIENTS / 2)
+            .map(|key| (key, self.cluster.client(0)))
+            .collect();
+        // The alert begins at 8 MiB in the queues.
+        let value = "v".repeat(700_000);
         self.fire(&["ChickadeeReplicationBacklog"], |cluster| {
             cluster.nodes[2].signal("STOP");
             let until = now() + 3 * BRIEF_STALL;
