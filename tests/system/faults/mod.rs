@@ -63,6 +63,7 @@ fn kills_lose_no_acknowledged_write_where_shortfall_is_an_error() {
 fn a_crash_of_two_nodes_is_a_loss_at_every_node() {
     let mut scenario = Scenario::new("kill -9 of two nodes at once", "accept");
     scenario.preload(100);
+    scenario.wait_for_two_copies();
     for victim in [1, 2] {
         scenario.cluster.nodes[victim].kill();
     }
@@ -82,6 +83,7 @@ fn a_crash_of_two_nodes_is_a_loss_at_every_node() {
 fn two_hosts_that_are_replaced_with_empty_disks_are_a_loss() {
     let mut scenario = Scenario::new("two hosts replaced at once", "accept");
     scenario.preload(100);
+    scenario.wait_for_two_copies();
     for victim in [1, 2] {
         scenario.cluster.nodes[victim].kill();
     }

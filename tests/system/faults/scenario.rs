@@ -246,6 +246,17 @@ impl Scenario {
         keys.len() + self.loaded.len()
     }
 
+    /// Waits until the former replicas have dropped their copies. Shortly after the start, the node
+    /// that formed the cluster still has every slot.
+    pub(crate) fn wait_for_two_copies(&self) {
+        wait_for("each slot has two copies", || {
+            let held = self.cluster.nodes.iter().map(|node| {
+                node.json("/v1/slots").and_then(|answer| Some(answer["slots"].as_array()?.len()))
+            });
+            (held.sum::<Option<usize>>()? == 2 * 16_384).then_some(())
+        });
+    }
+
     /// Waits until all copies of each slot have equal digests.
     fn wait_equal(&self, nodes: &[usize]) {
         let copies = 2.min(nodes.len());
