@@ -16,6 +16,7 @@ use crate::cluster::context::transfer_time;
 use crate::cluster::peer_calls::ticket_of;
 use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING};
 use crate::cluster::program::steps::WantedKeys;
+use crate::limits::BUSY_WAIT_MAX;
 use crate::peer::Answer;
 use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
 use crate::peer::wire::message::{Request, Response};
@@ -98,7 +99,9 @@ impl Forwarder {
         let Transactor { context, roles, transactions, .. } = &*self.transactor;
         let _running = CounterGuard::on(transactions.running());
         let _permit = transactions.forwards.try_acquire().ok()?;
-        let answer = within(context.options.op_timeout, self.request_draft(anchor)).await;
+        // A busy leader may hang in one of these programs, which must not run here as well.
+        let timeout = context.options.op_timeout + BUSY_WAIT_MAX;
+        let answer = within(timeout, self.request_draft(anchor)).await;
         let Some(ForwardAnswer::Drafted { replies, anchor, proposal }) =
             answer.and_then(decode_answer)
         else {

@@ -9,6 +9,7 @@ use crate::cluster::call::identity::OpenCall;
 use crate::cluster::call::program::Program;
 use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
 use crate::peer::ServerAnswer;
+use crate::peer::quarantine::thread::has_suspect_command;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest};
 use crate::peer::wire::message::Response;
@@ -56,8 +57,14 @@ impl Transactor {
         let transactor = Arc::clone(self);
         self.executor.serve_parked(|| {
             Box::pin(async move {
-                let drafted = transactor.draft_for(from, request);
-                let answer = within(transactor.group_timeout(), drafted).await.flatten();
+                let mut drafted = std::pin::pin!(transactor.draft_for(from, request));
+                // The coordinator runs declined programs itself, so it must first learn if one hangs.
+                let answer = loop {
+                    let answer = within(transactor.group_timeout(), &mut drafted).await;
+                    if answer.is_some() || !has_suspect_command() {
+                        break answer.flatten();
+                    }
+                };
                 Response::Forwarded(answer.unwrap_or(ForwardAnswer::Declined)).encode()
             })
         })

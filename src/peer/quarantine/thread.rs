@@ -9,7 +9,7 @@ use std::sync::{Arc, Once};
 
 use crate::runtime::tasks::lock;
 
-use super::Quarantine;
+use super::{HUNG_INSPECTIONS, Quarantine};
 
 /// The inspections after which a shard thread that has not yielded is *overdue*: ten seconds, half
 /// of the time after which it is stuck.
@@ -151,4 +151,14 @@ pub(crate) fn note_yield() {
 /// Returns whether the current thread must yield soon, or will count as stuck.
 pub(crate) fn is_overdue() -> bool {
     with_attachment(|own| own.activity.since_yield.load(Relaxed)) > Some(OVERDUE_INSPECTIONS)
+}
+
+/// Returns whether a thread of this node runs a command that may hang, and that the other members
+/// may not have heard of yet.
+pub(crate) fn has_suspect_command() -> bool {
+    /// From half a second on, until a second after the report.
+    const SUSPECT: std::ops::RangeInclusive<u8> = 2..=HUNG_INSPECTIONS + 4;
+    let is_suspect =
+        |it: &Arc<Activity>| SUSPECT.contains(&it.command.load(Relaxed).to_le_bytes()[0]);
+    with_attachment(|own| lock(&own.quarantine.state).threads.iter().any(is_suspect)) == Some(true)
 }
