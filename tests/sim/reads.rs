@@ -94,10 +94,15 @@ impl ReadHistory {
         while !over() {
             let counter = current_counter();
             let key = key(counter);
-            // Only a primary answers `GETEX`.
-            for command in ["GETEX", "GET"] {
+            // Only a primary answers a script, or `GETEX`. The latter waits like a write.
+            let at_primary: &[&str] = if counter.is_multiple_of(4) {
+                &["GETEX", &key]
+            } else {
+                &["EVAL_RO", "return redis.call('get', KEYS[1])", "1", &key]
+            };
+            for command in [at_primary, &["GET", &key]] {
                 let acknowledged = self.acknowledged[counter].load(Relaxed);
-                let value = match client.run(&[command, &key]).await {
+                let value = match client.run(command).await {
                     Ok(Reply::Bulk(value)) => number(&value),
                     Ok(Reply::Null) => 0,
                     _ => continue,
@@ -105,7 +110,7 @@ impl ReadHistory {
                 let last = std::mem::replace(&mut seen[counter], value);
                 assert!(
                     value >= acknowledged || !sees_all_writes,
-                    "{command} {key} missed {acknowledged}"
+                    "{command:?} missed {acknowledged}"
                 );
                 assert!(value >= last || !keeps_all_writes, "{key} went from {last} to {value}");
             }
