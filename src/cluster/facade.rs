@@ -27,6 +27,8 @@ use crate::cluster::registry::Registry;
 use crate::cluster::registry::table::Changes;
 use crate::cluster::remote_clients::RemoteClients;
 use crate::cluster::roles::fence::FenceReason;
+use crate::cluster::roles::provisional::restart::SavedJournal;
+use crate::cluster::roles::warm_restart::SnapshotLag;
 use crate::cluster::snapshot_requests::{SaveMode, SnapshotRequests};
 use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::cluster::status::facts::{
@@ -198,9 +200,50 @@ impl ClusterState {
         self.roles.snapshot_clock()
     }
 
-    /// Records that this node has continued to serve after the snapshot that it loads.
-    pub(crate) fn note_snapshot_behind(&self) {
-        self.roles.warm_restart().note_behind();
+    /// Records which writes the snapshot that this node loads may lack.
+    pub(crate) fn note_snapshot_lag(&self, lag: SnapshotLag) {
+        self.roles.warm_restart().note_lag(lag);
+    }
+
+    /// Records that the snapshot that this node loads was taken without a majority.
+    pub(crate) fn note_snapshot_provisional(&self) {
+        self.roles.warm_restart().note_provisional();
+    }
+
+    /// Returns whether the store may have writes that were acknowledged without a majority.
+    pub(crate) fn has_provisional_data(&self) -> bool {
+        self.roles.has_provisional_data()
+    }
+
+    /// Returns whether another member is active and answers.
+    pub(crate) fn has_serving_peer(&self) -> bool {
+        let view = self.context.view();
+        view.peers().any(|node| self.roles.is_serving(&view, node))
+    }
+
+    /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
+    pub(crate) fn give_up_former_members(&self) -> bool {
+        self.roles.give_up_former_members()
+    }
+
+    /// Returns a number that changes whenever [`Self::provisional_summary`] may.
+    pub(crate) fn provisional_revision(&self) -> u64 {
+        self.roles.provisional.revision()
+    }
+
+    /// Returns the number of provisional writes in each slot.
+    pub(crate) fn provisional_summary(&self) -> SavedJournal {
+        self.roles.provisional.summary()
+    }
+
+    /// Removes and returns all provisional writes, because the node stops.
+    pub(crate) fn take_provisional_writes(&self) -> SavedJournal {
+        self.roles.provisional.take_all(&self.context.store)
+    }
+
+    /// Takes over the provisional writes of the run before the restart.
+    pub(crate) fn inherit_provisional_writes(&self, saved: SavedJournal) {
+        self.roles.provisional.inherit(saved);
     }
 
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
@@ -208,8 +251,8 @@ impl ClusterState {
         self.roles.note_restart(last_write);
     }
 
-    /// Returns the former members while this node has unconfirmed copies. The node file must keep
-    /// them, because the node has to wait for them again after another restart.
+    /// Returns the former members while this node has unconfirmed copies, or has had no majority.
+    /// The node file must keep them, because the node has to expect them after another restart too.
     pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
         self.roles.members_to_remember()
     }

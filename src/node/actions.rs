@@ -10,7 +10,7 @@ use crate::admin::status::{
     ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left, ReloadReport,
 };
 use crate::admin::{ActionFuture, Actions};
-use crate::membership::service::{FactsChange, KeyChange, KeysError, MemberInfo};
+use crate::membership::service::{FactsChange, FormError, KeyChange, KeysError, MemberInfo};
 use crate::membership::swim::GossipKey;
 use crate::tls::Secret;
 use crate::types::{ClusterId, MemberState, NodeId};
@@ -44,7 +44,14 @@ impl Actions for NodeSource {
     }
 
     fn form(&self) -> ActionFuture<'_, ()> {
-        Box::pin(async move { self.0.members.form().await.map_err(|error| error.to_string()) })
+        Box::pin(async move {
+            let formed = self.0.members.form().await;
+            // A node that has restarted alone may have formed the cluster by itself, provisionally.
+            match formed {
+                Err(FormError::Formed) if self.0.shared.give_up_former_members() => Ok(()),
+                _ => formed.map_err(|error| error.to_string()),
+            }
+        })
     }
 
     fn forget(&self, member: String) -> ActionFuture<'_, ()> {

@@ -31,7 +31,7 @@ use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
 use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
-use super::{Addresses, Error, Seams, library_file};
+use super::{Addresses, Error, Seams, library_file, provisional_file};
 
 /// The inputs from which a node's parts are built.
 pub(super) struct Bootstrap {
@@ -249,6 +249,8 @@ impl Bootstrap {
         shared.set_compression(self.config.peer.compression, self.config.gossip.profile);
         let stored = library_file::read(&*self.seams.storage, &self.config.cluster.name)?;
         shared.registry().restore(&stored);
+        let provisional = provisional_file::read(&*self.seams.storage, &self.config.cluster.name)?;
+        shared.inherit_provisional_writes(provisional);
         Ok(shared)
     }
 

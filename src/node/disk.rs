@@ -4,27 +4,36 @@
 //! |---|---|---|
 //! | `snapshot` | the data for the next start | the node, after it was loaded completely, unless snapshots are kept |
 //! | `keep-snapshots` | nothing; a client has asked for a snapshot | an operator |
-//! | `served-since-snapshot` | nothing; `snapshot` may lack writes | the node, when it stops in order |
+//! | `served-since-snapshot` | nothing, or `others` if only they have served; `snapshot` may lack writes | the last node to stop in order |
+//! | `provisional-snapshot` | nothing; `snapshot` was taken without a majority | the next snapshot with one |
 //! | `snapshot-unused-N` | data that was not loaded, and may have no other copy | an operator |
 //! | `snapshot-superseded` | older data than the cluster has | the next superseded file |
 //!
 //! Disk use is bounded because a node writes no snapshot while [`UNUSED_SNAPSHOTS_MAX`] unused
 //! files exist.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use metrics::{Counter, Gauge};
 use tokio::sync::Semaphore;
 
+use crate::cluster::SnapshotLag;
 use crate::limits::UNUSED_SNAPSHOTS_MAX;
 use crate::metrics::{Metrics, level};
 use crate::persist::snapshot_file::{KEEP_NAME, NAME, SUPERSEDED_NAME};
 use crate::persist::{Files, SnapshotReader, Storage, StorageError, aside};
+use crate::runtime::tasks::lock;
 
 use super::disk_health::DiskHealth;
 
-/// The file that marks the snapshot as *behind*: the node has continued to serve after it.
-const BEHIND_NAME: &str = "served-since-snapshot";
+/// The file that tells which writes the snapshot may lack.
+const LAG_NAME: &str = "served-since-snapshot";
+/// Its contents for [`SnapshotLag::Outlived`].
+const OUTLIVED: &[u8] = b"others\n";
+
+/// The file that marks the snapshot as taken without a majority.
+pub(super) const PROVISIONAL_NAME: &str = "provisional-snapshot";
 
 /// The snapshot files of a node.
 pub(super) struct Disk {
@@ -34,9 +43,11 @@ pub(super) struct Disk {
     pub(super) snapshot_lock: Semaphore,
     /// Whether a snapshot file existed at startup.
     pub(super) had_snapshot: bool,
+    /// Whether that file was taken without a majority.
+    pub(super) was_provisional: bool,
     /// Whether a client has ever asked this node for a snapshot.
     was_requested: AtomicBool,
-    is_behind: AtomicBool,
+    lag: Mutex<SnapshotLag>,
     /// The number of unused files at the last count.
     unused: AtomicUsize,
     /// Whether setting the snapshot file aside failed, so that it still has its usual name.
@@ -57,8 +68,13 @@ impl Disk {
             health: DiskHealth::new(storage),
             snapshot_lock: Semaphore::new(1),
             had_snapshot: storage.contains(NAME)?,
+            was_provisional: storage.contains(PROVISIONAL_NAME)?,
             was_requested: storage.contains(KEEP_NAME)?.into(),
-            is_behind: storage.contains(BEHIND_NAME)?.into(),
+            lag: Mutex::new(match storage.read(LAG_NAME)?.as_deref() {
+                None => SnapshotLag::Complete,
+                Some(OUTLIVED) => SnapshotLag::Outlived,
+                Some(_) => SnapshotLag::Behind,
+            }),
             unused: AtomicUsize::new(0),
             is_stuck: AtomicBool::new(false),
             unused_gauge: metrics.cluster.snapshots_unused.clone(),
@@ -87,21 +103,23 @@ impl Disk {
         Ok(())
     }
 
-    /// Returns whether the node has continued to serve after its snapshot.
-    pub(super) fn is_behind(&self) -> bool {
-        self.is_behind.load(Ordering::Relaxed)
+    /// Returns which writes the snapshot may lack.
+    pub(super) fn lag(&self) -> SnapshotLag {
+        *lock(&self.lag)
     }
 
     /// Records that for the next start. The caller holds `snapshot_lock`.
-    pub(super) async fn set_behind(&self, is_behind: bool) {
-        if is_behind == self.is_behind() {
+    pub(super) async fn set_lag(&self, lag: SnapshotLag) {
+        if lag == self.lag() {
             return;
         }
-        let mark = move |storage: &dyn Storage| {
-            if is_behind { storage.write(BEHIND_NAME, &[]) } else { storage.remove(BEHIND_NAME) }
+        let mark = move |storage: &dyn Storage| match lag {
+            SnapshotLag::Complete => storage.remove(LAG_NAME),
+            SnapshotLag::Outlived => storage.write(LAG_NAME, OUTLIVED),
+            SnapshotLag::Behind => storage.write(LAG_NAME, &[]),
         };
         match self.files.run(mark).await {
-            Ok(()) => self.is_behind.store(is_behind, Ordering::Relaxed),
+            Ok(()) => *lock(&self.lag) = lag,
             Err(error) => tracing::warn!(%error, "the snapshot's marker could not be updated"),
         }
     }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::cluster::SnapshotLag;
 use crate::metrics::level;
 use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
 use crate::runtime::tasks::{Executor, Stop};
 use crate::types::{Slot, WallMillis};
 
 use super::NodeState;
+use super::disk::PROVISIONAL_NAME;
 
 /// Bytes that are written to or read from the file in one call.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -136,7 +138,7 @@ impl NodeState {
                 tracing::info!(keys, bytes, ?took, "snapshot written");
                 // Copies that are still those of the previous file are as complete as that was.
                 if !self.shared.has_unproved_copies() {
-                    self.disk.set_behind(!is_final).await;
+                    self.disk.set_lag(self.snapshot_lag(is_final)).await;
                 }
                 Ok(())
             }
@@ -149,11 +151,22 @@ impl NodeState {
         }
     }
 
+    fn snapshot_lag(&self, is_final: bool) -> SnapshotLag {
+        if !is_final {
+            SnapshotLag::Behind
+        } else if self.shared.has_serving_peer() {
+            SnapshotLag::Outlived
+        } else {
+            SnapshotLag::Complete
+        }
+    }
+
     async fn write_snapshot(&self, head: SnapshotHead) -> Result<SnapshotSize, StorageError> {
         if self.shared.snapshot_requests().is_pending() {
             self.disk.record_request().await?;
         }
         let files = &self.disk.files;
+        let was_provisional = self.shared.has_provisional_data();
         let mut writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
         let mut keys = 0;
         let mut waiting = PieceBuffer::default();
@@ -176,8 +189,17 @@ impl NodeState {
         }
         writer = waiting.flush(files, writer).await?;
         let is_kept = self.keeps_snapshots();
-        let commit =
-            files.run(move |_| if is_kept { writer.commit_durably() } else { writer.commit() });
+        let is_provisional = was_provisional || self.shared.has_provisional_data();
+        let commit = files.run(move |storage| {
+            if is_provisional {
+                storage.write(PROVISIONAL_NAME, &[])?;
+            }
+            let bytes = if is_kept { writer.commit_durably() } else { writer.commit() }?;
+            if !is_provisional && storage.contains(PROVISIONAL_NAME)? {
+                storage.remove(PROVISIONAL_NAME)?;
+            }
+            Ok::<_, StorageError>(bytes)
+        });
         Ok(SnapshotSize { keys, bytes: commit.await? })
     }
 

@@ -211,6 +211,7 @@ fn run(
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
     tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
     tasks.spawn_on(control, "library file", Arc::clone(inner).maintain_library_file());
+    tasks.spawn_on(control, "provisional file", Arc::clone(inner).maintain_provisional_file());
     inner.begin_snapshots(control);
     inner.watch_disk(control);
     inner.watch_certificate(control);

@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::cluster::Port;
 use crate::config::StopPolicy;
+use crate::runtime::clock::within;
 use crate::runtime::tasks::lock;
 use crate::types::{Instant, MemberState, Phase};
 
@@ -125,6 +126,9 @@ impl NodeState {
         let deadline = deadline + self.redirect_cluster_clients().await;
         self.close_clients().await;
         let saved = self.save_final_snapshot(awaited + stranded, deadline).await;
+        if within(timeout, self.save_provisional_writes()).await.is_none() {
+            tracing::error!("provisional writes were not stored in time");
+        }
         self.stop_tasks().await;
         saved
     }
@@ -143,7 +147,7 @@ impl NodeState {
             self.update_node_file().await;
             self.save_snapshot().await
         };
-        let cause = match crate::runtime::clock::within(left, saved).await {
+        let cause = match within(left, saved).await {
             Some(Ok(()) | Err(SnapshotError::Disabled | SnapshotError::NotLoaded)) => return Ok(()),
             Some(Err(error)) => error.to_string(),
             None => {

@@ -79,7 +79,7 @@ pub(crate) const MINORITY: &str = "CLUSTERDOWN this node sees only a minority of
 /// The node serves without a majority, and could not repeat the write after a split. Nothing was
 /// executed.
 pub(crate) const NEEDS_MAJORITY: &str = "CLUSTERDOWN this write needs a majority: start the dead \
-    nodes, or give them up with `chickadee forget`";
+    nodes, or give them up with `chickadee forget` (`chickadee form` if no member is listed as dead)";
 /// Options that contradict each other, or are unknown.
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.

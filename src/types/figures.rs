@@ -141,6 +141,8 @@ impl FigureId {
     pub const RECENT_ROLLED_BACK_SLOTS: Self = Self(24);
     /// When the last of them went back, in milliseconds since 1970.
     pub const ROLLED_BACK_AT: Self = Self(25);
+    /// 1 while the node recovers with a snapshot after which only other nodes had served.
+    pub const SNAPSHOT_OUTLIVED: Self = Self(26);
     /// 1 if commands have mostly had to wait for a shard thread in the last seconds.
     pub const OVERLOADED: Self = Self(30);
     /// One more than the tag of the first peer that the node reaches only through a relay.

@@ -182,7 +182,9 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
     // The rules of transactions have scenarios of their own, in `cluster::transaction::tests`.
-    let rules = [&Rule::ALL[..], &[Rule::Receipts]].concat();
+    // `splits` has those of the other rules.
+    let mut rules = [&Rule::ALL[..], &[Rule::Receipts]].concat();
+    rules.retain(|rule| *rule != Rule::HighestTerm);
     let results = in_parallel(&rules, |rule| {
         let spec = |seed| {
             let spec = WorldSpec::from_seed(seed).without(*rule);
@@ -191,7 +193,6 @@ fn a_broken_rule_is_found() {
                 Rule::StaleCommands => spec.with_script(stories::stalls()),
                 Rule::Acks => spec.with_script(stories::isolated_crashes()),
                 Rule::FormerReplicaKeeps => spec.with_script(stories::leave_and_crash()),
-                Rule::HighestTerm => spec.with_script(stories::mute_and_leave()),
                 Rule::Groups => spec.with_script(stories::crashes_with_pairs()),
                 Rule::Receipts => spec.with_script(stories::crashes_of_others()),
                 Rule::SyncIsVerified => spec.with_script(stories::stops_with_deletions()),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use chickadee::Config;
 use chickadee::cluster::fault_injection::{Rule, break_rule};
-use chickadee::config::MinorityPolicy;
-use chickadee::types::{ByteSize, SLOTS};
+use chickadee::config::{MemoryPolicy, MinorityPolicy};
+use chickadee::types::{ByteSize, Db, SLOTS};
 
 use super::stage::Stage;
 use super::{entropy, in_parallel, log, seeds};
@@ -237,6 +237,134 @@ fn flush_after_a_restart(seed: u64) {
     stage.expect(1, "GET own{#}", "minority");
 }
 
+/// Starts three nodes, and lets n0 serve alone: it deletes `page#`, and sets `stock#` and `price#`.
+fn with_provisional_writes(seed: u64) -> Stage {
+    let mut stage = Stage::start(seed, 3, |it| it.cluster.ring_grace = Duration::from_secs(2));
+    stage.expect(2, "MSET page{#} old stock{#} old price{#} old", "OK");
+    stage.cut_off(&[0]);
+    stage.await_takeover(&[0]);
+    assert!(stage.each(0, "DEL page{#}").iter().all(|reply| !reply.starts_with('-')));
+    stage.expect(0, "MSET stock{#} minority price{#} minority", "OK");
+    stage.expect(2, "SET price{#} majority", "OK");
+    stage
+}
+
+fn minority_that_stops_in_order(seed: u64) {
+    for restarts_apart in 0..3 {
+        let mut stage = with_provisional_writes(seed);
+        stage.stop(0);
+        for _ in 0..restarts_apart {
+            stage.restart(0);
+            stage.run_for(Duration::from_secs(8));
+            stage.await_takeover(&[0]);
+            stage.stop(0);
+        }
+        stage.restart(0);
+        if restarts_apart == 2 {
+            stage.run_for(Duration::from_secs(8));
+            stage.await_takeover(&[0]);
+        }
+        stage.heal();
+        stage.settle();
+        stage.expect(2, "GET page{#}", "nil");
+        stage.expect(2, "GET stock{#}", "minority");
+        stage.expect(2, "GET price{#}", "majority");
+    }
+}
+
+fn minority_that_crashes(seed: u64) {
+    let mut stage = with_provisional_writes(seed);
+    stage.run_for(Duration::from_secs(2));
+    stage.crash(0);
+    stage.heal();
+    stage.restart(0);
+    stage.settle();
+    stage.expect(0, "GET price{#}", "majority");
+    stage.expect_verdict("180 writes were dropped");
+}
+
+fn saved_snapshot_of_a_minority(seed: u64) {
+    let mut stage = with_provisional_writes(seed);
+    assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
+    stage.heal();
+    stage.settle();
+    stage.crash(0);
+    stage.restart(0);
+    stage.settle();
+    stage.expect(0, "GET price{#}", "majority");
+}
+
+const fn small_list(config: &mut Config) {
+    short_grace(config);
+    config.memory.limit = ByteSize(64 << 20);
+}
+
+impl Stage {
+    /// Deletes more keys than a `small_list` holds. Returns whether any deletion was refused.
+    fn refuses_beyond_list(&mut self, node: usize) -> bool {
+        let long_key = "k".repeat(40_000);
+        let replies = [0, 1].map(|batch| self.each(node, &format!("DEL {long_key}{batch}#")));
+        replies[1].iter().any(|reply| reply.starts_with("-CLUSTERDOWN"))
+    }
+}
+
+fn full_list_after_a_restart(seed: u64) {
+    let mut stage = Stage::start(seed, 3, small_list);
+    stage.cut_off(&[0]);
+    stage.crash(0);
+    stage.restart(0);
+    stage.run_for(Duration::from_secs(15));
+    stage.await_takeover(&[0]);
+    assert!(stage.refuses_beyond_list(0));
+}
+
+fn full_list_in_a_half(seed: u64) {
+    let mut stage = Stage::start(seed, 2, small_list);
+    stage.expect(0, "MSET page{#} old key{#} old", "OK");
+    stage.cut_off(&[1]);
+    stage.await_takeover(&[1]);
+    assert!(!stage.refuses_beyond_list(1), "one of two nodes survives");
+    stage.expect(1, "DEL page{#}", "1");
+    stage.add_node();
+    stage.cut_off(&[1]);
+    stage.run_for(Duration::from_secs(30));
+    stage.expect(0, "SET key{#} majority", "OK");
+    stage.heal();
+    stage.settle();
+    stage.run_for(Duration::from_secs(10));
+    stage.expect(0, "GET page{#}", "nil");
+    stage.expect(0, "GET key{#}", "majority");
+    stage.expect_verdict("writes were dropped");
+}
+
+fn full_list_in_a_half_that_evicts_nothing(seed: u64) {
+    let mut stage = Stage::start(seed, 2, |config| {
+        small_list(config);
+        config.memory.policy = MemoryPolicy::Refuse;
+    });
+    stage.crash(0);
+    stage.await_takeover(&[1]);
+    assert!(stage.refuses_beyond_list(1));
+}
+
+/// With three copies, the replica that takes over may lack a write that the other one has
+/// acknowledged.
+fn failover_to_a_lagging_replica(seed: u64) {
+    let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+    let primary = stage.node(0);
+    let slots = primary.primary_slots();
+    let slot_of = |key: &String| primary.store().place(Db::default(), key.as_bytes()).slot();
+    let keys = (0..KEYS).map(|key| format!("key{key}")).filter(|key| slots.contains(slot_of(key)));
+    let increments: Vec<String> = keys.map(|key| format!("INCR {key}")).collect();
+    stage.cut_link(0, 1);
+    assert!(stage.run(0, increments.clone()).iter().all(|reply| reply == "1"));
+    stage.crash(0);
+    let replies = stage.run(1, increments);
+    // A replica that has to catch up cannot tell whether a write in flight has run.
+    assert!(replies.iter().all(|it| it == "2" || it.contains("outcome unknown")), "{replies:?}");
+    assert!(replies.iter().any(|it| it == "2"), "{replies:?}");
+}
+
 fn outage_of_the_whole_network(seed: u64) {
     let mut stage = Stage::start(seed, 5, short_grace);
     stage.expect(0, "MSET idle# old key# old", "OK");
@@ -251,10 +379,7 @@ fn outage_of_the_whole_network(seed: u64) {
 }
 
 fn disaster(seed: u64) {
-    let mut stage = Stage::start(seed, 3, |config| {
-        short_grace(config);
-        config.memory.limit = ByteSize(64 << 20);
-    });
+    let mut stage = Stage::start(seed, 3, small_list);
     (0..2).for_each(|node| stage.crash(node));
     stage.await_takeover(&[2]);
     stage.expect(2, "INCR counter#", "1");
@@ -337,6 +462,33 @@ fn a_flush_of_the_loser_removes_only_the_keys_from_before_the_split() {
 }
 
 #[test]
+fn provisional_writes_are_carried_over_after_orderly_restarts() {
+    check(minority_that_stops_in_order);
+}
+
+#[test]
+fn provisional_writes_that_a_crash_has_lost_are_reported() {
+    check(minority_that_crashes);
+}
+
+#[test]
+fn a_snapshot_with_provisional_writes_undoes_nothing_later() {
+    check(saved_snapshot_of_a_minority);
+}
+
+#[test]
+fn a_write_beyond_the_full_list_is_refused_or_leaves_no_older_value() {
+    check(full_list_after_a_restart);
+    check(full_list_in_a_half);
+    check(full_list_in_a_half_that_evicts_nothing);
+}
+
+#[test]
+fn a_new_primary_has_the_writes_that_only_another_replica_got() {
+    check(failover_to_a_lagging_replica);
+}
+
+#[test]
 fn a_split_without_a_majority_loses_no_slot() {
     check(outage_of_the_whole_network);
 }
@@ -349,9 +501,10 @@ fn the_work_of_a_survivor_stays_when_the_others_restart() {
 #[test]
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
-    let missed = in_parallel(&Rule::OF_SPLITS, |rule| {
+    let missed = in_parallel(&[&Rule::OF_SPLITS[..], &[Rule::HighestTerm]].concat(), |rule| {
         let scenario = match rule {
             Rule::WitnessedAcks => short_outage,
+            Rule::HighestTerm => failover_to_a_lagging_replica,
             Rule::MinorityWaits => refusing_minority,
             Rule::MinorityOfCopies => two_of_three_copies_in_the_minority,
             Rule::MissedWritesAreAwaited | Rule::Exclusions => outages_in_a_row,

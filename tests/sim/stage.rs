@@ -1,7 +1,7 @@
 //! A simulated cluster that a test directs step by step.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ type RunningNode = (Arc<ClusterState>, String);
 pub(crate) struct Stage {
     sim: Sim<'static>,
     running: Rc<RefCell<BTreeMap<usize, RunningNode>>>,
+    /// The nodes that are to stop in order.
+    stopping: Rc<RefCell<BTreeSet<usize>>>,
     seed: u64,
     configure: fn(&mut Config),
     nodes: usize,
@@ -49,7 +51,15 @@ impl Stage {
             .udp_capacity(4096)
             .tcp_capacity(4096)
             .build();
-        let mut stage = Self { sim, running: Rc::default(), seed, configure, nodes: 0, clients: 0 };
+        let mut stage = Self {
+            sim,
+            running: Rc::default(),
+            stopping: Rc::default(),
+            seed,
+            configure,
+            nodes: 0,
+            clients: 0,
+        };
         (0..nodes).for_each(|_| stage.add_node());
         stage.settle();
         stage
@@ -59,9 +69,11 @@ impl Stage {
         let Self { seed, configure, nodes: index, .. } = *self;
         self.nodes += 1;
         let running = Rc::clone(&self.running);
+        let stopping = Rc::clone(&self.stopping);
         let storage = MemoryStorage::default();
         self.sim.host(name(index), move || {
             let running = Rc::clone(&running);
+            let stopping = Rc::clone(&stopping);
             let storage = Arc::new(storage.clone());
             async move {
                 let elapsed =
@@ -76,12 +88,15 @@ impl Stage {
                     Seams { net: Net::Simulated, clock, rng, storage, protocols: Protocols::OWN },
                 )
                 .await?;
-                loop {
+                while !stopping.borrow_mut().remove(&index) {
                     let verdict =
                         serde_json::to_value(node.status())?["verdict"]["said"].to_string();
                     running.borrow_mut().insert(index, (Arc::clone(node.cluster()), verdict));
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
+                node.shutdown().await;
+                running.borrow_mut().remove(&index);
+                std::future::pending().await
             }
         });
     }
@@ -98,9 +113,13 @@ impl Stage {
     pub(crate) fn cut_off(&self, side: &[usize]) {
         for other in (0..self.nodes).filter(|node| !side.contains(node)) {
             for node in side {
-                self.sim.partition(name(*node), name(other));
+                self.cut_link(*node, other);
             }
         }
+    }
+
+    pub(crate) fn cut_link(&self, node: usize, other: usize) {
+        self.sim.partition(name(node), name(other));
     }
 
     /// Sets the one-way latency of a node's links to the other nodes.
@@ -119,6 +138,13 @@ impl Stage {
     pub(crate) fn crash(&mut self, node: usize) {
         self.running.borrow_mut().remove(&node);
         self.sim.crash(name(node));
+    }
+
+    /// Stops a node in order.
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.stopping.borrow_mut().insert(node);
+        self.run_until("the node stops", |stage| !stage.running.borrow().contains_key(&node));
+        self.crash(node);
     }
 
     pub(crate) fn restart(&mut self, node: usize) {

@@ -193,7 +193,7 @@ fn a_member_that_cannot_be_called_still_counts_as_reachable() {
 
 /// Lets a node leave while another is mute (its outgoing traffic is dropped), so that one node
 /// remains on each side of the partition.
-pub(crate) fn mute_and_leave() -> Script {
+fn mute_and_leave() -> Script {
     let mute = Fault { after: 381, ..fault(Kind::OneWay { mute: true }, 2, 13_578) };
     strict(&[&[mute, Fault { after: 11_431, ..fault(Kind::Leave, 0, 0) }]])
 }

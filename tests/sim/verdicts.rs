@@ -101,6 +101,27 @@ fn a_return_to_periodic_snapshots_is_reported() {
 }
 
 #[test]
+fn a_return_to_the_snapshot_of_a_stop_is_reported_if_the_other_copy_went_on() {
+    check(|seed| {
+        for crashes in [true, false] {
+            let mut stage = Stage::start(seed, 2, defaults);
+            stage.expect(0, "SET key# old", "OK");
+            stage.stop(1);
+            stage.expect(0, "SET key# new", "OK");
+            if crashes {
+                stage.crash(0);
+            } else {
+                stage.stop(0);
+            }
+            (0..2).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET key#", if crashes { "old" } else { "new" });
+            stage.expect_verdict(if crashes { "went back to a snapshot" } else { "All well" });
+        }
+    });
+}
+
+#[test]
 fn a_slow_node_is_named_until_it_recovers() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, defaults);

@@ -4,7 +4,8 @@
 //! empty slots.
 
 use crate::cluster::view::View;
-use crate::types::{FigureId, NodeId, Phase, SlotSet};
+use crate::peer::wire::message::SlotReport;
+use crate::types::{FigureId, MemberState, NodeId, Phase, SlotSet};
 
 use super::Ownership;
 use super::attempt::ClaimAttempt;
@@ -14,8 +15,20 @@ use super::attempt::ClaimAttempt;
 pub(super) struct Damage {
     /// The slots whose contents no node knows.
     pub(super) lost: SlotSet,
-    /// The slots that go back to a snapshot after which its node had continued to serve.
+    /// The slots that go back to a snapshot after which the cluster had continued to serve.
     pub(super) rolled_back: SlotSet,
+}
+
+/// The nodes that are recovering from a restart, this one included.
+struct Restarts {
+    /// Those with a snapshot.
+    restored: Vec<NodeId>,
+    /// Those without one.
+    emptied: Vec<NodeId>,
+    /// Those whose snapshots do not prove that a slot without entries was empty.
+    behind: Vec<NodeId>,
+    /// Whether the copies in this node's snapshot may lack writes.
+    is_own_behind: bool,
 }
 
 impl Ownership {
@@ -34,23 +47,8 @@ impl Ownership {
         if is_founder {
             return Damage::default();
         }
+        let Restarts { restored, emptied, behind, is_own_behind } = self.restarts(view, &own);
         let restart = self.roles.warm_restart();
-        let own_figures = self.roles.figures.own_figures(&self.roles);
-        let has = |node: NodeId, id: FigureId| {
-            let figure = if node == view.me {
-                own_figures.get(id)
-            } else {
-                self.roles.figures.figure(node, id)
-            };
-            figure.is_some()
-        };
-        let peers = self.roles.reports().peers();
-        let reports = peers.iter().map(|(node, peer)| (*node, &peer.report));
-        let restarted = reports.chain([(view.me, &own)]).filter(|(_, report)| report.kept != 0);
-        let (restored, emptied): (Vec<_>, Vec<_>) =
-            restarted.map(|(node, _)| node).partition(|node| has(*node, FigureId::HAS_SNAPSHOT));
-        let behind: Vec<NodeId> =
-            restored.iter().copied().filter(|it| has(*it, FigureId::SNAPSHOT_BEHIND)).collect();
         let absent = restart.former_members().iter().filter(|it| view.table.get(**it).is_none());
         let absent = absent.count();
         let replicas = usize::from(view.table.facts.replicas);
@@ -66,7 +64,7 @@ impl Ownership {
             }
             let witnesses = || view.replica_set(slot).filter(|it| !emptied.contains(&it.node));
             if header.has_entries() || header.copy.as_of() != 0 {
-                if behind.contains(&view.me) {
+                if is_own_behind {
                     damage.rolled_back.insert(slot);
                 }
             } else if has_all_slots && witnesses().next().is_none() {
@@ -80,5 +78,40 @@ impl Ownership {
             }
         }
         damage
+    }
+
+    fn restarts(&self, view: &View, own: &SlotReport) -> Restarts {
+        let restart = self.roles.warm_restart();
+        let own_figures = self.roles.figures.own_figures(&self.roles);
+        let has = |node: NodeId, id: FigureId| {
+            let figure = if node == view.me {
+                own_figures.get(id)
+            } else {
+                self.roles.figures.figure(node, id)
+            };
+            figure.is_some()
+        };
+        let peers = self.roles.reports().peers();
+        let reports = peers.iter().map(|(node, peer)| (*node, &peer.report));
+        let restarted = reports.chain([(view.me, own)]).filter(|(_, report)| report.kept != 0);
+        let (restored, emptied): (Vec<_>, Vec<_>) =
+            restarted.map(|(node, _)| node).partition(|node| has(*node, FigureId::HAS_SNAPSHOT));
+        let restored_with =
+            |id| restored.iter().copied().filter(|it| has(*it, id)).collect::<Vec<NodeId>>();
+        let mut behind = restored_with(FigureId::SNAPSHOT_BEHIND);
+        // The members that outlived a snapshot have newer ones, unless they have crashed.
+        let is_gone =
+            |node: &NodeId| view.table.get(*node).is_none_or(|it| it.state == MemberState::Dead);
+        let has_crashes = !emptied.is_empty()
+            || !behind.is_empty()
+            || restart.former_members().iter().any(is_gone);
+        let outlived =
+            if has_crashes { restored_with(FigureId::SNAPSHOT_OUTLIVED) } else { Vec::new() };
+        let is_own_behind = behind.contains(&view.me) || outlived.contains(&view.me);
+        // The last node to stop may have been the custodian of a slot, and found it empty.
+        if behind.len() + outlived.len() == restored.len() {
+            behind.clone_from(&restored);
+        }
+        Restarts { restored, emptied, behind, is_own_behind }
     }
 }

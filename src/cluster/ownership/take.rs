@@ -177,6 +177,8 @@ impl Ownership {
                 rolled_back += 1;
             }
         }
+        let promoted = slots.intersection(&self.roles.own_report().in_sync);
+        self.roles.provisional.keep_inherited(&self.context.store, &promoted);
         if rolled_back > 0 {
             self.roles.warm_restart().count_rolled_back(rolled_back);
             tracing::warn!(slots = rolled_back, "slots went back to a snapshot");

@@ -20,9 +20,9 @@ use super::Replication;
 
 impl Replication {
     /// Returns the error that refuses a write before execution, if too few copies are available and
-    /// `cluster.acks_shortfall` forbids writing with fewer, or if a survivor could not list it.
+    /// `cluster.acks_shortfall` forbids writing with fewer, or if it cannot be carried over.
     pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
-        if self.roles.is_survivor() && self.roles.provisional.is_full(&self.context.store) {
+        if self.roles.provisional.refuses_writes(&self.context.store) {
             return Some(errors::NEEDS_MAJORITY);
         }
         if self.context.options.acks_shortfall == AcksShortfall::Accept {

@@ -9,6 +9,7 @@ use crate::runtime::tasks::lock;
 use crate::types::{FigureId, Figures, Instant, NodeId, WallMillis};
 
 use super::Roles;
+use super::warm_restart::SnapshotLag;
 
 /// The latest figures of each member, including this node.
 #[derive(Debug, Default)]
@@ -66,10 +67,12 @@ impl MemberFigures {
             lost: roles.slots_lost() as u64,
             ..own
         };
+        let lag = roles.warm_restart().lag();
         let optional = [
             (FigureId::STARTED_AT, self.started.0),
             (FigureId::HAS_SNAPSHOT, roles.warm_restart().has_snapshot().into()),
-            (FigureId::SNAPSHOT_BEHIND, roles.warm_restart().is_behind().into()),
+            (FigureId::SNAPSHOT_BEHIND, (lag == Some(SnapshotLag::Behind)).into()),
+            (FigureId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
             (FigureId::ROLLED_BACK_SLOTS, roles.warm_restart().rolled_back()),
             (FigureId::CUSTODY_DECLINED, roles.custody_declined_under()),
             (FigureId::RECOVERED_SLOTS, roles.slots_recovered() as u64),

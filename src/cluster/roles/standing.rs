@@ -21,7 +21,11 @@ use crate::membership::service::MemberInfo;
 use crate::peer::wire::split::{ExclusionNotice, Severity};
 use crate::runtime::tasks::lock;
 use crate::types::level::Feature;
-use crate::types::{Generation, Instant, NodeId, Quorum, SlotSet, WallMillis};
+use crate::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum, SlotSet, WallMillis};
+
+/// How long a node that has restarted alone expects its former members. Dead members are remembered
+/// as long.
+const FORMER_MEMBERS_REMEMBERED: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default)]
 pub(super) struct Standing {
@@ -37,6 +41,8 @@ pub(super) struct Standing {
 #[derive(Debug, Default)]
 struct StandingState {
     refuses: bool,
+    /// Whether an operator has declared the members of the earlier run gone for good.
+    has_given_up_former: bool,
     electorate: Electorate,
     /// The start of the last round that found a majority. Earlier exclusions are obsolete.
     confirmed_at: Option<Instant>,
@@ -97,6 +103,10 @@ impl Roles {
     #[inline]
     pub(in crate::cluster) fn is_survivor(&self) -> bool {
         self.standing.is_survivor.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_had_majority(&self) -> bool {
+        lock(&self.standing.state).confirmed_at.is_some()
     }
 
     pub(in crate::cluster) fn is_defeated(&self) -> bool {
@@ -170,9 +180,7 @@ impl Roles {
         }
         state.electorate.adopt(&view.table, attendance, tally, now);
         self.standing.is_survivor.store(quorum == Quorum::Survivors, Ordering::Relaxed);
-        if quorum == Quorum::Majority
-            && (state.confirmed_at.is_some() || !self.has_restarted_apart(view))
-        {
+        if quorum == Quorum::Majority && !self.has_restarted_apart(view, state) {
             self.confirm_majority(state, attendance, start);
         } else {
             if !state.is_notified && attendance.alive_elsewhere.is_empty() {
@@ -184,7 +192,7 @@ impl Roles {
                 }
                 return false;
             }
-            self.serve_provisionally(state, now);
+            self.serve_provisionally(view, state, now);
         }
         state.is_notified = false;
         true
@@ -192,10 +200,22 @@ impl Roles {
 
     /// Returns whether this node has not met most members of its earlier run, which may be serving.
     /// They are no voters, because they may as well have been stopped for good.
-    fn has_restarted_apart(&self, view: &View) -> bool {
+    fn has_restarted_apart(&self, view: &View, state: &StandingState) -> bool {
         let former = self.warm_restart.former_members();
-        former.iter().filter(|node| view.table.get(**node).is_none()).count()
-            > view.table.members.len()
+        state.confirmed_at.is_none()
+            && !state.has_given_up_former
+            && !self.warm_restart.has_run_for(FORMER_MEMBERS_REMEMBERED, self.context.clock.now())
+            && former.iter().filter(|node| view.table.get(**node).is_none()).count()
+                > view.table.members.len()
+    }
+
+    /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
+    pub(in crate::cluster) fn give_up_former_members(&self) -> bool {
+        let mut state = lock(&self.standing.state);
+        let was_apart = self.has_restarted_apart(&self.context.view(), &state);
+        state.has_given_up_former = true;
+        self.request_round();
+        was_apart
     }
 
     fn confirm_majority(
@@ -225,7 +245,7 @@ impl Roles {
         }
     }
 
-    fn serve_provisionally(&self, state: &mut StandingState, now: Instant) {
+    fn serve_provisionally(&self, view: &View, state: &mut StandingState, now: Instant) {
         self.standing.is_outvoted.store(false, Ordering::Relaxed);
         // A node that has restarted apart has had no majority yet, and knows none of its members.
         let is_first = state.confirmed_at.is_none() && state.outage.is_none();
@@ -234,8 +254,14 @@ impl Roles {
             state.outage = Some(Outage { members, slots_lost_before: self.slots_lost() });
         }
         if Feature::Exclusions.is_at(self.context.level()) {
-            self.provisional
-                .open(&self.context.store, self.clock_before(state.electorate.age(now)));
+            // A stopped member may return on the other side, and give that a majority.
+            let is_stopped = |it: &MemberInfo| {
+                it.identity.phase == Phase::Paused && it.state != MemberState::Left
+            };
+            let is_exact_half = state.electorate.last().quorum == Quorum::Half
+                && !view.table.members.iter().any(is_stopped);
+            let noticed_clock = self.clock_before(state.electorate.age(now));
+            self.provisional.open(&self.context.store, noticed_clock, is_exact_half);
         }
     }
 

@@ -32,6 +32,18 @@ enum OutdatedState {
     Accepted,
 }
 
+/// The writes that a snapshot may lack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SnapshotLag {
+    /// None: its node was the last to stop.
+    #[default]
+    Complete,
+    /// Those of the other members, which continued to serve after its node had stopped.
+    Outlived,
+    /// Those of its own node, which continued to serve.
+    Behind,
+}
+
 /// The age of this node's unconfirmed copies, and the members that may have newer ones.
 #[derive(Debug)]
 pub(in crate::cluster) struct WarmRestart {
@@ -51,8 +63,9 @@ pub(in crate::cluster) struct WarmRestart {
     clock_was_ahead: AtomicBool,
     /// Whether at least a part of a snapshot was loaded, and not rejected.
     is_restored: AtomicBool,
-    /// Whether this node had continued to serve after that snapshot.
-    is_behind: AtomicBool,
+    lag: Mutex<SnapshotLag>,
+    /// Whether the snapshot was taken without a majority.
+    is_provisional: AtomicBool,
     /// The slots that this node has promoted from such snapshots.
     rolled_back: AtomicU64,
 }
@@ -69,7 +82,8 @@ impl WarmRestart {
             started,
             clock_was_ahead: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
-            is_behind: AtomicBool::new(false),
+            lag: Mutex::default(),
+            is_provisional: AtomicBool::new(false),
             rolled_back: AtomicU64::new(0),
         }
     }
@@ -113,12 +127,17 @@ impl WarmRestart {
         self.is_restored.store(true, Ordering::SeqCst);
     }
 
-    pub(in crate::cluster) fn note_behind(&self) {
-        self.is_behind.store(true, Ordering::SeqCst);
+    pub(in crate::cluster) fn note_lag(&self, lag: SnapshotLag) {
+        *lock(&self.lag) = lag;
     }
 
-    pub(super) fn is_behind(&self) -> bool {
-        self.has_snapshot() && self.is_behind.load(Ordering::SeqCst)
+    pub(in crate::cluster) fn note_provisional(&self) {
+        self.is_provisional.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns the lag of the snapshot with which this node recovers, if it has one.
+    pub(super) fn lag(&self) -> Option<SnapshotLag> {
+        self.has_snapshot().then(|| *lock(&self.lag))
     }
 
     pub(in crate::cluster) fn count_rolled_back(&self, slots: usize) {
@@ -196,15 +215,40 @@ impl Roles {
         }
     }
 
+    /// Returns whether the store may have writes that were acknowledged without a majority.
+    pub(in crate::cluster) fn has_provisional_data(&self) -> bool {
+        self.provisional.is_open() || self.has_provisional_snapshot()
+    }
+
+    fn has_provisional_snapshot(&self) -> bool {
+        self.warm_restart.is_provisional.load(Ordering::SeqCst) && self.has_unproved_copies()
+    }
+
+    /// Drops the copies of `slots` from a snapshot that was taken without a majority, before they
+    /// are synced. Their versions and floors could beat those of the primary.
+    pub(in crate::cluster) fn drop_provisional_copies(&self, slots: &SlotSet) {
+        if !self.has_provisional_snapshot() {
+            return;
+        }
+        for slot in slots.iter() {
+            let mut shard = self.context.store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            if copy.as_of() != 0 && !copy.is_in_sync() && !copy.is_stale() {
+                self.drop_copy(&mut shard, slot);
+            }
+        }
+    }
+
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub(in crate::cluster) fn note_restart(&self, last_write: u64) {
         self.warm_restart.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
     }
 
-    /// Returns the former members while this node has unconfirmed copies. The node file must keep
-    /// them, because the node has to wait for them again after another restart.
+    /// Returns the former members while this node has unconfirmed copies, or has had no majority.
+    /// The node file must keep them, because the node has to expect them after another restart too.
     pub(in crate::cluster) fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        if self.has_unproved_copies() { self.warm_restart.former.clone() } else { BTreeSet::new() }
+        let expects_them = self.has_unproved_copies() || !self.has_had_majority();
+        if expects_them { self.warm_restart.former.clone() } else { BTreeSet::new() }
     }
 
     /// Returns whether this node has copies from a snapshot that are not in sync yet.

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{Loaded, OutdatedSnapshot, SnapshotFate, UNKNOWN_CLOCK};
+use crate::cluster::{Loaded, OutdatedSnapshot, SnapshotFate, SnapshotLag, UNKNOWN_CLOCK};
 use crate::hlc;
 use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
 use crate::runtime::tasks::Executor;
@@ -127,8 +127,9 @@ impl NodeState {
 
     async fn load_own(&self, reader: SnapshotReader, last_write: u64) {
         let head = reader.head;
-        if self.disk.is_behind() {
-            self.shared.note_snapshot_behind();
+        self.shared.note_snapshot_lag(self.disk.lag());
+        if self.disk.was_provisional {
+            self.shared.note_snapshot_provisional();
         }
         let began = self.clock.now();
         let outdated = self.as_outdated(head, last_write);
@@ -175,7 +176,7 @@ impl NodeState {
             self.show_snapshot(head);
             tracing::warn!(reason = REASON_SUPERSEDED, "snapshot is kept, but was not used");
             let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
-            self.disk.set_behind(true).await;
+            self.disk.set_lag(SnapshotLag::Behind).await;
         } else {
             self.disk.set_aside_superseded(REASON_SUPERSEDED).await;
         }
@@ -253,7 +254,7 @@ impl NodeState {
             return;
         }
         if self.keeps_snapshots() {
-            self.disk.set_behind(true).await;
+            self.disk.set_lag(SnapshotLag::Behind).await;
         } else {
             self.disk.discard().await;
         }

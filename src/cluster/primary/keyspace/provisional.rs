@@ -15,7 +15,6 @@ impl SlotKeyspace<'_> {
 
     #[cold]
     fn list_provisional(&mut self, name: &[u8]) {
-        let roles = &self.primary.roles;
         let is_unconditional = matches!(
             self.command,
             Id::Set
@@ -27,11 +26,9 @@ impl SlotKeyspace<'_> {
                 | Id::Unlink
                 | Id::GetDel
         );
-        // A survivor refuses further operations when the list is full, so it can finish this one.
-        let fits = roles.is_survivor() || !roles.provisional.is_full(&self.primary.context.store);
-        if is_unconditional && fits && self.shortage.is_none() {
-            roles.provisional.list(self.slot, self.db, name);
-            self.is_listed = true;
+        if is_unconditional && self.shortage.is_none() {
+            let store = &self.primary.context.store;
+            self.is_listed = self.primary.roles.provisional.list(store, self.slot, self.db, name);
         }
     }
 

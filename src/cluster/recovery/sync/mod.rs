@@ -472,6 +472,7 @@ impl Recovery {
 
     /// Describes this node's existing copies of the slots that it requests.
     fn existing_copies(&self, slots: &SlotSet) -> BTreeMap<Slot, ExistingCopy> {
+        self.roles.drop_provisional_copies(slots);
         let synced = self.context.store.slots_where(SlotHeader::has_entries).intersection(slots);
         let had = synced.iter().filter_map(|slot| {
             let may_try = self.roles.syncs().may_try(slot);

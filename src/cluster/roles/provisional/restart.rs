@@ -1,0 +1,127 @@
+//! Keeps the provisional writes over a restart: the whole journal at an orderly stop, and their
+//! number for the case of a crash.
+//!
+//! The next run *inherits* them, and learns their fate slot by slot. If it promotes its own copy,
+//! no other node has served the slot. Otherwise that copy is replaced, as after a defeat.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::context::NodeContext;
+use crate::peer::wire::split::CarriedWrite;
+use crate::runtime::tasks::lock;
+use crate::store::Store;
+use crate::types::{Slot, SlotSet};
+
+use super::{CarryPurpose, PendingCarry, ProvisionalWrites};
+
+/// Provisional writes that no longer depend on the store. This is a stored format.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct SavedJournal {
+    pub(super) writes: Vec<PendingCarry>,
+    /// The number of writes that cannot be carried over.
+    pub(super) other_writes: BTreeMap<Slot, u64>,
+}
+
+impl SavedJournal {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.other_writes.is_empty()
+    }
+
+    fn count(&mut self, slot: Slot, writes: u64) {
+        let count = self.other_writes.entry(slot).or_default();
+        *count = count.saturating_add(writes);
+    }
+
+    fn extract(&mut self, slots: &SlotSet) -> Self {
+        Self {
+            writes: self.writes.extract_if(.., |it| slots.contains(it.slot)).collect(),
+            other_writes: self.other_writes.extract_if(.., |it, _| slots.contains(*it)).collect(),
+        }
+    }
+}
+
+impl ProvisionalWrites {
+    /// Returns a number that changes whenever [`Self::summary`] may.
+    pub(in crate::cluster) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of provisional writes in each slot, without their keys.
+    pub(in crate::cluster) fn summary(&self) -> SavedJournal {
+        let inherited = lock(&self.inherited);
+        let mut summary =
+            SavedJournal { writes: Vec::new(), other_writes: inherited.other_writes.clone() };
+        inherited.writes.iter().for_each(|write| summary.count(write.slot, 1));
+        drop(inherited);
+        for (slot, listed) in &lock(&self.journal).slots {
+            let count = listed.keys.len() + listed.flushes.len();
+            summary.count(*slot, count as u64 + listed.other_writes);
+        }
+        summary
+    }
+
+    /// Removes and returns all provisional writes, because the node stops.
+    pub(in crate::cluster) fn take_all(&self, store: &Store) -> SavedJournal {
+        let mut all = self.take(store, &SlotSet::full(), CarryPurpose::Repeat);
+        let inherited = std::mem::take(&mut *lock(&self.inherited));
+        // Writes are sent from the end, and the later of two on one key must arrive first.
+        all.writes.splice(..0, self.take_outbox().into_iter().chain(inherited.writes));
+        inherited.other_writes.into_iter().for_each(|(slot, writes)| all.count(slot, writes));
+        all
+    }
+
+    pub(in crate::cluster) fn inherit(&self, saved: SavedJournal) {
+        *lock(&self.inherited) = saved;
+    }
+
+    /// Keeps the inherited writes of slots whose copies this node has promoted. They remain
+    /// provisional while it lacks a majority.
+    pub(in crate::cluster) fn keep_inherited(&self, store: &Store, slots: &SlotSet) {
+        let kept = lock(&self.inherited).extract(slots);
+        if !kept.is_empty() {
+            self.revision.fetch_add(1, Ordering::Release);
+        }
+        if !self.is_open() {
+            return;
+        }
+        for (slot, writes) in kept.other_writes {
+            self.update(slot, |journal| journal.other_writes += writes);
+        }
+        for PendingCarry { slot, write, purpose } in kept.writes {
+            let split_clock = match write {
+                CarriedWrite::Key(key) => {
+                    self.list(store, slot, key.db, &key.name);
+                    key.split_clock
+                }
+                CarriedWrite::Flush(flush) => {
+                    match flush.db.filter(|_| purpose == CarryPurpose::Invalidate) {
+                        Some(db) => self.update(slot, |it| it.overflows.extend([db])),
+                        None => self.list_flush(slot, flush.db),
+                    }
+                    flush.split_clock
+                }
+            };
+            self.update(slot, |journal| {
+                let earlier = journal.earlier_split.get_or_insert(split_clock);
+                *earlier = split_clock.min(*earlier);
+            });
+        }
+    }
+
+    /// Settles the remaining inherited writes, once this node has synced its slots from others.
+    pub(in crate::cluster) fn settle_inherited(&self, context: &NodeContext) {
+        if lock(&self.inherited).is_empty() {
+            return;
+        }
+        if self.is_open() {
+            // The others are on this node's side of the split.
+            return self.keep_inherited(&context.store, &SlotSet::full());
+        }
+        let inherited = std::mem::take(&mut *lock(&self.inherited));
+        self.revision.fetch_add(1, Ordering::Release);
+        self.send(context, inherited);
+    }
+}
