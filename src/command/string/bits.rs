@@ -163,11 +163,12 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([operation, target], sources) = call.first()?;
     refuse_repeats(sources)?;
     let operation = operation.to_ascii_lowercase();
-    let combine: fn(u8, u8) -> u8 = match operation.as_slice() {
-        b"and" => |a, b| a & b,
-        b"or" => |a, b| a | b,
-        b"xor" => |a, b| a ^ b,
-        b"not" if sources.len() == 1 => |a, _| a,
+    // A call covers a whole string, so that the loop over its bytes is vectorized.
+    let combine: fn(&mut Vec<u8>, &[u8]) = match operation.as_slice() {
+        b"and" => |result, value| fold_bytes(result, value, |a, b| a & b),
+        b"or" => |result, value| fold_bytes(result, value, |a, b| a | b),
+        b"xor" => |result, value| fold_bytes(result, value, |a, b| a ^ b),
+        b"not" if sources.len() == 1 => |_, _| {},
         b"not" => {
             let text = "ERR BITOP NOT must be called with a single source key.";
             return Err(CommandError::Refused(text));
@@ -180,10 +181,9 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
         result = Some(match result {
             None if operation == b"not" => value.iter().map(|byte| !byte).collect(),
             None => value.to_vec(),
-            Some(result) => {
-                let length = result.len().max(value.len());
-                let byte = |bytes: &[u8], at| bytes.get(at).copied().unwrap_or(0);
-                (0..length).map(|at| combine(byte(&result, at), byte(value, at))).collect()
+            Some(mut result) => {
+                combine(&mut result, value);
+                result
             }
         });
     }
@@ -191,6 +191,18 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     replace(call, target, &result)?;
     call.reply.count(result.len());
     Ok(())
+}
+
+/// Combines `result` with `value` byte by byte. The shorter of the two is padded with zeros.
+fn fold_bytes(result: &mut Vec<u8>, value: &[u8], combine: impl Fn(u8, u8) -> u8) {
+    result.resize(result.len().max(value.len()), 0);
+    let (common, rest) = result.split_at_mut(value.len());
+    for (byte, other) in common.iter_mut().zip(value) {
+        *byte = combine(*byte, *other);
+    }
+    for byte in rest {
+        *byte = combine(*byte, 0);
+    }
 }
 
 /// Replaces the value of a key with a string, or removes the key if the string is empty.
