@@ -18,7 +18,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
-use crate::support::pipeline::{Model, Step};
+use crate::support::pipeline::{Model, NO_SUCH_KEY, Step};
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
 use crate::support::{Cluster, Node, free_port, now, wait_for};
 
@@ -80,9 +80,11 @@ fn commands_of_one_connection_run_in_their_order() {
                 for _queued in 1..step.replies() {
                     assert!(!client.receive().unwrap().is_error(), "{step:?}");
                 }
-                let reply = client.receive().unwrap();
-                assert!(!reply.is_error(), "{reply:?} to {step:?}");
-                let checked = model.check(step, Some(&reply.into()));
+                let reply = client.receive().unwrap().into();
+                let has_failed =
+                    matches!(&reply, chickadee::Reply::Error(text) if text != NO_SUCH_KEY);
+                assert!(!has_failed, "{reply:?} to {step:?}");
+                let checked = model.check(step, Some(&reply));
                 assert_eq!(checked, Ok(()), "of {nodes} nodes, round {round}: {steps:?}");
             }
         }

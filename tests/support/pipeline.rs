@@ -11,6 +11,9 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
+/// The reply to `RENAME` of a missing key. It is a result, and not a failure.
+pub(crate) const NO_SUCH_KEY: &[u8] = b"ERR no such key";
+
 /// A command of a pipeline. Keys are numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -21,6 +24,11 @@ pub(crate) enum Step {
     Del(Vec<usize>),
     Mset(Vec<(usize, String)>),
     Mget(Vec<usize>),
+    /// `COPY` with `REPLACE`, from the first key to the second.
+    Copy(usize, usize),
+    Rename(usize, usize),
+    /// A script that runs one command, and declares only this many of its keys.
+    Script(Box<Self>, usize),
     /// `MULTI`, the steps, `EXEC`.
     Transaction(Vec<Self>),
 }
@@ -55,6 +63,14 @@ impl Step {
     }
 
     fn draw_one(rng: &mut StdRng, keys: usize, number: usize, long: usize) -> Self {
+        let command = Self::draw_command(rng, keys, number, long);
+        if rng.random_ratio(1, 16) {
+            return Self::Script(Box::new(command), rng.random_range(0..3));
+        }
+        command
+    }
+
+    fn draw_command(rng: &mut StdRng, keys: usize, number: usize, long: usize) -> Self {
         let filling = if rng.random_ratio(1, 12) { long } else { 0 };
         let value = format!("{number}.{}", "x".repeat(filling));
         let some = |rng: &mut StdRng| -> Vec<usize> {
@@ -63,7 +79,8 @@ impl Step {
             all.sample(rng, count).copied().collect()
         };
         let key = rng.random_range(0..keys);
-        match rng.random_range(0..9) {
+        let other = (key + rng.random_range(1..keys)) % keys;
+        match rng.random_range(0..10) {
             0 | 1 => Self::Get(key),
             2 | 3 => Self::Set(key, value),
             4 => Self::Append(key, format!("+{number}")),
@@ -72,7 +89,22 @@ impl Step {
             7 => Self::Mset(
                 some(rng).into_iter().map(|key| (key, format!("{value}:{key}"))).collect(),
             ),
-            _ => Self::Mget(some(rng)),
+            8 => Self::Mget(some(rng)),
+            _ if rng.random() => Self::Copy(key, other),
+            _ => Self::Rename(key, other),
+        }
+    }
+
+    /// Returns the keys of a command.
+    fn keys(&self) -> Vec<usize> {
+        match self {
+            Self::Get(key) | Self::Set(key, _) | Self::Append(key, _) | Self::GetSet(key, _) => {
+                vec![*key]
+            }
+            Self::Del(keys) | Self::Mget(keys) => keys.clone(),
+            Self::Mset(pairs) => pairs.iter().map(|(key, _)| *key).collect(),
+            Self::Copy(from, to) | Self::Rename(from, to) => vec![*from, *to],
+            Self::Script(..) | Self::Transaction(_) => unreachable!("not a command"),
         }
     }
 }
@@ -91,13 +123,28 @@ impl Model {
 
     /// Encodes a step as RESP.
     pub(crate) fn request(&self, step: &Step) -> Vec<u8> {
+        if let Step::Transaction(steps) = step {
+            let steps: Vec<_> = steps.iter().flat_map(|step| self.request(step)).collect();
+            return [b"MULTI\r\n", &*steps, b"EXEC\r\n"].concat();
+        }
+        let args = self.args(step);
+        let bulks: Vec<String> =
+            args.iter().map(|arg| format!("${}\r\n{arg}\r\n", arg.len())).collect();
+        format!("*{}\r\n{}", args.len(), bulks.concat()).into_bytes()
+    }
+
+    fn args(&self, step: &Step) -> Vec<String> {
         let name = |key: &usize| format!("{}:{key}", self.name);
         let with = |command: &str, rest: Vec<String>| [vec![command.to_owned()], rest].concat();
-        let args = match step {
-            Step::Transaction(steps) => {
-                let steps: Vec<_> = steps.iter().flat_map(|step| self.request(step)).collect();
-                return [b"MULTI\r\n", &*steps, b"EXEC\r\n"].concat();
+        match step {
+            Step::Transaction(_) => unreachable!("a transaction is several requests"),
+            Step::Script(command, declared) => {
+                let keys: Vec<_> = command.keys().iter().take(*declared).map(name).collect();
+                let head = vec!["return redis.pcall(unpack(ARGV))".into(), keys.len().to_string()];
+                with("EVAL", [head, keys, self.args(command)].concat())
             }
+            Step::Copy(from, to) => with("COPY", vec![name(from), name(to), "REPLACE".into()]),
+            Step::Rename(from, to) => with("RENAME", vec![name(from), name(to)]),
             Step::Get(key) => with("GET", vec![name(key)]),
             Step::Set(key, value) => with("SET", vec![name(key), value.clone()]),
             Step::Append(key, value) => with("APPEND", vec![name(key), value.clone()]),
@@ -108,10 +155,7 @@ impl Model {
                 "MSET",
                 pairs.iter().flat_map(|(key, value)| [name(key), value.clone()]).collect(),
             ),
-        };
-        let bulks: Vec<String> =
-            args.iter().map(|arg| format!("${}\r\n{arg}\r\n", arg.len())).collect();
-        format!("*{}\r\n{}", args.len(), bulks.concat()).into_bytes()
+        }
     }
 
     /// Checks the reply to the next step and updates the model. `reply` is `None` if the connection
@@ -119,7 +163,7 @@ impl Model {
     pub(crate) fn check(&mut self, step: &Step, reply: Option<&Reply>) -> Result<(), String> {
         let failure = match reply {
             None => Some(true),
-            Some(Reply::Error(text)) => Some(!certainly_not_run(text)),
+            Some(Reply::Error(text)) if text != NO_SUCH_KEY => Some(!certainly_not_run(text)),
             Some(_) => None,
         };
         if let Some(perhaps) = failure {
@@ -138,6 +182,9 @@ impl Model {
                 }
                 _ => false,
             },
+            Step::Script(command, _) => return self.check(command, Some(reply)),
+            Step::Copy(from, to) => self.check_copy(*from, *to, reply),
+            Step::Rename(from, to) => self.check_rename(*from, *to, reply),
             Step::Get(key) => self.read(*key, reply),
             Step::Set(key, value) => {
                 self.set(*key, Some(value));
@@ -152,18 +199,7 @@ impl Model {
                 let Reply::Integer(length) = *reply else { return wrong(&before) };
                 self.unsure.contains(key) || self.append(*key, more, length)
             }
-            Step::Del(keys) => {
-                let mut least = 0;
-                let mut most = 0;
-                for key in keys {
-                    let values = self.of(*key);
-                    let unsure = self.unsure.contains(key);
-                    least += i64::from(!unsure && !values.contains(&None));
-                    most += i64::from(unsure || values.iter().any(Option::is_some));
-                    self.set(*key, None);
-                }
-                matches!(reply, Reply::Integer(count) if (least..=most).contains(count))
-            }
+            Step::Del(keys) => self.check_del(keys, reply),
             Step::Mset(pairs) => {
                 for (key, value) in pairs {
                     self.set(*key, Some(value));
@@ -190,6 +226,45 @@ impl Model {
         right
     }
 
+    fn check_del(&mut self, keys: &[usize], reply: &Reply) -> bool {
+        let mut least = 0;
+        let mut most = 0;
+        for key in keys {
+            let values = self.of(*key);
+            let unsure = self.unsure.contains(key);
+            least += i64::from(!unsure && !values.contains(&None));
+            most += i64::from(unsure || values.iter().any(Option::is_some));
+            self.set(*key, None);
+        }
+        matches!(reply, Reply::Integer(count) if (least..=most).contains(count))
+    }
+
+    fn check_copy(&mut self, from: usize, to: usize, reply: &Reply) -> bool {
+        match reply {
+            Reply::Integer(0) => self.read(from, &Reply::Null),
+            _ => *reply == Reply::Integer(1) && self.copy(from, to),
+        }
+    }
+
+    fn check_rename(&mut self, from: usize, to: usize, reply: &Reply) -> bool {
+        if matches!(reply, Reply::Error(_)) {
+            return self.read(from, &Reply::Null);
+        }
+        let right = self.copy(from, to);
+        self.set(from, None);
+        right && is_ok(reply)
+    }
+
+    /// Gives `to` the value of `from`, and returns whether `from` may have one.
+    fn copy(&mut self, from: usize, to: usize) -> bool {
+        let values: BTreeSet<_> = self.of(from).into_iter().flatten().map(Some).collect();
+        let right = self.unsure.contains(&from) || !values.is_empty();
+        self.unsure.remove(&to);
+        self.unsure.extend(self.unsure.contains(&from).then_some(to));
+        self.possible.insert(to, values);
+        right
+    }
+
     fn of(&self, key: usize) -> BTreeSet<Option<String>> {
         self.possible.get(&key).cloned().unwrap_or_else(|| BTreeSet::from([None]))
     }
@@ -210,15 +285,29 @@ impl Model {
         self.unsure.contains(&key) || self.of(key).contains(&value)
     }
 
-    /// Records a failed step. If `perhaps` is set, it may have run anyway. A step on several keys
-    /// may have run in part in either case.
+    /// Records a failed step. If `perhaps` is set, it may have run anyway. `DEL` and `MSET` may
+    /// have run in part in either case.
     fn fail(&mut self, step: &Step, perhaps: bool) {
         let news: Vec<(usize, Option<String>)> = match step {
             Step::Transaction(steps) => {
                 return steps.iter().for_each(|step| self.fail(step, perhaps));
             }
+            Step::Script(command, _) => return self.fail(command, perhaps),
             Step::Get(_) | Step::Mget(_) => Vec::new(),
-            Step::Append(..) | Step::Set(..) | Step::GetSet(..) if !perhaps => Vec::new(),
+            Step::Append(..)
+            | Step::Set(..)
+            | Step::GetSet(..)
+            | Step::Copy(..)
+            | Step::Rename(..)
+                if !perhaps =>
+            {
+                Vec::new()
+            }
+            Step::Copy(from, to) | Step::Rename(from, to) => {
+                self.unsure.extend(self.unsure.contains(from).then_some(*to));
+                let copies = self.of(*from).into_iter().flatten().map(|value| (*to, Some(value)));
+                copies.chain(matches!(step, Step::Rename(..)).then_some((*from, None))).collect()
+            }
             Step::Set(key, value) | Step::GetSet(key, value) => vec![(*key, Some(value.clone()))],
             Step::Append(key, more) => {
                 let longer = |value: Option<String>| (*key, Some(appended(value.as_ref(), more)));
