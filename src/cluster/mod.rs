@@ -84,8 +84,8 @@ pub(crate) use crate::store::KeyPlace;
 #[expect(deprecated, reason = "the aliases stay public")]
 pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
-pub(crate) use call::backlog::moves_between_slots;
 pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBundle};
+pub(crate) use call::class::RequestClass;
 pub(crate) use call::ordering::ReadScope;
 pub use call::ordering::{CommandOrder, LockWait};
 pub use call::plan::Port;

@@ -21,7 +21,7 @@ use crate::types::{
 
 pub(crate) use crate::cluster::{
     Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, ReadScope,
-    ReplySink, SentBundle, moves_between_slots,
+    ReplySink, RequestClass, SentBundle,
 };
 pub use crate::cluster::{
     CommandCall, OperationContext, OperationReply, Port, Queued, RemoteClients, ReplyDetails,

@@ -83,6 +83,28 @@ fn pipelined_moves_between_slots_commit_in_groups_and_in_order() {
 }
 
 #[test]
+fn pipelined_commands_over_two_slots_commit_in_groups() {
+    let cluster = cluster();
+    let grouped = || cluster.nodes[0].metric("chickadee_transactions_grouped_total", "");
+    let mut client = cluster.client(0);
+    let push = format!("rpush|b{}", "|x".repeat(100));
+    let popped = Reply::Array(Some(vec![bulk("b"), Reply::Array(Some(vec![bulk("x")]))]));
+    for (setup, pair, reply) in [
+        ("set|a|1", "rename|a|b;rename|b|a", ok()),
+        (&*push, "lmpop|2|a|b|left;lmpop|2|a|b|right", popped),
+        ("set|a|1", "copy|a|b|replace;copy|b|a|replace", Reply::Int(1)),
+        ("sadd|a|1|2", "sunionstore|b|a;sunionstore|a|b", Reply::Int(2)),
+    ] {
+        client.pipeline(&commands(&format!("del|a|b;{setup}")));
+        let before = grouped();
+        assert_eq!(client.pipeline(&commands(&[pair; 50].join(";"))), vec![reply; 100], "{pair}");
+        // The last command of a batch may be left to run alone.
+        let count = grouped() - before;
+        assert!(count >= 90.0, "only {count} were grouped of {pair}");
+    }
+}
+
+#[test]
 fn a_watch_sees_the_earlier_writes_of_its_group() {
     let cluster = cluster();
     contend(&cluster, |client, _| {

@@ -1,5 +1,5 @@
-//! The *backlog* of a connection: a script, an `EXEC`, a message or a move between slots in
-//! flight, and the requests that are pipelined behind it.
+//! The *backlog* of a connection: a program or a message in flight, and the requests that are
+//! pipelined behind it.
 //!
 //! A script may use any key, so each request waits for its turn. A waiting request may *offer* its
 //! program. The first request can then run the offers as a group, and hand out their replies. The
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-use crate::command::{CommandSpec, Id};
 use crate::peer::wire::operation::OperationReply;
 use crate::runtime::tasks::lock;
 
+use super::class::RequestClass;
 use super::plan::KeySpan;
 use super::program::Program;
 
@@ -24,28 +24,6 @@ const GROUP_ROUND_TRIPS: usize = 7;
 const ONE_SLOT_ROUND_TRIPS: usize = 20;
 /// The number of requests that run one by one after a group has failed.
 const BACKOFF_REQUESTS: usize = 16;
-
-/// Returns whether a command moves an element to another slot. Workers pipeline such moves on the
-/// same keys, and each would take the round trips of a transaction outside a group.
-#[inline]
-pub(crate) fn moves_between_slots<'a>(
-    row: &CommandSpec,
-    args: impl Iterator<Item = &'a [u8]>,
-) -> bool {
-    matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove)
-        && KeySpan::Unbound.with_keys(args.skip(1).take(2)) == KeySpan::ManySlots
-}
-
-/// The kind of a request, which decides what may be in flight with it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum RequestKind {
-    /// A command on the keys that it names. The command order covers consecutive ones.
-    Command,
-    /// A small message. The lanes keep consecutive ones in order.
-    Message,
-    /// Anything else. It is in flight alone.
-    Exclusive,
-}
 
 /// A program that may run in a group.
 #[derive(Debug)]
@@ -82,7 +60,7 @@ struct State {
 
 #[derive(Debug)]
 struct Entry {
-    kind: RequestKind,
+    class: RequestClass,
     offer: Option<Offer>,
     reply: Option<OperationReply>,
     has_started: bool,
@@ -107,7 +85,8 @@ impl State {
     fn overlaps(&self, index: usize) -> bool {
         index > 0
             && self.entries.get(index).is_some_and(|entry| {
-                entry.kind != RequestKind::Exclusive && entry.kind == self.entries[index - 1].kind
+                matches!(entry.class, RequestClass::Command | RequestClass::Message)
+                    && entry.class == self.entries[index - 1].class
             })
     }
 }
@@ -124,10 +103,10 @@ impl Backlog {
     }
 
     /// Appends a request, and returns its number.
-    pub(in crate::cluster) fn push(&self, kind: RequestKind) -> usize {
+    pub(in crate::cluster) fn push(&self, class: RequestClass) -> usize {
         let mut state = lock(&self.state);
         let entry = Entry {
-            kind,
+            class,
             offer: None,
             reply: None,
             has_started: false,

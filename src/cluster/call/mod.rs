@@ -2,6 +2,7 @@
 
 pub(super) mod backlog;
 pub(super) mod bundle;
+pub(super) mod class;
 pub(super) mod hazard;
 pub(super) mod identity;
 pub(super) mod operation;

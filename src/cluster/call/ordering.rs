@@ -205,8 +205,8 @@ impl CommandOrder {
         self.open.load(Ordering::Acquire)
     }
 
-    /// Returns whether a script, an `EXEC` or a message is in flight, and new commands on keys
-    /// would be queued behind it.
+    /// Returns whether a program or a message is in flight, and new commands on keys would be
+    /// queued behind it.
     #[inline]
     pub(crate) fn has_backlog(&self) -> bool {
         self.backlog.is_open()

@@ -3,6 +3,8 @@
 //! The decision depends only on the program's keys, the client's port and the cluster level.
 //! `dispatch::start` carries it out.
 
+use crate::command::CommandSpec;
+use crate::command::table::parse::{keys, reads_other_keys};
 use crate::ring::slot_of;
 use crate::types::Slot;
 use crate::types::level::Feature;
@@ -28,6 +30,16 @@ pub(in crate::cluster) enum KeySpan {
 }
 
 impl KeySpan {
+    /// Returns the span of a single command.
+    pub(in crate::cluster) fn of_command(row: &CommandSpec, args: &[&[u8]]) -> Self {
+        match Self::Unbound.with_keys(keys(row, args)) {
+            // Without keys any slot will do: the command's handler reports the bad arguments.
+            Self::Unbound => Self::OneSlot(slot_of(b"")),
+            span if reads_other_keys(row, args) => span.with_patterns(),
+            span => span,
+        }
+    }
+
     /// Returns the span with these keys added.
     pub(in crate::cluster) fn with_keys<'k>(
         mut self,

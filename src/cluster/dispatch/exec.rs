@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::call::backlog::RequestKind;
+use crate::cluster::call::class::RequestClass;
 use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::outcome::run_to_reply;
 use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
@@ -132,7 +132,7 @@ impl Dispatcher {
             proto,
             port,
             reply_limit,
-            guard: self.join_backlog(&order, RequestKind::Exclusive),
+            guard: self.join_backlog(&order, RequestClass::Program),
             has_turn: false,
             order,
             contexts,

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster::call::backlog::{Offer, RequestKind, moves_between_slots};
+use crate::cluster::call::backlog::Offer;
+use crate::cluster::call::class::RequestClass;
 use crate::cluster::call::ordering::CommandOrder;
 use crate::cluster::call::outcome::{acknowledged, run_to_reply};
 use crate::cluster::call::owned_call::OwnedCall;
@@ -16,7 +17,6 @@ use crate::cluster::call::plan::{KeySpan, Port};
 use crate::cluster::call::program::Program;
 use crate::cluster::call::{CommandCall, StartResult, error_reply};
 use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
-use crate::cluster::publisher::commands::keeps_order;
 use crate::cluster::script::coordinator::{SourceLookup, row_with_text};
 use crate::cluster::transaction::group::STALLED;
 use crate::command::pubsub::is_message;
@@ -46,17 +46,8 @@ impl Drop for BacklogGuard {
 }
 
 #[inline]
-fn is_move(call: &CommandCall<'_>) -> bool {
-    moves_between_slots(call.row, call.args.iter().copied()) && call.port == Port::Client
-}
-
-fn kind_of(call: &CommandCall<'_>) -> RequestKind {
-    match call.row.runs {
-        Runs::Slot if is_move(call) => RequestKind::Exclusive,
-        Runs::Slot | Runs::FanOut(_) => RequestKind::Command,
-        _ if is_message(call.row) && keeps_order(call.args) => RequestKind::Message,
-        _ => RequestKind::Exclusive,
-    }
+fn class_of(call: &CommandCall<'_>) -> RequestClass {
+    RequestClass::of(call.row, call.port, call.args.iter().copied())
 }
 
 fn span_of(call: &CommandCall<'_>) -> KeySpan {
@@ -72,7 +63,9 @@ impl Dispatcher {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        if call.order.has_backlog() || is_move(call) && self.context.has_transactions() {
+        // A command under key locks opens the backlog before it starts, so it can lead a group.
+        let is_locked = call.row.runs == Runs::Slot && class_of(call) == RequestClass::Program;
+        if call.order.has_backlog() || is_locked && self.context.has_transactions() {
             return self.defer(call, context).convert();
         }
         match self.start_with(call, context, out) {
@@ -123,13 +116,13 @@ impl Dispatcher {
     pub(super) fn join_backlog(
         &self,
         order: &Arc<CommandOrder>,
-        kind: RequestKind,
+        class: RequestClass,
     ) -> BacklogGuard {
         let is_first = !order.has_backlog();
         BacklogGuard {
             order: Arc::clone(order),
             is_first,
-            number: order.backlog.push(kind),
+            number: order.backlog.push(class),
             stalls: self.roles.stalls(),
         }
     }
@@ -141,7 +134,7 @@ impl Dispatcher {
         reply: impl Future<Output = R> + Send + 'static,
     ) -> StartResult<R> {
         let guard =
-            self.context.has_transactions().then(|| self.join_backlog(call.order, kind_of(call)));
+            self.context.has_transactions().then(|| self.join_backlog(call.order, class_of(call)));
         if let Some(guard) = &guard {
             call.order.backlog.note_started(guard.number);
         }
@@ -158,7 +151,7 @@ impl Dispatcher {
         call: &CommandCall<'_>,
         context: &OperationContext,
     ) -> StartResult<OperationReply> {
-        let guard = self.join_backlog(call.order, kind_of(call));
+        let guard = self.join_backlog(call.order, class_of(call));
         let span = span_of(call);
         let owned = OwnedCall::of(call, context);
         let dispatcher = Arc::clone(self);

@@ -15,7 +15,7 @@ use crate::cluster::coordinator::multi::Transaction;
 use crate::cluster::level_one::StartFn;
 use crate::cluster::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
 use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::command::table::parse::{keys, only_key, reads_other_keys};
+use crate::command::table::parse::has_one_key;
 use crate::command::table::spec::Group;
 use crate::command::transaction::has_script;
 use crate::command::{Id, Runs, blocking};
@@ -112,19 +112,12 @@ impl Dispatcher {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        if let Some(name) = only_key(call.row, call.args).filter(|_| call.row.id != Id::SortRo) {
+        if let Some(name) = call.args.get(1).filter(|_| has_one_key(call.row)) {
             let place = call.place.filter(|place| place.is_of(call.db, name));
             let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
             return self.coordinator.route_operation(call, context, slot, out.into());
         }
-        let mut span = KeySpan::Unbound.with_keys(keys(call.row, call.args));
-        if span == KeySpan::Unbound {
-            // Without keys any slot will do: the command's handler reports the bad arguments.
-            span = KeySpan::OneSlot(slot_of(b""));
-        }
-        if reads_other_keys(call.row, call.args) {
-            span = span.with_patterns();
-        }
+        let span = KeySpan::of_command(call.row, call.args);
         self.start_planned(span, call, context, out, &mut ReplyDetails::default())
     }
 

@@ -8,14 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::cluster::call::class::keeps_order;
 use crate::cluster::call::plan::Port;
 use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
 use crate::cluster::context::transfer_time;
 use crate::command::pubsub::check_name;
 use crate::command::{ChannelCommand, OwnedCommand};
-use crate::limits::{
-    CHANNEL_NAMES_BYTES, MESSAGE_BATCH_BYTES, MESSAGES_IN_FLIGHT_MAX, SMALL_MESSAGE_MAX,
-};
+use crate::limits::{CHANNEL_NAMES_BYTES, MESSAGE_BATCH_BYTES, MESSAGES_IN_FLIGHT_MAX};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::raw::{Args, Raw};
 use crate::peer::{Call, ServerAnswer};
@@ -28,11 +27,6 @@ use super::Publisher;
 use super::local::LocalDelivery;
 use super::sender::SentMessage;
 
-/// Returns whether a message is small enough to be in flight together with others.
-pub(in crate::cluster) fn keeps_order(args: &[&[u8]]) -> bool {
-    args_len(args) <= SMALL_MESSAGE_MAX
-}
-
 /// Returns how many of these messages are sent at a time.
 fn batch_len(messages: &[OwnedCommand]) -> usize {
     let bytes: usize = messages.iter().flat_map(|it| &it.args).map(Bytes::len).sum();
@@ -42,7 +36,7 @@ fn batch_len(messages: &[OwnedCommand]) -> usize {
 impl Publisher {
     /// Publishes messages in their order, and waits until the responsive peers have them.
     pub(in crate::cluster) async fn publish_all(self: &Arc<Self>, messages: &[OwnedCommand]) {
-        let is_small = |message: &OwnedCommand| keeps_order(&message.borrowed_args());
+        let is_small = |message: &OwnedCommand| keeps_order(message.args.iter().map(|it| &**it));
         let runs = messages.chunk_by(|first, second| is_small(first) && is_small(second));
         let batches: Vec<_> = runs.flat_map(|run| run.chunks(batch_len(run))).collect();
         for batch in batches {

@@ -185,10 +185,20 @@ pub(crate) fn keys<'s, 'a>(
     named.chain(counted.iter().copied()).chain(stored_at(row, args))
 }
 
+/// Returns whether a command names exactly one key, as its first argument.
+const fn names_one_key(row: &CommandSpec) -> bool {
+    matches!(row.keys, Keys { first: 1, last: 1, counted_at: 0, .. })
+        && store_options_at(row).is_none()
+}
+
+/// Returns whether a command always uses exactly one key, whatever its arguments.
+pub(crate) const fn has_one_key(row: &CommandSpec) -> bool {
+    names_one_key(row) && !matches!(row.id, Id::SortRo)
+}
+
 /// Returns the key of a request whose command always has exactly one, as its first argument.
 pub(crate) fn only_key<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    let Keys { first: 1, last: 1, counted_at: 0, .. } = row.keys else { return None };
-    args.get(1).copied().filter(|_| store_options_at(row).is_none())
+    args.get(1).copied().filter(|_| names_one_key(row))
 }
 
 /// Returns the first key of a request, if the command has it at a fixed position.

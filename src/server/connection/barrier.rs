@@ -1,24 +1,21 @@
 //! Decides which requests of a connection wait for the replies that are in flight.
 //!
-//! Commands on a common slot are ordered by `cluster::CommandOrder`. The barrier covers commands
-//! that use keys which they do not name, and reads of several keys, which may run a second time
-//! after a conflict with a transaction.
+//! The decision follows from a request's `RequestClass`. Commands on a common slot are ordered by
+//! `cluster::CommandOrder`. Most requests need not wait here for a program or a message, because
+//! the cluster layer queues them in the connection's *backlog*.
 //!
-//! Most requests need not wait here for a script, an `EXEC`, a message or a move between slots,
-//! because the cluster layer queues them in the connection's *backlog*.
-//!
-//! It also orders *references*. Applications write a value and then add its id to a queue or an
-//! index, in one pipeline. The two keys may have different primaries, so another client could find
-//! the id before the value exists. A write to a list, set, sorted set or stream therefore waits for
-//! the writes in flight if one of its arguments ends in the same id as a key of those writes.
+//! The barrier also orders *references*. Applications write a value and then add its id to a queue
+//! or an index, in one pipeline. The two keys may have different primaries, so another client could
+//! find the id before the value exists. A write to a list, set, sorted set or stream therefore
+//! waits for the writes in flight if one of its arguments ends in the same id as a key of theirs.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::pubsub::{is_message, subscribes};
+use crate::command::pubsub::is_message;
 use crate::command::table::parse::{keys, only_key};
 use crate::command::table::spec::Group;
 use crate::command::{CommandSpec, Id, Runs};
-use crate::server::backend::moves_between_slots;
+use crate::server::backend::RequestClass;
 use crate::server::session::Session;
 use crate::server::stats::Route;
 
@@ -31,16 +28,31 @@ const COMPARED_ARGS_MAX: usize = 64;
 /// The most consecutive commands on keys that join a backlog. Further ones are cheaper in bundles.
 const BACKLOG_COMMANDS_MAX: usize = 16;
 
-/// The kinds of commands that have started since the connection last awaited all replies.
+/// The strictest order among the requests in flight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum InFlight {
+    /// Only commands, or nothing.
+    #[default]
+    Commands,
+    /// A backlog, with this many commands since its last program or message.
+    Backlog(usize),
+    /// A request for which all later ones on keys wait.
+    Global,
+}
+
+/// The point at which a request may be passed to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Now,
+    /// Now if it can join the backlog, and otherwise after the replies in flight.
+    ToBacklog,
+    AfterReplies,
+}
+
+/// The requests that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
-    /// Whether a command has started that may use any key, or that subscribes. Later commands on
-    /// keys then wait. They wait for a subscription because a write may cause a message that the
-    /// subscription must receive.
-    has_wide: bool,
-    /// If all those commands open a backlog: the number of other commands
-    /// since the last of them.
-    since_program: Option<usize>,
+    in_flight: InFlight,
     /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
     /// again if it conflicts with a transaction, and the second run must not see a later write of
     /// the same connection.
@@ -54,20 +66,27 @@ pub(super) struct Barrier {
 }
 
 impl Barrier {
-    /// Records that a command has started.
+    /// Records that a request has started.
     #[inline]
-    pub(super) fn record(&mut self, row: &CommandSpec, args: &[&[u8]], route: Route) {
-        let is_move = moves_between_slots(row, args.iter().copied());
-        if row.is_wide() || is_barrier(row) || subscribes(row) || is_move {
-            let are_programs =
-                (is_program(row) || is_move) && (!self.has_wide || self.since_program.is_some());
-            self.since_program = are_programs.then_some(0);
-            self.has_wide = true;
-            if are_programs {
+    pub(super) fn record(
+        &mut self,
+        row: &CommandSpec,
+        class: RequestClass,
+        args: &[&[u8]],
+        route: Route,
+    ) {
+        match (class, &mut self.in_flight) {
+            (RequestClass::Global | RequestClass::Subscription, _) | (_, InFlight::Global) => {
+                self.in_flight = InFlight::Global;
+            }
+            (RequestClass::Program | RequestClass::Message, _) => {
+                self.in_flight = InFlight::Backlog(0);
                 return;
             }
-        } else if let Some(count) = &mut self.since_program {
-            *count += 1;
+            (RequestClass::Command | RequestClass::Immediate, InFlight::Backlog(count)) => {
+                *count += 1;
+            }
+            (RequestClass::Command | RequestClass::Immediate, InFlight::Commands) => {}
         }
         self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
             && !row.is_write()
@@ -94,13 +113,8 @@ impl Barrier {
         let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
         if row.id == Id::Exec && queued.any(|(row, _)| row.runs == Runs::Nodes && !is_message(row))
         {
-            self.has_wide = true;
-            self.since_program = None;
+            self.in_flight = InFlight::Global;
         }
-    }
-
-    pub(super) const fn has_leased_write(&self) -> bool {
-        self.has_leased_write
     }
 
     /// Records whether readers at a replica may miss a command's write until it is acknowledged.
@@ -116,7 +130,7 @@ impl Barrier {
     /// changes, judging by the ids in which its arguments end. `args` are all arguments of the
     /// command, the name included.
     #[inline]
-    pub(super) fn is_reference<'a>(
+    fn is_reference<'a>(
         &self,
         row: &CommandSpec,
         mut args: impl Iterator<Item = &'a [u8]>,
@@ -135,39 +149,51 @@ impl Barrier {
         !ids.is_empty() && (2..).zip(args).skip(usize::from(row.keys.last == 2)).any(refers)
     }
 
-    /// Returns whether a command that [`Self::blocks`] may join an open backlog instead.
-    pub(super) fn may_join_backlog(&self, row: &CommandSpec, session: &Session) -> bool {
-        let Some(commands) = self.since_program else { return false };
-        // These states of the connection depend on the replies in flight.
-        let is_unsettled = self.has_leased_write
-            || session.former_db.is_some()
-            || session.is_subscribed
-            || session.tracking.as_ref().is_some_and(|it| it.options.has_noloop);
-        // `EXEC` runs commands about the connection or the node at once.
-        let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
-        if is_unsettled || queued.any(|(row, _)| matches!(row.runs, Runs::Connection | Runs::Node))
-        {
-            return false;
-        }
-        let is_plain = matches!(row.runs, Runs::Slot | Runs::FanOut(_)) && !row.is_wide();
-        is_program(row)
-            || is_plain
-                && commands < BACKLOG_COMMANDS_MAX
-                && !(self.has_spread_read && row.is_write())
-    }
-
-    /// Returns whether a command has to wait for the replies in flight.
+    /// Decides when a request may start. `is_waiting` says whether any reply is deferred.
     #[inline]
-    pub(super) const fn blocks(&self, row: &CommandSpec) -> bool {
-        match row.runs {
-            Runs::Connection | Runs::Node => row.waits_for_nodes(),
-            Runs::Keyspace | Runs::Nodes | Runs::Script => true,
-            Runs::Transaction => is_barrier(row),
-            Runs::Slot | Runs::FanOut(_) => {
-                self.has_wide || row.is_wide() || self.has_spread_read && row.is_write()
+    pub(super) fn admit<'a>(
+        &self,
+        row: &CommandSpec,
+        class: RequestClass,
+        args: impl Iterator<Item = &'a [u8]>,
+        is_waiting: bool,
+    ) -> Admission {
+        let wait_if = |must_wait| if must_wait { Admission::AfterReplies } else { Admission::Now };
+        let commands_max = match class {
+            RequestClass::Immediate | RequestClass::Subscription => return Admission::Now,
+            _ if !is_waiting => {
+                let may_reveal = || row.runs == Runs::Nodes || self.is_reference(row, args);
+                return wait_if(self.has_leased_write && may_reveal());
             }
+            RequestClass::Global => return Admission::AfterReplies,
+            RequestClass::Command => {
+                let must_wait =
+                    self.has_spread_read && row.is_write() || self.is_reference(row, args);
+                if must_wait || self.in_flight == InFlight::Commands {
+                    return wait_if(must_wait);
+                }
+                BACKLOG_COMMANDS_MAX
+            }
+            RequestClass::Program | RequestClass::Message => usize::MAX,
+        };
+        match self.in_flight {
+            InFlight::Backlog(count) if count < commands_max && !self.has_leased_write => {
+                Admission::ToBacklog
+            }
+            InFlight::Commands | InFlight::Backlog(_) | InFlight::Global => Admission::AfterReplies,
         }
     }
+}
+
+/// Returns whether a connection's next request can wait in a backlog.
+pub(super) fn suits_backlog(session: &Session) -> bool {
+    // These states of the connection depend on the replies in flight.
+    let is_unsettled = session.former_db.is_some()
+        || session.is_subscribed
+        || session.tracking.as_ref().is_some_and(|it| it.options.has_noloop);
+    // `EXEC` runs commands about the connection or the node at once.
+    let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
+    !is_unsettled && !queued.any(|(row, _)| matches!(row.runs, Runs::Connection | Runs::Node))
 }
 
 /// Returns whether a command works on an *index*: a type whose elements may refer to keys.
@@ -183,17 +209,6 @@ fn hashed_id(name: &[u8]) -> u64 {
     xxh3_64(runs.find(|run| !run.is_empty()).unwrap_or(end))
 }
 
-/// Returns whether a command opens a backlog while it is in flight.
-const fn is_program(row: &CommandSpec) -> bool {
-    matches!(row.runs, Runs::Script) || matches!(row.id, Id::Exec) || is_message(row)
-}
-
-/// Returns whether a command is `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`. These wait for all earlier
-/// commands, and later commands on keys wait for them.
-const fn is_barrier(row: &CommandSpec) -> bool {
-    matches!(row.runs, Runs::Transaction) && !matches!(row.id, Id::Multi)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -203,7 +218,7 @@ mod tests {
         let [first, second] =
             [first, second].map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         let mut barrier = Barrier::default();
-        barrier.record(resolve(&first).unwrap(), &first, route);
+        barrier.record(resolve(&first).unwrap(), RequestClass::Command, &first, route);
         barrier.is_reference(resolve(&second).unwrap(), second.iter().copied())
     }
 

@@ -61,12 +61,12 @@ use crate::runtime::wake::when_woken;
 use crate::server::auth::permission::{
     Rejection, admit, admit_before_join, admit_in_minority, refresh_rights,
 };
-use crate::server::backend::moves_between_slots;
+use crate::server::backend::RequestClass;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::commands::node as node_commands;
 use crate::server::commands::tracking::find_target;
-use crate::server::connection::barrier::Barrier;
+use crate::server::connection::barrier::{Admission, Barrier, suits_backlog};
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
 use crate::server::connection::dispatch::ends_batch;
@@ -486,7 +486,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 ran = GroupProgress::WriteFirst(request.range.start);
                 break;
             }
-            if room.is_some() || pauses || self.needs_earlier_replies(request) {
+            let class = self.class_of(request);
+            if room.is_some() || pauses || self.needs_earlier_replies(request, class) {
                 if pauses && let Err(ended) = self.wait_while_paused(request).await {
                     return GroupProgress::End(ended);
                 }
@@ -504,7 +505,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     .error(errors::NODE_STALLED);
                 return GroupProgress::End(CloseReason::Stalled);
             }
-            let (row, after) = self.start_request(at, request);
+            let (row, after) = self.start_request(at, request, class);
             *last = row.or(*last);
             if row.is_some_and(|row| matches!(row.runs, Runs::Connection | Runs::Node)) {
                 // The command may have been `AUTH` or `ACL LOAD`, which change the connection's
@@ -604,20 +605,24 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         NextStep::End(CloseReason::Protocol)
     }
 
+    /// Classifies a request. One that is unknown, or only queued, is answered at once.
+    #[inline]
+    fn class_of(&self, request: &ParsedRequest) -> RequestClass {
+        let classify = |row| RequestClass::of(row, self.port, request.args(&self.io.input));
+        let row = request.row.filter(|row| !self.session.is_queueing(row));
+        row.map_or(RequestClass::Immediate, classify)
+    }
+
     /// Returns whether the request must wait for the replies in flight, because it could otherwise
     /// observe, or reveal to other clients, that an earlier request has not finished.
-    fn needs_earlier_replies(&self, request: &ParsedRequest) -> bool {
+    fn needs_earlier_replies(&self, request: &ParsedRequest, class: RequestClass) -> bool {
+        let Some(row) = request.row else { return false };
         let is_waiting = !self.replies.are_all_immediate();
-        let is_held = |row: &'static CommandSpec| {
-            !self.session.is_queueing(row)
-                && ((self.barrier.blocks(row)
-                    || moves_between_slots(row, request.args(&self.io.input)))
-                    && (is_waiting || row.runs == Runs::Nodes)
-                    && !(self.order.has_backlog()
-                        && self.barrier.may_join_backlog(row, &self.session))
-                    || self.barrier.is_reference(row, request.args(&self.io.input)))
-        };
-        (is_waiting || self.barrier.has_leased_write()) && request.row.is_some_and(is_held)
+        match self.barrier.admit(row, class, request.args(&self.io.input), is_waiting) {
+            Admission::Now => false,
+            Admission::ToBacklog => !(self.order.has_backlog() && suits_backlog(&self.session)),
+            Admission::AfterReplies => true,
+        }
     }
 
     /// Returns a future to await first if the request needs more transient memory than is
@@ -720,6 +725,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         &mut self,
         at: usize,
         request: &ParsedRequest,
+        class: RequestClass,
     ) -> (Option<&'static CommandSpec>, AfterCommand) {
         let answers = self.session.reply_mode;
         let mut wanted = self.session.sends_next_reply();
@@ -759,7 +765,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 };
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
-                self.barrier.record(row, &args, route);
+                self.barrier.record(row, class, &args, route);
                 self.barrier.record_lease(row, &args, self.replies.is_last_write_leased());
                 self.counts.count(row, route);
                 if let Some(read) = Read::of(row, &args) {

@@ -1,0 +1,73 @@
+//! Classifies a client's request by its plan. The *class* decides what may be in flight with the
+//! request: the connection's barrier and its backlog both read it.
+
+use crate::command::pubsub::{is_message, subscribes};
+use crate::command::table::parse::has_one_key;
+use crate::command::{CommandSpec, Flags, Id, Runs};
+use crate::limits::SMALL_MESSAGE_MAX;
+use crate::resp::Args;
+
+use super::plan::{KeySpan, Plan, Port, plan};
+
+/// The way in which a request is ordered among the others of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestClass {
+    /// A request that concerns only the connection or the node. It waits for nothing.
+    Immediate,
+    /// A subscription. Later requests wait, because they may cause a message that it must receive.
+    Subscription,
+    /// A command that runs slot by slot, or may block. The command order covers consecutive ones.
+    Command,
+    /// A small message. The lanes keep consecutive ones in order.
+    Message,
+    /// A script, an `EXEC`, a command under key locks, or a large message. It is in flight alone,
+    /// or as part of a group, and later requests wait in the backlog.
+    Program,
+    /// A request that concerns all keys, all nodes or the watched keys. It is in flight alone.
+    Global,
+}
+
+impl RequestClass {
+    /// Classifies a request. `args` begins with the name.
+    #[inline]
+    pub(crate) fn of<'a>(
+        row: &CommandSpec,
+        port: Port,
+        args: impl Iterator<Item = &'a [u8]>,
+    ) -> Self {
+        match row.runs {
+            Runs::Slot if has_one_key(row) || row.flags.has(Flags::BLOCKING) => Self::Command,
+            Runs::Slot => Self::of_planned(row, port, args),
+            Runs::FanOut(_) => Self::Command,
+            Runs::Nodes if is_message(row) => {
+                if keeps_order(args) {
+                    Self::Message
+                } else {
+                    Self::Program
+                }
+            }
+            Runs::Script => Self::Program,
+            Runs::Transaction if row.id == Id::Exec => Self::Program,
+            Runs::Transaction if row.id == Id::Multi => Self::Immediate,
+            Runs::Keyspace | Runs::Nodes | Runs::Transaction => Self::Global,
+            Runs::Connection | Runs::Node if row.waits_for_nodes() => Self::Global,
+            Runs::Connection | Runs::Node if subscribes(row) => Self::Subscription,
+            Runs::Connection | Runs::Node => Self::Immediate,
+        }
+    }
+
+    /// Classifies a command by its plan at the highest cluster level. The actual level could rise
+    /// between two classifications of one request.
+    #[inline(never)]
+    fn of_planned<'a>(row: &CommandSpec, port: Port, args: impl Iterator<Item = &'a [u8]>) -> Self {
+        match plan(KeySpan::of_command(row, &args.collect::<Args<'_>>()), port, u16::MAX) {
+            Plan::Locked => Self::Program,
+            Plan::OneSlot(_) | Plan::LevelOne | Plan::CrossSlot => Self::Command,
+        }
+    }
+}
+
+/// Returns whether a message is small enough to be in flight together with others.
+pub(in crate::cluster) fn keeps_order<'a>(args: impl Iterator<Item = &'a [u8]>) -> bool {
+    args.map(<[u8]>::len).sum::<usize>() <= SMALL_MESSAGE_MAX
+}
