@@ -61,7 +61,6 @@ impl PeerService {
                 return Response::Unsupported.encode();
             };
             let (executed, reply) = cache.services.transactor.run_long_script(&envelope).await;
-            let executed = cache.services.executor.behind_held_write(envelope.run.slot, executed);
             cache
                 .services
                 .executor

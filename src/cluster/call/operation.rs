@@ -28,6 +28,13 @@ pub(in crate::cluster) enum ExecutionResult {
     Locked,
 }
 
+impl From<Option<PendingWrite>> for ExecutionResult {
+    #[inline]
+    fn from(awaited: Option<PendingWrite>) -> Self {
+        awaited.map_or(Self::Done, Self::Waiting)
+    }
+}
+
 /// An operation that this node is to execute.
 #[derive(Clone, Copy)]
 pub(in crate::cluster) struct Operation<'o, 'a> {
@@ -47,6 +54,8 @@ pub(in crate::cluster) struct ReplyTo<'a> {
     pub(in crate::cluster) grows: Option<GrowthCheck<'a>>,
     /// The place for the reply's details, if the caller needs them.
     pub(in crate::cluster) details: Option<&'a mut ReplyDetails>,
+    /// Whether the reply goes to another node.
+    pub(in crate::cluster) is_for_peer: bool,
 }
 
 impl<'a> ReplyTo<'a> {
@@ -55,7 +64,7 @@ impl<'a> ReplyTo<'a> {
         out: &'a mut Vec<u8>,
         details: &'a mut ReplyDetails,
     ) -> Self {
-        Self { out, grows: None, details: Some(details) }
+        Self { out, grows: None, details: Some(details), is_for_peer: false }
     }
 
     /// Appends an encoded reply, and stores its details.
@@ -74,12 +83,17 @@ impl<'a> ReplyTo<'a> {
     /// Reborrows the destination.
     pub(in crate::cluster) fn reborrow(&mut self) -> ReplyTo<'_> {
         let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
-        ReplyTo { out: self.out, grows, details: self.details.as_deref_mut() }
+        ReplyTo {
+            out: self.out,
+            grows,
+            details: self.details.as_deref_mut(),
+            is_for_peer: self.is_for_peer,
+        }
     }
 }
 
 impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
     fn from(out: &'a mut Vec<u8>) -> Self {
-        Self { out, grows: None, details: None }
+        Self { out, grows: None, details: None, is_for_peer: false }
     }
 }

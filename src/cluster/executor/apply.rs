@@ -343,9 +343,9 @@ impl SlotExecutor {
                 })
             };
             if !messages.is_empty() {
-                self.publisher.enqueue(slot, messages, self.replication.held_write(slot));
+                self.publisher.enqueue(slot, messages, self.replication.release(slot, None));
             }
-            Some(Ok(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)))
+            Some(Ok(awaited.into()))
         };
         let executed = commit();
         if !to_drive.is_empty() {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::cluster::link::quorum::PendingWrite;
 use crate::cluster::locks::table::{KeyHashes, has_intent, lock_hash};
 use crate::cluster::program::base::{self, Prefetch};
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
@@ -21,8 +22,8 @@ impl SlotExecutor {
         id: TransactionId,
         slot: Slot,
         request: &LockRequest,
-    ) -> SlotResponse {
-        let response = self.try_lock(id, slot, request);
+    ) -> (SlotResponse, Option<PendingWrite>) {
+        let (response, held) = self.try_lock(id, slot, request);
         let store = &self.context.store;
         let mut hashes = request.keys.iter().map(|it| lock_hash(store, it.key.name()));
         let is_contended = response == SlotResponse::Busy
@@ -30,20 +31,21 @@ impl SlotExecutor {
             && self.key_locks.with_locks(&mut store.lock(slot), slot, |locks| {
                 hashes.any(|key| locks.writer_of(key).is_some_and(|it| it.origin != id.origin))
             });
-        if is_contended { SlotResponse::Contended } else { response }
+        (if is_contended { SlotResponse::Contended } else { response }, held)
     }
 
     /// Grants all requested locks or none, without waiting. The answer is `Busy` if a key has a
-    /// conflicting lock or a pending intent, or if the request must queue behind others.
+    /// conflicting lock or a pending intent, or if the request must queue behind others. A grant
+    /// shows the values, so it may be used only after the returned write.
     pub(in crate::cluster) fn try_lock(
         &self,
         id: TransactionId,
         slot: Slot,
         request: &LockRequest,
-    ) -> SlotResponse {
+    ) -> (SlotResponse, Option<PendingWrite>) {
         let mut shard = self.context.store.lock(slot);
         if !shard.header(slot).copy.is_primary() {
-            return SlotResponse::NotPrimary(self.roles.hint(slot));
+            return (SlotResponse::NotPrimary(self.roles.hint(slot)), None);
         }
         let LockRequest { mode, extends, has_copy, keys } = request;
         let hashes: KeyHashes =
@@ -79,10 +81,12 @@ impl SlotExecutor {
             bytes += blocks.map(Bytes::len).sum::<usize>();
             locked
         });
-        match refusal {
-            Some(refusal) => refusal,
+        let response = match refusal {
+            Some(refusal) => return (refusal, None),
             None if Feature::WatchHistory.is_at(level) => SlotResponse::Granted(values.collect()),
             None => SlotResponse::Values(values.map(|locked| locked.stored).collect()),
-        }
+        };
+        drop(shard);
+        (response, self.replication.release(slot, None))
     }
 }

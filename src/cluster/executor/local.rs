@@ -7,6 +7,7 @@ use crate::command::{Id, transaction};
 use crate::peer::wire::message::SlotOperation;
 use crate::resp::errors;
 use crate::store::EntryRef;
+use crate::types::Slot;
 
 use super::SlotExecutor;
 use super::estimate::may_be_long;
@@ -27,14 +28,33 @@ impl SlotExecutor {
             return ExecutionResult::MemoryBusy;
         }
         if transaction::has_script(row, &run.args) || row.id == Id::Exec && self.needs_draft(run) {
-            return self.run_script(operation, reply);
+            return self.release(run.slot, self.run_script(operation, reply));
         }
+        // A client of this node cannot see a value go back, because it reads the slot only here.
+        let is_local_read = !reply.is_for_peer
+            && !row.is_write()
+            && (row.id != Id::Exec || !transaction::writes(row, &run.args));
         let mut to_drive = ToDrive::new();
         let executed = self.primary.read_or_write(operation, reply, &mut to_drive);
         if !to_drive.is_empty() {
             self.replicator.drive(to_drive);
         }
-        executed
+        if is_local_read { executed } else { self.release(run.slot, executed) }
+    }
+
+    /// Completes the result of an operation with all that its reply has to wait for.
+    #[inline]
+    pub(in crate::cluster) fn release(
+        &self,
+        slot: Slot,
+        executed: ExecutionResult,
+    ) -> ExecutionResult {
+        let own = match executed {
+            ExecutionResult::Done => None,
+            ExecutionResult::Waiting(own) => Some(own),
+            refusal => return refusal,
+        };
+        self.replication.release(slot, own).into()
     }
 
     /// Returns whether a `MULTI` must run as a script does, so that it can be stopped.

@@ -75,8 +75,7 @@ impl SlotExecutor {
                 if is_busy && is_lock { SlotResponse::Busy } else { participant.execute(request) };
             is_busy |= is_lock && matches!(response, SlotResponse::Busy | SlotResponse::Contended);
             woken.extend(participant.wakes_waiters.then_some(*slot));
-            let held = || is_lock.then(|| self.replication.held_write(*slot)).flatten();
-            if let Some(awaited) = participant.awaited.or_else(held) {
+            if let Some(awaited) = participant.awaited {
                 pending.awaited.push(awaited);
                 pending.positions.push((pending.responses.len(), *slot));
             }
@@ -166,7 +165,9 @@ impl<'p> Participant<'p> {
     fn execute(&mut self, request: &SlotRequest) -> SlotResponse {
         let done = match request {
             SlotRequest::Lock(request) => {
-                Ok(self.executor.answer_lock(self.id, self.slot, request))
+                let (response, held) = self.executor.answer_lock(self.id, self.slot, request);
+                self.awaited = held;
+                Ok(response)
             }
             SlotRequest::Fetch(request) => self.fetch(request),
             SlotRequest::Renew => self.with_shard(|this, shard| this.renew(shard)),

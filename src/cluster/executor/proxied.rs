@@ -16,7 +16,6 @@ use crate::peer::ServerAnswer;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::HEAD_MAX;
 use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
-use crate::types::Slot;
 
 use super::SlotExecutor;
 
@@ -80,31 +79,15 @@ impl SlotExecutor {
             !is_busy
         };
 
-        let mut reply = ReplyTo { out, grows: Some(&mut grows), details };
+        let mut reply = ReplyTo { out, grows: Some(&mut grows), details, is_for_peer: true };
         let executed = if operation.context.accepts_replica
             && self.replica_reader.try_read(operation, reply.reborrow())
         {
             ExecutionResult::Done
         } else {
-            self.behind_held_write(operation.run.slot, self.execute_locally(operation, reply))
+            self.execute_locally(operation, reply)
         };
         if is_busy { ExecutionResult::MemoryBusy } else { executed }
-    }
-
-    /// Delays the reply to a peer's operation that wrote nothing, while a replica may serve older
-    /// values than the operation has seen.
-    #[inline]
-    pub(in crate::cluster) fn behind_held_write(
-        &self,
-        slot: Slot,
-        executed: ExecutionResult,
-    ) -> ExecutionResult {
-        if matches!(executed, ExecutionResult::Done)
-            && let Some(held) = self.replication.held_write(slot)
-        {
-            return ExecutionResult::Waiting(held);
-        }
-        executed
     }
 
     /// Offers a peer's operation to the slow log, and returns the time of its end.

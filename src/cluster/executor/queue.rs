@@ -137,10 +137,7 @@ impl SlotExecutor {
             return None;
         }
         let served = match &waiter.work {
-            Work::Lock(id, request) => match self.try_lock(*id, slot, request) {
-                SlotResponse::Busy => None,
-                response => Some(self.granted_response(slot, response)),
-            },
+            Work::Lock(id, request) => self.respond_to_lock(*id, slot, request),
             Work::Command(request) => {
                 let envelope = Envelope::decode(request)?;
                 self.drain_after_turns(envelope.row, &envelope.run);
@@ -154,14 +151,22 @@ impl SlotExecutor {
         None
     }
 
-    /// Returns the response to a request for locks, which shows the values of the keys.
-    fn granted_response(&self, slot: Slot, response: SlotResponse) -> ServerAnswer {
-        let answer = lock_response(response);
-        let Some(held) = self.replication.held_write(slot) else { return answer };
-        ServerAnswer::Later(Box::pin(async move {
+    /// Returns the response to a request for locks; `None` if the request has to be queued.
+    fn respond_to_lock(
+        &self,
+        id: TransactionId,
+        slot: Slot,
+        request: &LockRequest,
+    ) -> Option<ServerAnswer> {
+        let (answer, held) = match self.try_lock(id, slot, request) {
+            (SlotResponse::Busy, _) => return None,
+            (response, None) => return Some(lock_response(response)),
+            (response, Some(held)) => (lock_response(response), held),
+        };
+        Some(ServerAnswer::Later(Box::pin(async move {
             acknowledgements(&[held]).await;
             answer.ready().await
-        }))
+        })))
     }
 
     /// If the operation is a pop, arranges for the queue to be drained again when the current turn
@@ -272,9 +277,7 @@ impl SlotExecutor {
         slot: Slot,
         request: LockRequest,
     ) -> ServerAnswer {
-        match self.try_lock(id, slot, &request) {
-            SlotResponse::Busy => self.serve_parked(|| self.park_lock(id, slot, request)),
-            response => ServerAnswer::Now(Response::Round(vec![response]).encode()),
-        }
+        self.respond_to_lock(id, slot, &request)
+            .unwrap_or_else(|| self.serve_parked(|| self.park_lock(id, slot, request)))
     }
 }

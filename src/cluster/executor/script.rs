@@ -105,8 +105,8 @@ impl SlotExecutor {
         ExecutionResult::Long
     }
 
-    /// Commits the result of `run_unlocked`, and appends the reply. Returns `None` after a
-    /// conflict.
+    /// Commits the result of `run_unlocked`, and appends the reply, which [`Self::release`] must
+    /// then release. Returns `None` after a conflict.
     pub(in crate::cluster) fn conclude(
         &self,
         row: &CommandSpec,
@@ -160,9 +160,7 @@ impl SlotExecutor {
         if publishes {
             awaited = self.publisher.send_outbox(run.slot, awaited);
         }
-        // A script without writes may have read a value that a replica does not serve yet.
-        awaited = awaited.or_else(|| Some(self.replication.held_write(run.slot)?.with_lease(true)));
-        Some(awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting))
+        Some(awaited.into())
     }
 
     /// Returns the wait of a script that could have written, and did not.

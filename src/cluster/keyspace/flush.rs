@@ -168,25 +168,22 @@ impl KeyspaceCommands {
                 self.roles.provisional.list_flush(slot, db);
             }
             let is_empty = header.is_flushed(db) && !header.is_guarded();
-            if is_whole && is_empty && self.roles.are_replicas_in_sync(&view, slot) {
-                // The floor of an earlier flush may still be on its way to a replica that reads.
-                if let Some(held) = self.replication.held_write(slot) {
-                    waiting.push((slot, held));
-                } else {
-                    flushed.insert(slot);
-                }
-                continue;
-            }
-            let term = header.copy.term();
-            let newest = header.newest_term();
-            let clock = shard.clock_mut().tick(wall, 0);
-            let origin = self.context.options.me.tag();
-            let version = Version { term: term.counter.max(newest), clock, origin };
-            let mut group = self.key_locks.flush_slot(&mut shard, slot, db, version);
-            self.observers.events.mark(Marker::SlotFlushed);
-            self.observers.waits.keys_flushed();
-            group.end(shard.header_mut(slot).copy.count_write());
-            match self.replication.queue_write(&view, &shard, slot, &group, &mut to_drive) {
+            let is_unchanged = is_whole && is_empty && self.roles.are_replicas_in_sync(&view, slot);
+            let own = if is_unchanged {
+                None
+            } else {
+                let term = header.copy.term();
+                let newest = header.newest_term();
+                let clock = shard.clock_mut().tick(wall, 0);
+                let origin = self.context.options.me.tag();
+                let version = Version { term: term.counter.max(newest), clock, origin };
+                let mut group = self.key_locks.flush_slot(&mut shard, slot, db, version);
+                self.observers.events.mark(Marker::SlotFlushed);
+                self.observers.waits.keys_flushed();
+                group.end(shard.header_mut(slot).copy.count_write());
+                self.replication.queue_write(&view, &shard, slot, &group, &mut to_drive)
+            };
+            match self.replication.release(slot, own) {
                 Some(awaited) => waiting.push((slot, awaited)),
                 None => {
                     flushed.insert(slot);

@@ -96,8 +96,7 @@ impl Primary {
         match &context.receipt {
             Some(request) if request.is_chained && !Rule::ChainedReceipts.is_broken() => {
                 let receipt = Receipt { id: request.id, reply };
-                let awaited = self.replication.queue_receipt(shard, run.slot, receipt, to_drive);
-                awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
+                self.replication.queue_receipt(shard, run.slot, receipt, to_drive).into()
             }
             _ => ExecutionResult::Done,
         }
@@ -197,25 +196,17 @@ impl Primary {
         self.usage.observe_operation(shard, operation, reply.len());
         let slot = operation.run.slot;
         let Some(items) = items else {
-            if let waiting @ ExecutionResult::Waiting(_) =
-                self.end_without_writes(shard, operation, reply, to_drive)
-            {
-                return waiting;
-            }
-            // A blocking command that finds nothing tries again, instead of replying.
-            let confirmation = if operation.row.flags.has(Flags::BLOCKING) {
-                None
-            } else {
-                self.replication.confirm_unchanged(shard, slot, to_drive)
+            return match self.end_without_writes(shard, operation, reply, to_drive) {
+                // A blocking command that finds nothing tries again, instead of replying.
+                ExecutionResult::Done if !operation.row.flags.has(Flags::BLOCKING) => {
+                    self.replication.confirm_unchanged(shard, slot, to_drive).into()
+                }
+                executed => executed,
             };
-            return confirmation
-                .or_else(|| Some(self.replication.held_write(slot)?.with_lease(true)))
-                .map_or(ExecutionResult::Done, ExecutionResult::Waiting);
         };
         debug_assert!(shard.header(slot).copy.is_in_sync(), "only a copy in sync takes writes");
         self.context.metrics.store.writes_client.increment(1);
-        let awaited = self.replication.queue_write(view, shard, slot, &items, to_drive);
-        awaited.map_or(ExecutionResult::Done, ExecutionResult::Waiting)
+        self.replication.queue_write(view, shard, slot, &items, to_drive).into()
     }
 
     /// Returns why this node cannot execute an operation now, if it cannot.

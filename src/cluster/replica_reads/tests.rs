@@ -271,6 +271,21 @@ async fn a_local_script_without_writes_waits_for_the_write_before_it() {
     assert_eq!(within(STEP, script).await.unwrap(), "$3\r\nnew\r\n");
 }
 
+/// The pattern makes `SORT` lock its only key, which takes a request of its own instead of a round.
+#[tokio::test(start_paused = true)]
+async fn a_lock_shows_a_value_only_when_the_replica_has_it() {
+    for node in [PRIMARY, NEIGHBOUR] {
+        let scenario = Scenario::leased().await;
+        scenario.run(PRIMARY, "rpush {_}list old").await;
+        scenario.replicates.send_replace(false);
+        let _write = scenario.run(PRIMARY, "del {_}list");
+        let mut read = scenario.run(node, "sort {_}list by nosort get {_}*");
+        assert_eq!(within(STEP, &mut read).await, None);
+        scenario.replicates.send_replace(true);
+        assert_eq!(within(STEP, read).await.unwrap(), "*0\r\n");
+    }
+}
+
 #[test]
 fn a_repair_does_not_cover_a_loss_after_its_comparison() {
     let mut copy = SlotCopy::IN_SYNC;

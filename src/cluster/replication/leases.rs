@@ -150,10 +150,21 @@ impl Replication {
         }
     }
 
-    /// Returns the wait for a slot's last write, if a replica may still read the value before it.
-    /// A reply that shows the slot's data must wait, or the client's next read could go back.
+    /// Returns the wait before a reply or a message that shows a slot's data may be sent. `own` is
+    /// the write that it reports, whose verdict includes the leases and the earlier writes.
     #[inline]
-    pub(in crate::cluster) fn held_write(&self, slot: Slot) -> Option<PendingWrite> {
+    pub(in crate::cluster) fn release(
+        &self,
+        slot: Slot,
+        own: Option<PendingWrite>,
+    ) -> Option<PendingWrite> {
+        own.or_else(|| self.held_write(slot))
+    }
+
+    /// Returns the wait for a slot's last write, if a replica may still read the value before it.
+    /// Without that wait, the client's next read could go back.
+    #[inline]
+    fn held_write(&self, slot: Slot) -> Option<PendingWrite> {
         let leased = self.leased_slot(slot).filter(|_| !Rule::HeldReads.is_broken())?;
         let mut last = lock(&leased.last_write);
         let clock = &self.context.clock;
@@ -164,7 +175,7 @@ impl Replication {
         } else {
             self.context.view.load().links(slot).for_each(|link| link.hurry(slot));
         }
-        Some(PendingWrite::new(observer?, READ_LEASE * 2))
+        Some(PendingWrite::new(observer?, READ_LEASE * 2).with_lease(true))
     }
 
     /// Waits until no replica can read a value that this node has replaced so far.

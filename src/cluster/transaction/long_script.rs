@@ -46,7 +46,7 @@ impl Transactor {
         let reply = OperationReply { bytes: out.into(), details };
         match executed {
             None | Some(ExecutionResult::Locked | ExecutionResult::Long) => {}
-            Some(executed) => return (executed, reply),
+            Some(executed) => return (self.executor.release(run.slot, executed), reply),
         }
         match self.run_locked(Program::of(row, run, context), run.slot, deadline).await {
             Ok(reply) => (ExecutionResult::Done, reply),

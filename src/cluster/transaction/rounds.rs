@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::cluster::context::transfer_time;
 use crate::cluster::executor::participant::PendingRound;
 use crate::cluster::link::peer_health::Liveness;
+use crate::cluster::link::quorum::acknowledgements;
 use crate::cluster::peer_calls::ticket_of;
 use crate::cluster::program::draft::SlotWrites;
 use crate::cluster::program::steps::WantedKeys;
@@ -166,8 +167,11 @@ impl Transactor {
     ) -> SlotResponse {
         let mut answer = if node == self.context.options.me {
             match self.executor.try_lock(id, slot, &request) {
-                SlotResponse::Busy => Ok(self.executor.park_lock(id, slot, request).await),
-                response => return response,
+                (SlotResponse::Busy, _) => Ok(self.executor.park_lock(id, slot, request).await),
+                (response, held) => {
+                    acknowledgements(held.as_slice()).await;
+                    return response;
+                }
             }
         } else {
             let answers = self.links.answers_of(node);
