@@ -8,6 +8,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
+use crate::cluster::link::quorum::AckCounter;
 use crate::cluster::link::{Link, Message};
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::peer::ServerAnswer;
@@ -59,31 +60,24 @@ impl BundleTurn {
         }
         let executor = &self.executor;
         let mut messages = Vec::new();
-        let mut carried = Vec::with_capacity(self.kept.len());
+        let mut carried: Vec<*const AckCounter> = Vec::with_capacity(self.kept.len());
         for (link, queue) in executor.replicator.release_queues(self.coordinator) {
             let Some(message) = link.take(queue) else { continue };
             if message.request.len() <= LANE_PAYLOAD_MAX {
-                link.list_writes(&message, &mut carried);
+                link.each_counter(&message, |acks| carried.push(Arc::as_ptr(acks)));
                 messages.push((link, message));
             } else {
                 executor.replicator.resume(link, message);
             }
         }
         carried.sort_unstable();
-        // Numbered writes are usually looked up in order.
-        let mut next = 0;
-        let mut is_carried = |id| {
-            let found =
-                if carried.get(next) == Some(&id) { Ok(next) } else { carried.binary_search(&id) };
-            next = found.map_or(next, |index| index + 1);
-            found.is_ok()
-        };
+        let is_carried = |acks| carried.binary_search(&acks).is_ok();
         let others = self.kept.extract_if(.., |(_, answer)| {
             !answer.fits_lane()
                 || !answer
                     .written()
                     .iter()
-                    .all(|it| it.awaiting_last_copy().is_some_and(&mut is_carried))
+                    .all(|it| it.awaiting_last_copy().is_some_and(is_carried))
         });
         answers.extend(others.map(|(id, answer)| (id, answer.into_answer(executor, true))));
 

@@ -107,13 +107,8 @@ impl Queues {
         (index, self.lock(index))
     }
 
-    /// Queues a group. Called under the slot's shard lock. Returns the queue's index if it was
-    /// idle, and the queue, still locked.
-    #[inline]
-    pub(super) fn push(
-        &self,
-        outgoing: OutgoingGroup<'_>,
-    ) -> Result<(Option<usize>, MutexGuard<'_, Queue>), QueueFull> {
+    /// Queues a group. Called under the slot's shard lock. Returns the queue if it was idle.
+    pub(super) fn push(&self, outgoing: OutgoingGroup<'_>) -> Result<Option<usize>, QueueFull> {
         let OutgoingGroup { slot, group, acks } = outgoing;
         let thread = thread_number();
         let (index, mut queue) = self.choose(thread, slot, group.bytes());
@@ -130,7 +125,7 @@ impl Queues {
             let table = self.last_groups.get_or_init(|| (0..ENTRIES).map(|_| 0.into()).collect());
             table[slot.index() % ENTRIES].store(mark(index, queue.queued()), Relaxed);
         }
-        Ok((was_idle.then_some(index), queue))
+        Ok(was_idle.then_some(index))
     }
 
     /// Makes this thread begin a new message.
@@ -166,7 +161,7 @@ mod tests {
         let slot = Slot::new(slot).unwrap();
         let group =
             Group::of(&Item { slot, term: Term { counter, node: 0 }, op: ReplicationOp::Primary });
-        queues.push(OutgoingGroup::unawaited(slot, &group)).ok().unwrap().0
+        queues.push(OutgoingGroup::unawaited(slot, &group)).ok().unwrap()
     }
 
     #[test]
@@ -210,7 +205,7 @@ mod tests {
                     assert!(applied.insert(item.slot, item.term) < Some(item.term));
                     unapplied -= 1;
                 }
-                queues.lock(index).end_batch(true);
+                queues.lock(index).end_batch();
                 in_flight.extend(queues.take(index).map(|batch| (index, Some(batch))));
             }
         }

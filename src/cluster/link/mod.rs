@@ -11,7 +11,6 @@ mod dirty_slots;
 mod exclusion;
 pub(super) mod group;
 pub(super) mod peer_health;
-mod progress;
 mod queue;
 pub(super) mod quorum;
 #[cfg(test)]
@@ -26,7 +25,6 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::Instant as TimerInstant;
 
 use crate::peer::wire::message::ApplyOutcome;
 use crate::peer::wire::replication;
@@ -38,7 +36,7 @@ use dirty_slots::DirtySlots;
 use group::{Batch, Group};
 use peer_health::{Liveness, PeerHealth};
 use queue::QueuedGroup;
-use quorum::{AckCounter, AckId, Acks, UnappliedGroup, outcome};
+use quorum::{AckCounter, UnappliedGroup, outcome};
 
 /// The queues that the caller must start sending, because [`Link::push`] returned them.
 pub(super) type ToDrive = smallvec::SmallVec<[(Arc<Link>, usize); 2]>;
@@ -212,7 +210,7 @@ impl Link {
             // Counted first, because another thread may send the group at once.
             self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
             match self.queues.push(OutgoingGroup { acks, ..outgoing }) {
-                Ok((idle, _)) => return idle,
+                Ok(idle) => return idle,
                 Err(QueueFull(index)) => full = Some(index),
             }
             self.queued_bytes.fetch_sub(group.bytes(), Ordering::Relaxed);
@@ -226,28 +224,6 @@ impl Link {
             self.drop_queue(index);
         }
         None
-    }
-
-    /// Like [`Self::push`], for a write that waits for this peer alone and is acknowledged
-    /// cumulatively. Queues nothing and returns `None` if the write cannot wait, or the queue is
-    /// full.
-    #[inline]
-    pub(super) fn push_numbered(
-        self: &Arc<Self>,
-        slot: Slot,
-        group: &Group,
-        lease_end: Option<TimerInstant>,
-        to_drive: &mut ToDrive,
-    ) -> Option<Acks> {
-        if !self.health.is_waited_for() || !self.health.takes_writes() {
-            return None;
-        }
-        let (idle, mut queue) = self.queues.push(OutgoingGroup::unawaited(slot, group)).ok()?;
-        self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
-        if let Some(index) = idle {
-            to_drive.push((Arc::clone(self), index));
-        }
-        Some(queue.number_last(lease_end))
     }
 
     /// Returns whether the queues were delivered up to the checkpoint.
@@ -331,9 +307,14 @@ impl Link {
         self.queues.close_own();
     }
 
-    /// Appends the identities of the writes that wait for a message in flight.
-    pub(super) fn list_writes(&self, message: &Message, ids: &mut Vec<AckId>) {
-        self.queues.lock(message.queue).list_sent(ids);
+    /// Visits the counters of the writes that wait for a message in flight.
+    pub(super) fn each_counter(&self, message: &Message, visit: impl FnMut(&Arc<AckCounter>)) {
+        self.queues
+            .lock(message.queue)
+            .sent()
+            .iter()
+            .filter_map(|it| it.acks.as_ref())
+            .for_each(visit);
     }
 
     /// Wakes `waker` once a later group or a task waits for the end of a message in flight.
@@ -406,7 +387,7 @@ impl Link {
             self.release_undelivered();
         }
         let fences = self.undelivered.fences();
-        let ended = self.queues.lock(message.queue).end_batch(matches!(outcomes, Some([])));
+        let ended = self.queues.lock(message.queue).end_batch();
         self.drained.notify_waiters();
         let mut items = 0;
         let mut lacking = Vec::new();

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-use tokio::time::Instant as TimerInstant;
 
 use crate::cluster::fault_injection::Rule;
 use crate::limits::{REPLICATION_BATCH_MAX, REPLICATION_QUEUE_MAX};
 use crate::peer::wire::message::{HEAD_MAX, Request};
 
 use super::group::{Batch, Group};
-use super::quorum::{AckCounter, AckId, Acks, WriteSequence};
+use super::quorum::AckCounter;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
@@ -33,9 +32,6 @@ pub(super) struct Queue {
     ended: u64,
     /// The highest value of `queued` for which a task waits.
     awaited: u64,
-    /// The sequence of the numbered groups, and the count of the unacknowledged ones.
-    sequence: Option<Arc<WriteSequence>>,
-    numbered: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,10 +56,6 @@ pub(super) struct QueuedGroup {
     pub(super) count: usize,
     /// The counter of acknowledgements for the group's write, if a reply waits for them.
     pub(super) acks: Option<Arc<AckCounter>>,
-    /// Whether the write is acknowledged through the queue's sequence instead.
-    is_numbered: bool,
-    /// The end of the read lease under which a numbered write was made.
-    lease_end: Option<TimerInstant>,
 }
 
 impl Queue {
@@ -110,41 +102,8 @@ impl Queue {
             alone: group.alone.clone(),
             count: group.count,
             acks: acks.cloned(),
-            is_numbered: false,
-            lease_end: None,
         });
         was_idle
-    }
-
-    /// Gives the group that was just added the next number of the sequence.
-    #[inline]
-    pub(super) fn number_last(&mut self, lease_end: Option<TimerInstant>) -> Acks {
-        let group = self.groups.back_mut().expect("a group was just added");
-        group.is_numbered = true;
-        group.lease_end = lease_end;
-        let sequence = self.sequence.get_or_insert_default();
-        let number = sequence.next() + self.numbered as u64;
-        self.numbered += 1;
-        Acks::numbered(Arc::clone(sequence), number)
-    }
-
-    /// Gives each numbered group a counter, so that their outcomes can differ.
-    fn split_sequence(&mut self) {
-        let Some(sequence) = self.sequence.take_if(|_| self.numbered > 0) else { return };
-        let newest_first = self.sent.iter_mut().chain(&mut self.groups).rev();
-        let mut counters = Vec::with_capacity(self.numbered);
-        for group in
-            newest_first.filter(|it| it.is_numbered).take(std::mem::take(&mut self.numbered))
-        {
-            group.is_numbered = false;
-            let counter = group.acks.insert(AckCounter::new(1, 1));
-            if let Some(end) = group.lease_end {
-                counter.hold_until(end);
-            }
-            counters.push(Arc::clone(counter));
-        }
-        counters.reverse();
-        sequence.split(counters, |counter, observer| counter.add_observer(observer));
     }
 
     /// Appends encoded items. The buffer's capacity doubles, but stops at each multiple of
@@ -228,36 +187,18 @@ impl Queue {
         }
     }
 
-    /// Appends the identities of the writes that wait for the message in flight.
-    pub(super) fn list_sent(&self, ids: &mut Vec<AckId>) {
-        ids.extend(self.sent.iter().filter_map(|it| it.acks.as_ref()).map(AckId::of_counter));
-        if let Some(sequence) = &self.sequence {
-            let numbers = (sequence.next()..).take(self.numbered_in_flight());
-            ids.extend(numbers.map(|number| AckId::of_number(sequence, number)));
-        }
+    pub(super) fn sent(&self) -> &[QueuedGroup] {
+        &self.sent
     }
 
-    fn numbered_in_flight(&self) -> usize {
-        self.sent.iter().filter(|group| group.is_numbered).count()
-    }
-
-    /// Removes and returns the groups of the message in flight. If an in-sync replica has applied
-    /// all of them, the numbered ones are acknowledged. Otherwise they get counters.
-    pub(super) fn end_batch(&mut self, is_applied: bool) -> Vec<QueuedGroup> {
-        if let Some(sequence) = self.sequence.as_ref().filter(|_| is_applied) {
-            let count = self.numbered_in_flight();
-            self.numbered -= count;
-            sequence.advance(count, |observer| observer.release());
-        } else {
-            self.split_sequence();
-        }
+    /// Removes and returns the groups of the message in flight.
+    pub(super) fn end_batch(&mut self) -> Vec<QueuedGroup> {
         self.reminder = None;
         self.ended += self.sent.len() as u64;
         std::mem::take(&mut self.sent)
     }
 
     pub(super) fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<QueuedGroup>) {
-        self.split_sequence();
         self.ended += self.groups.len() as u64;
         self.waiting.drain(..HEAD_MAX.min(self.waiting.len()));
         (std::mem::take(&mut self.waiting).into(), std::mem::take(&mut self.groups))
@@ -266,7 +207,6 @@ impl Queue {
     /// Removes and returns the acknowledgement counters of all groups. The caller must give them an
     /// outcome.
     pub(super) fn take_counters(&mut self) -> impl Iterator<Item = Arc<AckCounter>> {
-        self.split_sequence();
         let groups = self.groups.iter_mut().chain(&mut self.sent);
         groups.filter_map(|group| group.acks.take())
     }

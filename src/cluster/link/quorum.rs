@@ -14,8 +14,6 @@ use crate::peer::wire::message::ApplyOutcome;
 use crate::runtime::clock::{Alarm, timer_now, within};
 use crate::runtime::tasks::lock;
 
-use super::progress::{Progress, WriteState};
-
 /// The result of waiting for a write's acknowledgements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Verdict {
@@ -65,87 +63,19 @@ struct LeaseHold {
     observers: Vec<Arc<AckCounter>>,
 }
 
-/// The writes of one queue that are acknowledged cumulatively.
-pub(super) type WriteSequence = Progress<Arc<AckCounter>>;
-
-/// The source of a write's verdict.
-#[derive(Clone, Debug)]
-pub(in crate::cluster) struct Acks(AckSource);
-
-#[derive(Clone, Debug)]
-enum AckSource {
-    Counter(Arc<AckCounter>),
-    Number(Arc<WriteSequence>, u64),
-}
-
-impl Acks {
-    pub(super) const fn numbered(sequence: Arc<WriteSequence>, number: u64) -> Self {
-        Self(AckSource::Number(sequence, number))
-    }
-
-    fn state(&self) -> WriteState<'_, Arc<AckCounter>> {
-        match &self.0 {
-            AckSource::Counter(counter) => WriteState::Counted(counter),
-            AckSource::Number(sequence, number) => sequence.state(*number),
-        }
-    }
-
-    /// Returns a counter whose verdict is `Enough` once a write that is held until `end` at most is
-    /// released; `None` if it has been released.
-    pub(in crate::cluster) fn observer(&self, end: TimerInstant) -> Option<Arc<AckCounter>> {
-        let mut state = self.state();
-        match state {
-            WriteState::Acknowledged => return None,
-            WriteState::Counted(counter) if lock(&counter.state).hold.is_none() => return None,
-            WriteState::Counted(_) | WriteState::InFlight => {}
-        }
-        let observer = AckCounter::new(0, 1);
-        observer.hold_until(end);
-        if let AckSource::Number(sequence, number) = &self.0 {
-            state = sequence.observe(*number, Arc::clone(&observer));
-        }
-        match state {
-            WriteState::Acknowledged => return None,
-            WriteState::Counted(counter) => counter.add_observer(Arc::clone(&observer)),
-            WriteState::InFlight => {}
-        }
-        Some(observer)
-    }
-}
-
-impl From<Arc<AckCounter>> for Acks {
-    fn from(counter: Arc<AckCounter>) -> Self {
-        Self(AckSource::Counter(counter))
-    }
-}
-
-/// The identity of a pending write: the address of its counter, or of its sequence with its number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cluster) struct AckId(usize, u64);
-
-impl AckId {
-    pub(super) fn of_counter(counter: &Arc<AckCounter>) -> Self {
-        Self(Arc::as_ptr(counter).addr(), 0)
-    }
-
-    pub(super) fn of_number(sequence: &Arc<WriteSequence>, number: u64) -> Self {
-        Self(Arc::as_ptr(sequence).addr(), number)
-    }
-}
-
 /// A write that was executed on this node. Its reply is valid once enough copies have acknowledged
 /// it.
 #[derive(Debug)]
 pub struct PendingWrite {
-    acks: Acks,
+    acks: Arc<AckCounter>,
     /// The time to wait for acknowledgements, which is longer for a large value.
     timeout: Duration,
     is_leased: bool,
 }
 
 impl PendingWrite {
-    pub(in crate::cluster) fn new(acks: impl Into<Acks>, timeout: Duration) -> Self {
-        Self { acks: acks.into(), timeout, is_leased: false }
+    pub(in crate::cluster) const fn new(acks: Arc<AckCounter>, timeout: Duration) -> Self {
+        Self { acks, timeout, is_leased: false }
     }
 
     /// Replaces the timeout.
@@ -155,11 +85,10 @@ impl PendingWrite {
 
     /// Returns the verdict, or `None` if there is none yet.
     pub(in crate::cluster) fn verdict(&self) -> Option<Verdict> {
-        match self.acks.state() {
-            WriteState::Acknowledged => Some(Verdict::Enough),
-            WriteState::InFlight => None,
-            WriteState::Counted(counter) => counter.verdict(),
+        if self.acks.is_confirmed.load(Ordering::Acquire) {
+            return Some(Verdict::Enough);
         }
+        lock(&self.acks.state).released_verdict()
     }
 
     /// Records whether the write's slot was under a read lease.
@@ -172,20 +101,12 @@ impl PendingWrite {
         self.is_leased
     }
 
-    /// Returns the write's identity, if one copy is left to answer, and its acknowledgement
-    /// completes the write.
-    pub(in crate::cluster) fn awaiting_last_copy(&self) -> Option<AckId> {
-        match &self.acks.0 {
-            AckSource::Counter(counter) => matches!(
-                *lock(&counter.state),
-                AckState { needed: 1, waiting: 1, verdict: None, is_missed: false, .. }
-            )
-            .then(|| AckId::of_counter(counter)),
-            AckSource::Number(sequence, number) => {
-                matches!(sequence.state(*number), WriteState::InFlight)
-                    .then(|| AckId::of_number(sequence, *number))
-            }
-        }
+    /// Returns the identity of the write's counter, if one copy is left to answer, and its
+    /// acknowledgement completes the write.
+    pub(in crate::cluster) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
+        let state = lock(&self.acks.state);
+        matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, is_missed: false, .. })
+            .then(|| Arc::as_ptr(&self.acks))
     }
 
     /// Returns the time to wait for acknowledgements.
@@ -224,15 +145,21 @@ impl PendingWrite {
     }
 
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
-        let state = match &self.acks.0 {
-            AckSource::Counter(counter) => WriteState::Counted(counter),
-            AckSource::Number(sequence, number) => sequence.watch(*number, context.waker()),
-        };
-        match state {
-            WriteState::Acknowledged => Poll::Ready(()),
-            WriteState::InFlight => Poll::Pending,
-            WriteState::Counted(counter) => counter.poll(context),
+        if self.acks.is_confirmed.load(Ordering::Acquire) {
+            return Poll::Ready(());
         }
+        let mut state = lock(&self.acks.state);
+        if let AckState { verdict: Some(_), hold: Some(hold), .. } = &mut *state {
+            let timer = hold.timer.get_or_insert_with(|| Box::pin(sleep_until(hold.end)));
+            if timer.as_mut().poll(context).is_ready() {
+                state.release();
+            }
+        }
+        if state.released_verdict().is_some() {
+            return Poll::Ready(());
+        }
+        state.waker = Some(context.waker().clone());
+        Poll::Pending
     }
 }
 
@@ -317,42 +244,15 @@ impl AckCounter {
         lock(&self.state).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
     }
 
-    /// Releases `observer` as soon as this counter is not held.
-    pub(super) fn add_observer(&self, observer: Arc<Self>) {
-        match &mut lock(&self.state).hold {
-            Some(hold) => hold.observers.push(observer),
-            None => observer.release(),
-        }
-    }
-
-    /// Ends the hold of an observer.
-    pub(super) fn release(&self) {
-        lock(&self.state).release();
-    }
-
-    fn verdict(&self) -> Option<Verdict> {
-        if self.is_confirmed.load(Ordering::Acquire) {
-            return Some(Verdict::Enough);
-        }
-        lock(&self.state).released_verdict()
-    }
-
-    fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
-        if self.is_confirmed.load(Ordering::Acquire) {
-            return Poll::Ready(());
-        }
+    /// Returns a counter whose verdict is `Enough` once this one is no longer held; `None` if it is
+    /// not held now.
+    pub(in crate::cluster) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
         let mut state = lock(&self.state);
-        if let AckState { verdict: Some(_), hold: Some(hold), .. } = &mut *state {
-            let timer = hold.timer.get_or_insert_with(|| Box::pin(sleep_until(hold.end)));
-            if timer.as_mut().poll(context).is_ready() {
-                state.release();
-            }
-        }
-        if state.released_verdict().is_some() {
-            return Poll::Ready(());
-        }
-        state.waker = Some(context.waker().clone());
-        Poll::Pending
+        let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
+        let observer = Self::new(0, 1);
+        observer.hold_until(hold.end);
+        hold.observers.push(Arc::clone(&observer));
+        Some(observer)
     }
 
     /// Counts a replica's answer.
@@ -405,7 +305,7 @@ impl AckState {
     fn release(&mut self) {
         let Some(hold) = self.hold.take() else { return };
         for observer in hold.observers {
-            observer.release();
+            lock(&observer.state).release();
         }
         if let Some(waker) = self.waker.take() {
             waker.wake();

@@ -1,4 +1,4 @@
-//! Tests of cumulative acknowledgements.
+//! Tests of the acknowledgements of queued writes.
 
 use std::time::Duration;
 
@@ -23,20 +23,21 @@ fn group() -> Group {
     Group::of(&Item { slot: Slot::FIRST, term: Term::default(), op: ReplicationOp::Primary })
 }
 
-fn push(link: &Arc<Link>, lease_end: Option<TimerInstant>) -> Acks {
-    link.push_numbered(Slot::FIRST, &group(), lease_end, &mut ToDrive::new()).unwrap()
+fn push(link: &Link, acks: Arc<AckCounter>) -> PendingWrite {
+    link.push(OutgoingGroup { slot: Slot::FIRST, group: &group(), acks: Some(&acks) });
+    PendingWrite::new(acks, 2 * LEASE)
 }
 
-fn write(link: &Arc<Link>) -> PendingWrite {
-    PendingWrite::new(push(link, None), Duration::ZERO)
+fn write(link: &Link) -> PendingWrite {
+    push(link, AckCounter::new(1, 1))
 }
 
 /// Returns a write under a lease, and a read that waits for it.
-fn held_write_and_read(link: &Arc<Link>) -> [PendingWrite; 2] {
-    let end = timer_now() + LEASE;
-    let write = push(link, Some(end));
-    let read = write.observer(end).unwrap().into();
-    [write, read].map(|acks| PendingWrite::new(acks, 2 * LEASE))
+fn held_write_and_read(link: &Link) -> [PendingWrite; 2] {
+    let acks = AckCounter::new(1, 1);
+    acks.hold_until(timer_now() + LEASE);
+    let read = PendingWrite::new(acks.observer(timer_now()).unwrap(), 2 * LEASE);
+    [push(link, acks), read]
 }
 
 #[test]

@@ -5,16 +5,15 @@
 //! until every copy has answered it, or those leases have ended. No lease is ever revoked.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::Instant as TimerInstant;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::Link;
-use crate::cluster::link::quorum::{Acks, PendingWrite};
+use crate::cluster::link::quorum::{AckCounter, PendingWrite};
 use crate::cluster::view::View;
 use crate::limits::{READ_LEASE, READ_LEASE_MARGIN};
 use crate::runtime::clock::{sleep_until, within};
@@ -23,9 +22,6 @@ use crate::types::{Instant, NodeId, Phase, Slot, SlotSet};
 
 use super::Replication;
 
-/// The number of slots in which each lease looks for an old held write.
-const SWEPT_PER_LEASE: usize = 256;
-
 /// The leases that this node has granted.
 #[derive(Default)]
 pub(super) struct GrantedLeases {
@@ -33,16 +29,13 @@ pub(super) struct GrantedLeases {
     slots: OnceLock<Box<[LeasedSlot]>>,
     /// The end of each holder's last lease.
     holders: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The number of slots ever searched for old held writes.
-    swept: AtomicUsize,
 }
 
 #[derive(Default)]
 struct LeasedSlot {
     /// The end in microseconds of the monotonic clock, or 0 once it is known to have passed.
     end: AtomicU64,
-    /// The last held write, and the end of its hold.
-    last_write: Mutex<Option<(Acks, TimerInstant)>>,
+    last_write: Mutex<Option<Arc<AckCounter>>>,
 }
 
 impl Replication {
@@ -104,12 +97,6 @@ impl Replication {
         for slot in slots.iter() {
             all[slot.index()].end.fetch_max(end, Ordering::SeqCst);
         }
-        // An old write would keep the counters of its whole sequence in memory.
-        let now = self.context.clock.timer(now);
-        let first = self.leases.swept.fetch_add(SWEPT_PER_LEASE, Ordering::Relaxed) % all.len();
-        for leased in all[first..].iter().take(SWEPT_PER_LEASE) {
-            lock(&leased.last_write).take_if(|(_, held_until)| *held_until <= now);
-        }
     }
 
     /// Returns the end of a lease, unless it has passed.
@@ -135,19 +122,18 @@ impl Replication {
         self.leased_slot(slot).is_some_and(|it| self.pending_end(&it.end).is_some())
     }
 
-    /// Returns the time until which the reply to a write is held, if its slot is leased. Called
-    /// under the slot's shard lock.
+    /// Holds the reply to a write if its slot is leased, and returns whether it is. Called under
+    /// the slot's shard lock.
     #[inline]
-    pub(super) fn lease_end(&self, slot: Slot) -> Option<TimerInstant> {
-        let end = self.pending_end(&self.leased_slot(slot)?.end)?;
-        Some(self.context.clock.timer(end))
-    }
-
-    /// Records a slot's last held write. Called under its shard lock, but under no queue's lock.
-    pub(super) fn record_held(&self, slot: Slot, acks: Acks, end: TimerInstant) {
-        if let Some(leased) = self.leased_slot(slot) {
-            *lock(&leased.last_write) = Some((acks, end));
+    pub(super) fn hold_for_leases(&self, slot: Slot, acks: &Arc<AckCounter>) -> bool {
+        if let Some(leased) = self.leased_slot(slot)
+            && let Some(end) = self.pending_end(&leased.end)
+        {
+            acks.hold_until(self.context.clock.timer(end));
+            *lock(&leased.last_write) = Some(Arc::clone(acks));
+            return true;
         }
+        false
     }
 
     /// Returns the wait before a reply or a message that shows a slot's data may be sent. `own` is
@@ -168,8 +154,7 @@ impl Replication {
         let leased = self.leased_slot(slot).filter(|_| !Rule::HeldReads.is_broken())?;
         let mut last = lock(&leased.last_write);
         let clock = &self.context.clock;
-        let (acks, end) = last.as_ref()?;
-        let observer = if clock.timer(clock.now()) < *end { acks.observer(*end) } else { None };
+        let observer = last.as_ref()?.observer(clock.timer(clock.now()));
         if observer.is_none() {
             *last = None;
         } else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::group::Group;
-use crate::cluster::link::quorum::{AckCounter, Acks, PendingWrite};
+use crate::cluster::link::quorum::{AckCounter, PendingWrite};
 use crate::cluster::link::{Link, OutgoingGroup, ToDrive};
 use crate::cluster::view::View;
 use crate::config::AcksShortfall;
@@ -67,49 +67,33 @@ impl Replication {
             self.queue(view, shard, slot, items, to_drive);
             return None;
         }
-        let lease_end = self.lease_end(slot);
-        let mut links = view.links(slot);
-        let acks = if let (1, Some(link), None) = (needed, links.next(), links.next())
-            && shard.header(slot).followers.iter().all(|node| *node == link.node)
-            && !Rule::Groups.is_broken()
-            && let Some(acks) = link.push_numbered(slot, items, lease_end, to_drive)
+        let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
+        let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
+        let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
+        let acks = AckCounter::new(needed, count(waiting));
+        // If a split can leave all acknowledging copies in a minority, the majority needs the write
+        // too.
+        if usize::from(needed + 1) * 2 <= view.placement.members().len()
+            && view.links(slot).count() > usize::from(needed)
+            && !Rule::MinorityOfCopies.is_broken()
         {
-            acks
-        } else {
-            let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
-            let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
-            let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
-            let acks = AckCounter::new(needed, count(waiting));
-            // If a split can leave all acknowledging copies in a minority, the majority needs the
-            // write too.
-            if usize::from(needed + 1) * 2 <= view.placement.members().len()
-                && view.links(slot).count() > usize::from(needed)
-                && !Rule::MinorityOfCopies.is_broken()
-            {
-                acks.await_all_replicas();
+            acks.await_all_replicas();
+        }
+        let is_leased = self.hold_for_leases(slot, &acks);
+        let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
+        view.links(slot).for_each(|link| queue_for(link, outgoing, to_drive));
+        if !followers.is_empty() {
+            let acks = Some(&acks.for_followers(count(followers.len())));
+            for link in &followers {
+                queue_for(link, OutgoingGroup { acks, ..outgoing }, to_drive);
             }
-            if let Some(end) = lease_end {
-                acks.hold_until(end);
-            }
-            let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
-            view.links(slot).for_each(|link| queue_for(link, outgoing, to_drive));
-            if !followers.is_empty() {
-                let acks = Some(&acks.for_followers(count(followers.len())));
-                for link in &followers {
-                    queue_for(link, OutgoingGroup { acks, ..outgoing }, to_drive);
-                }
-            }
-            Acks::from(acks)
-        };
-        if let Some(end) = lease_end {
-            self.record_held(slot, acks.clone(), end);
         }
         let mut timeout = self.context.op_timeout_for(items.max_bytes());
         if Feature::LivenessChecks.is_at(view.table.level.current) {
             // The delivery gives up on a silent replica, so only a busy one uses this time.
             timeout += BUSY_WAIT_MAX;
         }
-        Some(PendingWrite::new(acks, timeout).with_lease(lease_end.is_some()))
+        Some(PendingWrite::new(acks, timeout).with_lease(is_leased))
     }
 
     /// Returns the wait of a write that changed nothing, such as a refused `SET NX`. Its reply may
