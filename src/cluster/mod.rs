@@ -26,6 +26,8 @@ mod assemble;
 mod call;
 mod context;
 mod coordinator;
+#[cfg(test)]
+mod cost_tests;
 mod dispatch;
 mod executor;
 mod facade;

@@ -6,7 +6,8 @@
 use crate::types::{BlocksMut, Splice};
 
 use super::item::Item;
-use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, SequenceShape, count_of};
+use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, SequenceShape};
+use super::table::head_number;
 use super::{LEAF_MAX, SMALL_MAX};
 
 /// The first block that can be a leaf. Block 0 holds the header, and blocks 1 to 6 are reserved for
@@ -191,11 +192,9 @@ impl Leaves<'_> {
     /// numbers after its header of `HEAD` bytes.
     fn allocate_block(&mut self) -> usize {
         let blocks = self.blocks.view();
-        let head = blocks.block(0);
-        let (free, _) = head.get(HEAD..).unwrap_or_default().as_chunks::<4>();
-        let Some(number) = free.last() else { return blocks.count().max(FIRST_LEAF_BLOCK) };
-        let number = u32::from_le_bytes(*number) as usize;
-        let at = head.len() - 4;
+        let at = blocks.block_len(0).saturating_sub(4);
+        let free = (at >= HEAD).then(|| head_number(blocks, at)).flatten();
+        let Some(number) = free else { return blocks.count().max(FIRST_LEAF_BLOCK) };
         self.splice(0, at, 4, &[]);
         number
     }
@@ -204,8 +203,8 @@ impl Leaves<'_> {
         let view = self.view();
         let tables = self.shape.tables;
         let length = view.leaf(index).len();
-        let Some(number) = view.numbers().get(index).copied() else { return };
-        let end = view.blocks.block(0).len();
+        let Some(number) = view.numbers().get(index) else { return };
+        let end = view.blocks.block_len(0);
         if length > 0 {
             self.splice(u32::from_le_bytes(number) as usize, 0, length, &[]);
         }
@@ -315,8 +314,7 @@ impl Leaves<'_> {
             return;
         }
         // Check the counts first: they are contiguous in memory, and the leaves are not.
-        let counts = view.counts();
-        let count = |leaf: usize| counts.get(leaf).copied().map_or(0, count_of);
+        let count = |leaf: usize| view.count(leaf);
         let fits = |left: usize| {
             left + 1 < leaves
                 && count(left) + count(left + 1) <= self.shape.leaf_items() / 4 * 3
@@ -377,12 +375,12 @@ impl Leaves<'_> {
         let items = [&[view.flags() & !LARGE], view.leaf(0)].concat();
         let blocks = view.blocks.count();
         for number in (1..blocks).rev() {
-            let length = self.blocks.view().block(number).len();
+            let length = self.blocks.view().block_len(number);
             if length > 0 {
                 self.splice(number, 0, length, &[]);
             }
         }
-        let length = self.blocks.view().block(0).len();
+        let length = self.blocks.view().block_len(0);
         self.splice(0, 0, length, &items);
     }
 }

@@ -6,6 +6,7 @@
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
 use super::sequence::{DROPPED_BITS, Location, Sequence};
+use super::table::Table;
 
 /// The result of one step of a scan over a collection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,10 +18,14 @@ pub struct Scanned<T> {
 }
 
 impl<'a> Sequence<'a> {
+    /// Returns the lowest hashes of the leaves.
+    const fn keys(self) -> Table<'a, 8> {
+        Table { blocks: self.blocks, number: self.shape.tables + 2 }
+    }
+
     /// Returns the leaf whose range contains a hash.
     fn leaf_of(self, key: u64) -> usize {
-        let (keys, _) = self.blocks.block(self.shape.tables + 2).as_chunks::<8>();
-        keys.partition_point(|first| u64::from_le_bytes(*first) <= key).saturating_sub(1)
+        self.keys().partition_point(|first| u64::from_le_bytes(*first) <= key).saturating_sub(1)
     }
 
     /// Returns the location and the item with this name, or the location at which to insert it.
@@ -44,16 +49,15 @@ impl<'a> Sequence<'a> {
             let items = self.iter().filter(|item| is_foreign || is_ahead(item));
             return Scanned { cursor: 0, items: items.collect() };
         }
-        let (keys, _) = self.blocks.block(self.shape.tables + 2).as_chunks::<8>();
         let mut leaf = self.leaf_of(cursor);
         let mut items = Vec::new();
-        while leaf < self.leaves() && items.len() < count.max(1) {
+        while items.len() < count.max(1) && self.block_of(leaf).is_some() {
             let is_later = !items.is_empty();
             let all = self.shape.layout.items(self.leaf(leaf));
             items.extend(all.filter(|item| is_later || is_ahead(item)));
             leaf += 1;
         }
-        let cursor = keys.get(leaf).map_or(0, |first| u64::from_le_bytes(*first));
+        let cursor = self.keys().get(leaf).map_or(0, u64::from_le_bytes);
         Scanned { cursor, items }
     }
 }

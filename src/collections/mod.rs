@@ -21,6 +21,7 @@
 //!
 //! - `item` is the encoding of items, `score` that of scores.
 //! - `sequence` reads items by position; `leaves` changes them, and splits and joins leaves.
+//! - `table` reads the tables.
 //! - `members` finds items by name.
 //! - `hash`, `set`, `sorted_set`, `list` and `stream` are the types.
 //!
@@ -37,6 +38,7 @@ mod sequence;
 mod set;
 mod sorted_set;
 mod stream;
+mod table;
 #[cfg(test)]
 mod tests;
 

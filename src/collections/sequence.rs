@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::types::{BLOCK, BlocksRef, CACHE_LINE};
 
 use super::item::{Item, Layout};
+use super::table::{Table, head_number};
 
 /// A flag in the first byte of block 0: the collection is large.
 pub(super) const LARGE: u8 = 1;
@@ -95,7 +96,7 @@ impl<'a> Sequence<'a> {
     /// Creates a view of the items of this shape in `blocks`.
     #[inline]
     pub(super) fn new(blocks: BlocksRef<'a>, shape: SequenceShape) -> Self {
-        Self { blocks, shape, flags: blocks.block(0).first().copied().unwrap_or(0) }
+        Self { blocks, shape, flags: blocks.part(0, 0).1.first().copied().unwrap_or(0) }
     }
 
     /// Returns the first byte of block 0.
@@ -113,26 +114,25 @@ impl<'a> Sequence<'a> {
         if self.is_small() {
             return self.shape.layout.skip(self.leaf(0), usize::MAX).1;
         }
-        let count = self.blocks.block(0).get(1..HEAD).and_then(|count| count.try_into().ok());
-        count.map_or(0, |count| u32::from_le_bytes(count) as usize)
+        head_number(self.blocks, 1).unwrap_or(0)
     }
 
     /// Returns the block numbers of the leaves.
     #[inline]
-    pub(super) fn numbers(self) -> &'a [[u8; 4]] {
-        self.blocks.block(self.shape.tables).as_chunks().0
+    pub(super) const fn numbers(self) -> Table<'a, 4> {
+        Table { blocks: self.blocks, number: self.shape.tables }
     }
 
     /// Returns the item counts of the leaves.
     #[inline]
-    pub(super) fn counts(self) -> &'a [[u8; 2]] {
-        self.blocks.block(self.shape.tables + 1).as_chunks().0
+    const fn counts(self) -> Table<'a, 2> {
+        Table { blocks: self.blocks, number: self.shape.tables + 1 }
     }
 
     /// Returns the number of items in a leaf.
     #[inline]
     pub(super) fn count(self, leaf: usize) -> usize {
-        self.counts().get(leaf).copied().map_or(0, count_of)
+        self.counts().get(leaf).map_or(0, count_of)
     }
 
     /// Returns the number of leaves.
@@ -147,13 +147,13 @@ impl<'a> Sequence<'a> {
         if self.is_small() {
             return self.blocks.block(0).get(1..).filter(|_| index == 0).unwrap_or_default();
         }
-        self.numbers().get(index).map_or(&[], |number| self.numbered(*number))
+        self.numbers().get(index).map_or(&[], |number| self.numbered(number))
     }
 
     /// Returns the block number of a leaf of a large collection.
     #[inline]
     pub(super) fn block_of(self, leaf: usize) -> Option<usize> {
-        self.numbers().get(leaf).map(|number| u32::from_le_bytes(*number) as usize)
+        self.numbers().get(leaf).map(|number| u32::from_le_bytes(number) as usize)
     }
 
     /// Returns the encoded items of the leaf with this block number.
@@ -193,7 +193,7 @@ impl<'a> Sequence<'a> {
     pub(super) fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<Item<'a>> {
         let mut begins = vec![0];
         if !self.is_small() {
-            let sums = self.counts().iter().scan(0, |sum, count| {
+            let sums = self.counts().slices(0..self.leaves()).flatten().scan(0, |sum, count| {
                 *sum += count_of(*count);
                 Some(*sum)
             });
@@ -243,11 +243,12 @@ impl<'a> Sequence<'a> {
             return location.nth;
         }
         let counts = self.counts();
-        let (before, behind) = counts.split_at_checked(location.leaf).unwrap_or((counts, &[]));
-        if before.len() <= behind.len() {
-            sum_of(before) + location.nth
+        let sum = |leaves| counts.slices(leaves).map(sum_of).sum::<usize>();
+        let behind = location.leaf..counts.len();
+        if location.leaf <= behind.len() {
+            sum(0..location.leaf) + location.nth
         } else {
-            (self.len() + location.nth).saturating_sub(sum_of(behind))
+            (self.len() + location.nth).saturating_sub(sum(behind))
         }
     }
 
@@ -267,11 +268,15 @@ impl<'a> Sequence<'a> {
             self.shape.layout.first(self.numbered(*number)).is_some_and(|item| is_before(&item))
         };
         // Streams, and sorted sets with times as scores, are used mostly at their ends.
-        match self.numbers() {
-            [] | [_] => 0,
-            [_, second, ..] if !begins_before(second) => 0,
-            all @ [.., last] if begins_before(last) => all.len() - 1,
-            all => all.partition_point(begins_before).saturating_sub(1),
+        let numbers = self.numbers();
+        let last = numbers.len().saturating_sub(1);
+        let leaf_begins_before = |leaf| numbers.get(leaf).is_some_and(|it| begins_before(&it));
+        if last == 0 || !leaf_begins_before(1) {
+            0
+        } else if leaf_begins_before(last) {
+            last
+        } else {
+            numbers.partition_point(begins_before).saturating_sub(1)
         }
     }
 
@@ -298,7 +303,7 @@ impl<'a> Sequence<'a> {
                 if leaf >= leaves {
                     return None;
                 }
-                bytes = self.leaf(leaf);
+                bytes = self.numbered(self.numbers().get(leaf)?);
             }
         })
     }
@@ -315,7 +320,7 @@ impl<'a> Sequence<'a> {
                     return layout.first(bytes.get(start..)?);
                 }
                 leaf = leaf.checked_sub(1)?;
-                bytes = self.leaf(leaf);
+                bytes = self.numbered(self.numbers().get(leaf)?);
                 starts = layout.starts(bytes);
             }
         })
@@ -327,7 +332,7 @@ impl<'a> Sequence<'a> {
     }
 }
 
-pub(super) fn count_of(bytes: [u8; 2]) -> usize {
+fn count_of(bytes: [u8; 2]) -> usize {
     usize::from(u16::from_le_bytes(bytes))
 }
 
@@ -336,39 +341,41 @@ fn sum_of(counts: &[[u8; 2]]) -> usize {
 }
 
 /// Returns the leaf of the item at a position, and the item's index in that leaf.
-fn forward(counts: &[[u8; 2]], position: usize) -> (usize, usize) {
+fn forward(counts: Table<'_, 2>, position: usize) -> (usize, usize) {
     let mut leaf = 0;
     let mut left = position;
-    for chunk in counts.chunks(SUM_CHUNK) {
+    for chunk in counts.slices(0..counts.len()).flat_map(|slice| slice.chunks(SUM_CHUNK)) {
         let sum = sum_of(chunk);
-        if left < sum {
-            break;
+        if left >= sum {
+            (leaf, left) = (leaf + chunk.len(), left - sum);
+            continue;
         }
-        (leaf, left) = (leaf + chunk.len(), left - sum);
-    }
-    while let Some(count) = counts.get(leaf).copied().map(count_of).filter(|count| left >= *count) {
-        (leaf, left) = (leaf + 1, left - count);
+        for count in chunk.iter().copied().map(count_of) {
+            if left < count {
+                return (leaf, left);
+            }
+            (leaf, left) = (leaf + 1, left - count);
+        }
     }
     (leaf, left)
 }
 
 /// Like [`forward`], counting from the end: 1 is the last item, and 0 is the end of the last leaf.
-fn backward(counts: &[[u8; 2]], from_end: usize) -> (usize, usize) {
+fn backward(counts: Table<'_, 2>, from_end: usize) -> (usize, usize) {
     let mut end = counts.len();
     let mut left = from_end;
-    for chunk in counts.rchunks(SUM_CHUNK) {
+    for chunk in counts.slices_from_end().flat_map(|slice| slice.rchunks(SUM_CHUNK)) {
         let sum = sum_of(chunk);
-        if left <= sum {
-            break;
+        if left > sum {
+            (end, left) = (end - chunk.len(), left - sum);
+            continue;
         }
-        (end, left) = (end - chunk.len(), left - sum);
-    }
-    while let Some(last) = end.checked_sub(1) {
-        let count = counts.get(last).copied().map_or(0, count_of);
-        if left <= count {
-            return (last, count - left);
+        for count in chunk.iter().rev().copied().map(count_of) {
+            if left <= count {
+                return (end - 1, count - left);
+            }
+            (end, left) = (end - 1, left - count);
         }
-        (end, left) = (last, left - count);
     }
     (0, 0)
 }

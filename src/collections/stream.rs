@@ -481,12 +481,13 @@ impl<'b> StreamMut<'b> {
 
     /// Removes the record of a key. Returns `false` if there is none.
     fn take(&mut self, key: &[u8]) -> bool {
-        let is_there = self.view().find(key).is_some();
-        if is_there {
-            self.0.remove_range(self.view().position(key), 1);
-            self.0.shrink();
-        }
-        is_there
+        let view = self.view();
+        let location = view.0.at_item(view.locate(key));
+        let found = view.0.from(location).next().filter(|item| item.name.starts_with(key));
+        let Some(length) = found.map(|item| item.len) else { return false };
+        self.0.remove(location, length, 1);
+        self.0.shrink();
+        true
     }
 
     /// Removes all records whose keys begin with `start`.

@@ -69,7 +69,7 @@ fn check_leaves(sequence: Sequence<'_>) -> usize {
         let items: Vec<_> = sequence.shape.layout.items(bytes).collect();
         assert_eq!(items.iter().map(|item| item.len).sum::<usize>(), bytes.len());
         assert!(!items.is_empty() && (bytes.len() <= LEAF_MAX || items.len() == 1));
-        assert_eq!(usize::from(u16::from_le_bytes(sequence.counts()[leaf])), items.len());
+        assert_eq!(sequence.count(leaf), items.len());
         all += items.len();
         if sequence.shape.is_hashed() {
             let keys = sequence.blocks.block(sequence.shape.tables + 2).as_chunks::<8>().0;

@@ -15,6 +15,12 @@ const DOUBLED_MAX: usize = BLOCK / 8;
 /// the *leaves*, the blocks with the items.
 const TABLE_ENTRY_MAX: usize = 8;
 
+#[cfg(test)]
+thread_local! {
+    /// The number of reads of stored blocks on this thread.
+    pub(crate) static BLOCK_READS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// A collection with its key.
 #[derive(Debug, Default)]
 pub(super) struct Collection {
@@ -112,6 +118,8 @@ impl Blocks for Collection {
     }
 
     fn block(&self, number: usize) -> &[u8] {
+        #[cfg(test)]
+        BLOCK_READS.set(BLOCK_READS.get() + 1);
         self.blocks.get(number).map(|block| &block.extent[..block.length]).unwrap_or_default()
     }
 

@@ -87,6 +87,8 @@ use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
 
+#[cfg(test)]
+pub(crate) use blocks::BLOCK_READS;
 pub(crate) use census::CensusEntry;
 pub use copy::{Moment, SlotCopy};
 pub(crate) use cursor::Cursor;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,6 +68,40 @@ pub trait Blocks: Send + Sync {
 
     /// Returns the total size of the blocks in bytes.
     fn bytes(&self) -> usize;
+
+    /// Returns the length of a block.
+    fn block_len(&self, number: usize) -> usize {
+        self.block(number).len()
+    }
+
+    /// Returns consecutive bytes of a block that include the one at an offset, if that exists, and
+    /// the offset of the first.
+    fn part(&self, number: usize, _at: usize) -> (usize, &[u8]) {
+        (0, self.block(number))
+    }
+
+    /// Returns an empty patch for a block that is too costly to copy.
+    fn patch(&self, _number: usize) -> Option<Box<dyn BlockPatch>> {
+        None
+    }
+}
+
+/// The changes to a block of `kept`, without a copy of its other bytes.
+pub trait BlockPatch: fmt::Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// Returns the length of the changed block.
+    fn block_len(&self) -> usize;
+
+    /// Returns whether a copy of the block would serve better than the patch.
+    fn is_spent(&self) -> bool;
+
+    /// Returns the whole block.
+    fn joined(&self, kept: &dyn Blocks) -> &[u8];
+
+    /// See [`Blocks::part`].
+    fn part<'a>(&'a self, kept: &'a dyn Blocks, at: usize) -> (usize, &'a [u8]);
+
+    /// Applies a splice.
+    fn splice(&mut self, splice: Splice<'_>);
 }
 
 /// The blocks of a value, borrowed.
@@ -108,6 +143,26 @@ impl<'a> BlocksRef<'a> {
             Self::Encoded(bytes) => encoded_block(bytes, number),
             Self::Kept(blocks) => blocks.block(number),
             Self::Over(layer, blocks) => layer.block(number, blocks),
+        }
+    }
+
+    /// See [`Blocks::block_len`].
+    #[inline]
+    pub(crate) fn block_len(self, number: usize) -> usize {
+        match self {
+            Self::One(_) | Self::Encoded(_) => self.block(number).len(),
+            Self::Kept(blocks) => blocks.block_len(number),
+            Self::Over(layer, blocks) => layer.block_len(number, blocks),
+        }
+    }
+
+    /// See [`Blocks::part`].
+    #[inline]
+    pub(crate) fn part(self, number: usize, at: usize) -> (usize, &'a [u8]) {
+        match self {
+            Self::One(_) | Self::Encoded(_) => (0, self.block(number)),
+            Self::Kept(blocks) => blocks.part(number, at),
+            Self::Over(layer, blocks) => layer.part(number, at, blocks),
         }
     }
 
@@ -331,6 +386,8 @@ impl BlocksMut for OwnBlocks {
 #[derive(Debug, Default)]
 pub struct Layer {
     changed: BTreeMap<usize, Vec<u8>>,
+    /// The changed blocks that were not copied, because they are read in parts.
+    patched: BTreeMap<usize, Box<dyn BlockPatch>>,
     count: usize,
 }
 
@@ -345,20 +402,45 @@ pub struct LayerMut<'b> {
 impl Layer {
     /// Creates an empty overlay for `kept`.
     pub fn over(kept: &dyn Blocks) -> Self {
-        Self { changed: BTreeMap::new(), count: kept.count() }
+        Self { count: kept.count(), ..Self::default() }
     }
 
     /// Returns the total size of the changed blocks in bytes.
     pub fn bytes(&self) -> usize {
-        self.changed.values().map(Vec::len).sum()
+        self.changed
+            .values()
+            .map(Vec::len)
+            .chain(self.patched.values().map(|it| it.block_len()))
+            .sum()
     }
 
     #[inline(never)]
     fn block<'a>(&'a self, number: usize, kept: &'a dyn Blocks) -> &'a [u8] {
         match self.changed.get(&number) {
             Some(block) => block,
+            None if let Some(patch) = self.patched.get(&number) => patch.joined(kept),
             None if number < self.count => kept.block(number),
             None => &[],
+        }
+    }
+
+    #[inline(never)]
+    fn block_len(&self, number: usize, kept: &dyn Blocks) -> usize {
+        match self.changed.get(&number) {
+            Some(block) => block.len(),
+            None if let Some(patch) = self.patched.get(&number) => patch.block_len(),
+            None if number < self.count => kept.block_len(number),
+            None => 0,
+        }
+    }
+
+    #[inline(never)]
+    fn part<'a>(&'a self, number: usize, at: usize, kept: &'a dyn Blocks) -> (usize, &'a [u8]) {
+        match self.changed.get(&number) {
+            Some(block) => (0, block),
+            None if let Some(patch) = self.patched.get(&number) => patch.part(kept, at),
+            None if number < self.count => kept.part(number, at),
+            None => (0, &[]),
         }
     }
 }
@@ -371,13 +453,22 @@ impl BlocksMut for LayerMut<'_> {
     fn splice(&mut self, splice: Splice<'_>) {
         let block = splice.block;
         let kept = self.kept;
-        let bytes = self.layer.changed.entry(block).or_insert_with(|| kept.block(block).to_vec());
-        splice.apply(bytes);
-        let is_emptied = bytes.is_empty();
+        let Layer { changed, patched, .. } = &mut *self.layer;
+        if !patched.contains_key(&block) && !changed.contains_key(&block) {
+            patched.extend(kept.patch(block).map(|patch| (block, patch)));
+        }
+        if let Some(patch) = patched.get_mut(&block) {
+            patch.splice(splice);
+            if patch.is_spent() {
+                changed.insert(block, patch.joined(kept).to_vec());
+                patched.remove(&block);
+            }
+        } else {
+            splice.apply(changed.entry(block).or_insert_with(|| kept.block(block).to_vec()));
+        }
         self.layer.count = self.layer.count.max(block + 1);
-        let view = self.view();
-        let count = self.layer.count;
-        if is_emptied && (1..count).all(|it| view.block(it).is_empty()) {
+        let is_empty = |number| self.view().block_len(number) == 0;
+        if splice.part.is_empty() && is_empty(block) && (1..self.layer.count).all(is_empty) {
             self.layer.count = 1;
         }
     }

@@ -81,6 +81,8 @@ pub(crate) enum Feature {
     Exclusions,
     /// Notices about a command that has crashed or hung a node.
     Quarantine,
+    /// Requests of a transaction for chunks of the tables of a large collection.
+    TableChunks,
 }
 
 impl Feature {
@@ -117,7 +119,11 @@ impl Feature {
             | Self::Forwarding
             | Self::MessagesInPrograms
             | Self::LedgerAfterParts => 3,
-            Self::Exclusions | Self::Quarantine | Self::ClusterIds | Self::Overdraft => 4,
+            Self::Exclusions
+            | Self::Quarantine
+            | Self::ClusterIds
+            | Self::Overdraft
+            | Self::TableChunks => 4,
         }
     }
 

@@ -29,7 +29,7 @@ use crate::peer::wire::transaction::{
 use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
 use crate::store::{EntryRef, Shard};
-use crate::types::{Blocks, Db, Receipt, Slot};
+use crate::types::{Db, Receipt, Slot};
 
 use super::SlotExecutor;
 use super::apply::{GroupEnd, is_intact};
@@ -231,7 +231,7 @@ impl<'p> Participant<'p> {
             Ok(Arc::new(BaseValue::local(&executor.context, shard, slot, key, false, *now)))
         })?;
         for number in wanted {
-            base.block(*number as usize);
+            base.cell(*number as usize);
         }
         executor.programs.trace(key, &base, commands, *now);
         if base.seen().version != *version || !base.seen().is_live || base.has_missing() {

@@ -6,7 +6,13 @@
 //! which invalidates the current run of the transaction's commands: they must run again once the
 //! block is there.
 //!
-//! A string is block 0. A large one can also be loaded in *chunks*, which are numbered from 1.
+//! A large string, and the tables of a large collection, can also be loaded in *chunks*. Blocks and
+//! chunks are *cells*, whose numbers are part of the peer protocol:
+//!
+//! | value | cells |
+//! |---|---|
+//! | string | 0 is the whole string, and the chunks follow |
+//! | collection | the blocks; the lengths of the tables; the first chunk of each table, the second, … |
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -20,7 +26,11 @@ use crate::command::WatchedState;
 use crate::peer::wire::transaction::{LockedValue, StoredValue, ValueHead};
 use crate::runtime::tasks::lock;
 use crate::store::{EntryRef, Shard, Store};
+use crate::types::blocks::BlockPatch;
+use crate::types::level::Feature;
 use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
+
+use super::patch::Patch;
 
 /// The size in bytes up to which a value is *small*: copied whole, except with `Prefetch::Nothing`.
 const SMALL_MAX: usize = 4 * 1024;
@@ -45,6 +55,14 @@ pub(super) const CHUNK: usize = 1024;
 pub(super) const FETCH_COST: usize = 64 * 1024;
 /// The most fetches of chunks, after which a string is fetched whole.
 const CHUNK_FETCHES_MAX: usize = 16;
+/// The length of a chunk of a table. It is part of the peer protocol, as is the next number.
+const TABLE_CHUNK: usize = 256;
+/// The number of blocks up to which the tables of a collection have no chunks.
+const UNCHUNKED_BLOCKS_MAX: usize = 256;
+/// The most bytes that a table has for each block of its collection.
+const TABLE_ENTRY_MAX: usize = 8;
+/// The most fetches of chunks, after which the tables are fetched whole.
+const TABLE_FETCHES_MAX: u32 = 6;
 
 type Page = Box<[OnceLock<Bytes>; PAGE]>;
 
@@ -56,8 +74,17 @@ pub(in crate::cluster) enum Prefetch {
     /// its own store.
     Small,
     /// Copies a value of up to `PREFIX_MAX` bytes entirely. Of a larger one, copies as many of the
-    /// first `TABLE_BLOCKS` blocks as fit in that size.
+    /// first `TABLE_BLOCKS` blocks as fit in that size, or a short block 0 if they have chunks.
     Prefix,
+}
+
+/// How the current command reads a collection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    /// Whether the primary can find the command's blocks by running it. Only the first miss counts
+    /// then: after it the command works on wrong data, and might ask for every leaf.
+    pub(super) is_traceable: bool,
+    pub(super) cluster_level: u16,
 }
 
 /// One version of a key.
@@ -79,7 +106,14 @@ struct LazyBlocks {
     missing: Mutex<BTreeSet<usize>>,
     /// Whether a block was found missing since the last call of `take_miss`.
     has_missed: AtomicBool,
+    /// Whether the current command loads nothing after its first miss.
+    stops_at_miss: AtomicBool,
+    /// Whether the current command reads tables in chunks.
+    reads_chunks: AtomicBool,
+    /// The number of fetches of blocks, or of a string's chunks.
     fetches: AtomicU32,
+    /// The number of fetches of a table's chunks.
+    table_fetches: AtomicU32,
 }
 
 /// Returns the blocks of a live entry. A string is one block.
@@ -99,15 +133,28 @@ fn chunk_count(head: &ValueHead) -> usize {
 
 /// Returns the number of blocks and chunks of a value.
 fn cell_count(head: &ValueHead) -> usize {
-    (head.count as usize).saturating_add(chunk_count(head)).min(BLOCKS_MAX)
+    let count = (head.count as usize).min(BLOCKS_MAX);
+    if count <= UNCHUNKED_BLOCKS_MAX {
+        return count.saturating_add(chunk_count(head)).min(BLOCKS_MAX);
+    }
+    count + 1 + TABLE_BLOCKS * (count * TABLE_ENTRY_MAX).div_ceil(TABLE_CHUNK)
 }
 
-/// Returns the block or the chunk with this number.
-fn block_or_chunk(entry: EntryRef<'_>, number: usize) -> &[u8] {
-    match (entry.body(), number.checked_sub(1)) {
+/// Copies the block or the chunk with this number.
+fn copy_cell(entry: EntryRef<'_>, number: usize) -> Bytes {
+    let blocks = blocks_of(entry);
+    Bytes::copy_from_slice(match (entry.body(), number.checked_sub(blocks.count())) {
+        (_, None) => blocks.block(number),
         (BodyRef::String(value), Some(index)) => chunk_of(value, index),
-        _ => blocks_of(entry).block(number),
-    }
+        (_, Some(0)) => {
+            let length = |table| u32::try_from(blocks.block_len(table)).unwrap_or(u32::MAX);
+            return (0..TABLE_BLOCKS).flat_map(|table| length(table).to_le_bytes()).collect();
+        }
+        (_, Some(after)) => {
+            let mut chunks = blocks.block((after - 1) % TABLE_BLOCKS).chunks(TABLE_CHUNK);
+            chunks.nth((after - 1) / TABLE_BLOCKS).unwrap_or_default()
+        }
+    })
 }
 
 fn chunk_of(string: &[u8], index: usize) -> &[u8] {
@@ -136,6 +183,11 @@ pub(in crate::cluster) fn read(
         let (count, mut room) = match prefetch {
             Prefetch::Small | Prefetch::Prefix if bytes <= SMALL_MAX => (usize::MAX, SMALL_MAX),
             Prefetch::Prefix if bytes <= PREFIX_MAX => (usize::MAX, PREFIX_MAX),
+            Prefetch::Prefix
+                if blocks.count() > UNCHUNKED_BLOCKS_MAX && Feature::TableChunks.is_at(level) =>
+            {
+                (1, TABLE_CHUNK)
+            }
             Prefetch::Prefix => (TABLE_BLOCKS, PREFIX_MAX),
             Prefetch::Small | Prefetch::Nothing => (0, 0),
         };
@@ -171,7 +223,10 @@ impl BaseValue {
                 pages: (0..pages).map(|_| OnceLock::new()).collect(),
                 missing: Mutex::default(),
                 has_missed: AtomicBool::new(false),
+                stops_at_miss: AtomicBool::new(false),
+                reads_chunks: AtomicBool::new(false),
                 fetches: AtomicU32::new(0),
+                table_fetches: AtomicU32::new(0),
             })
         });
         Self { version, last_change: last_change.unwrap_or(version), head, rest }
@@ -216,6 +271,21 @@ impl BaseValue {
         self.rest.is_some()
     }
 
+    /// Prepares the value for the reads of a command.
+    pub(super) fn begin_reading(&self, Reading { is_traceable, cluster_level }: Reading) {
+        let Some(rest) = self.rest.as_ref().filter(|_| self.count() > 1) else { return };
+        let reads_chunks = is_traceable
+            && self.count() > UNCHUNKED_BLOCKS_MAX
+            && Feature::TableChunks.is_at(cluster_level);
+        rest.stops_at_miss.store(is_traceable, Ordering::Relaxed);
+        rest.reads_chunks.store(reads_chunks, Ordering::Relaxed);
+    }
+
+    /// Returns a block or a chunk by the number of its cell; empty if it is missing.
+    pub(in crate::cluster) fn cell(&self, number: usize) -> &[u8] {
+        self.loaded(number).or_else(|| self.load(number)).map_or(&[], |block| block)
+    }
+
     /// Returns whether the value is a string that can be loaded in chunks.
     pub(super) fn has_chunks(&self) -> bool {
         self.head.as_ref().is_some_and(|head| chunk_count(head) > 0)
@@ -223,14 +293,14 @@ impl BaseValue {
 
     /// Returns the chunk of a string that begins at `index * CHUNK`.
     pub(super) fn chunk(&self, index: usize) -> &[u8] {
-        self.loaded(0).map_or_else(|| self.block(index + 1), |whole| chunk_of(whole, index))
+        self.loaded(0).map_or_else(|| self.cell(index + 1), |whole| chunk_of(whole, index))
     }
 
     /// Estimates the size of the blocks or chunks that [`Self::take_wanted`] has returned.
     pub(in crate::cluster) fn bytes_of(&self, wanted: &[u32]) -> usize {
-        let are_chunks = self.has_chunks() && wanted != [0];
-        let each = if are_chunks { CHUNK } else { self.bytes() / self.count().max(1) };
-        wanted.len().saturating_mul(each)
+        let block = self.bytes() / self.count().max(1);
+        let chunk = if self.has_chunks() { CHUNK } else { TABLE_CHUNK };
+        wanted.iter().map(|it| if (*it as usize) < self.count() { block } else { chunk }).sum()
     }
 
     /// Returns whether a block was found missing since the last call.
@@ -248,14 +318,20 @@ impl BaseValue {
     /// the range around each missing block grows about fourfold with each fetch.
     pub(in crate::cluster) fn take_wanted(&self) -> Vec<u32> {
         let Some(rest) = &self.rest else { return Vec::new() };
-        let fetches = rest.fetches.fetch_add(1, Ordering::Relaxed);
-        let missing = std::mem::take(&mut *lock(&rest.missing));
+        let mut missing = std::mem::take(&mut *lock(&rest.missing));
         if self.has_chunks() {
-            return self.wanted_of_string(&missing, fetches);
+            return self.wanted_of_string(&missing, rest.fetches.fetch_add(1, Ordering::Relaxed));
+        }
+        let mut chunks = missing.split_off(&self.count());
+        let fetches = rest.fetches.fetch_add(u32::from(!missing.is_empty()), Ordering::Relaxed);
+        if !chunks.is_empty()
+            && rest.table_fetches.fetch_add(1, Ordering::Relaxed) >= TABLE_FETCHES_MAX
+        {
+            chunks = (0..TABLE_BLOCKS).collect();
         }
         let doublings = 2 * (fetches + 1).saturating_sub(EXACT_FETCHES);
         let reach = 1_usize.checked_shl(doublings).map_or(usize::MAX, |blocks| blocks - 1);
-        let mut wanted = Vec::new();
+        let mut wanted: Vec<u32> = chunks.iter().filter_map(|it| u32::try_from(*it).ok()).collect();
         let mut next = 0;
         for number in missing {
             let end = number.saturating_add(reach).saturating_add(1).min(self.count());
@@ -298,6 +374,13 @@ impl BaseValue {
         }
     }
 
+    /// Returns whether the current command reads this block in chunks.
+    fn has_parts(&self, number: usize) -> bool {
+        number < TABLE_BLOCKS
+            && self.rest.as_ref().is_some_and(|rest| rest.reads_chunks.load(Ordering::Relaxed))
+            && self.loaded(number).is_none()
+    }
+
     fn loaded(&self, number: usize) -> Option<&Bytes> {
         let lazy = || self.rest.as_ref()?.pages.get(number / PAGE)?.get()?[number % PAGE].get();
         self.head.as_ref()?.first.get(number).or_else(lazy)
@@ -308,11 +391,14 @@ impl BaseValue {
     fn load(&self, number: usize) -> Option<&Bytes> {
         let cells = cell_count(self.head.as_ref()?);
         let rest = self.rest.as_ref().filter(|_| number < cells)?;
+        if rest.stops_at_miss.load(Ordering::Relaxed) && rest.has_missed.load(Ordering::Relaxed) {
+            return None;
+        }
         let block = {
             let shard = rest.store.lock(rest.slot);
             let entry = shard.find(rest.slot, rest.key.stored());
             let entry = entry.filter(|it| it.version() == self.version && !it.is_tombstone());
-            entry.map(|entry| Bytes::copy_from_slice(block_or_chunk(entry, number)))
+            entry.map(|entry| copy_cell(entry, number))
         };
         let Some(block) = block else {
             lock(&rest.missing).insert(number);
@@ -336,7 +422,27 @@ impl Blocks for BaseValue {
     }
 
     fn block(&self, number: usize) -> &[u8] {
-        self.loaded(number).or_else(|| self.load(number)).map_or(&[], |block| block)
+        if number < self.count() { self.cell(number) } else { &[] }
+    }
+
+    fn block_len(&self, number: usize) -> usize {
+        if !self.has_parts(number) {
+            return self.block(number).len();
+        }
+        let (lengths, _) = self.cell(self.count()).as_chunks();
+        lengths.get(number).map_or(0, |length| u32::from_le_bytes(*length) as usize)
+    }
+
+    fn part(&self, number: usize, at: usize) -> (usize, &[u8]) {
+        if !self.has_parts(number) {
+            return (0, self.block(number));
+        }
+        let index = at / TABLE_CHUNK;
+        (index * TABLE_CHUNK, self.cell(self.count() + 1 + index * TABLE_BLOCKS + number))
+    }
+
+    fn patch(&self, number: usize) -> Option<Box<dyn BlockPatch>> {
+        self.has_parts(number).then(|| Box::new(Patch::over(self, number)) as _)
     }
 
     fn bytes(&self) -> usize {

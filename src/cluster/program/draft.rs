@@ -34,15 +34,13 @@ use crate::types::{
     WriterTag, put_block,
 };
 
-use super::base::{BaseValue, FETCH_COST};
+use super::base::{BaseValue, FETCH_COST, Reading};
 use super::overdraft::Overdraft;
 use super::string_layer::StringLayer;
+use super::trace::{TRACED_MAX, is_traceable, traced_args, traced_len};
 
 /// Bytes that a key takes in a draft, apart from its name and value.
 const KEY_OVERHEAD: usize = 256;
-/// The limit, in bytes for each key, on the commands that are sent with a request for missing
-/// blocks. The primary runs those commands to find out which blocks they read.
-const TRACED_MAX: usize = 64 * 1024;
 
 /// The origin of the base values of a draft.
 pub(in crate::cluster) trait Source {
@@ -71,6 +69,8 @@ pub(super) struct Draft<'d> {
     options: DraftOptions,
     db: Db,
     command: Id,
+    /// See [`Reading::is_traceable`].
+    is_traceable: bool,
     pub(super) overdraft: Overdraft,
     writer: Option<WriterTag>,
     entries: Vec<Entry>,
@@ -232,6 +232,7 @@ impl<'d> Draft<'d> {
             options,
             db: Db::default(),
             command: Id::Get,
+            is_traceable: true,
             overdraft: Overdraft::Denied,
             writer: None,
             entries: Vec::new(),
@@ -301,6 +302,11 @@ impl<'d> Draft<'d> {
             || entry.base.as_deref().is_some_and(|base| !base.is_unchanged_since(watched))
     }
 
+    /// Must be called before each command.
+    pub(super) fn begin_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
+        self.is_traceable = is_traceable(row, args);
+    }
+
     /// Must be called after each command. For each value in which the command needed a block that
     /// was not loaded, counts a miss, and records the command (up to `TRACED_MAX`) so that the
     /// primary can work out which blocks to send.
@@ -314,10 +320,10 @@ impl<'d> Draft<'d> {
             if entry.traced.is_empty() {
                 entry.traced = transaction::begin();
             }
-            entry.traced_bytes += args.iter().map(|arg| arg.len() + 8).sum::<usize>();
+            entry.traced_bytes += traced_len(args);
             if entry.traced_bytes <= TRACED_MAX {
-                let args = args.iter().map(|arg| Bytes::copy_from_slice(arg));
-                transaction::put(&mut entry.traced, row, self.db, args);
+                let args = traced_args(row, args, entry.key.name());
+                transaction::put(&mut entry.traced, row, self.db, args.into_iter());
             }
             // Changes that were made without the missing block are invalid, so discard them.
             entry.content = Content::Unread;
@@ -389,12 +395,15 @@ impl<'d> Draft<'d> {
                 }
             }
         }
+        if let Some(base) = entry.base.as_deref().filter(|base| base.is_partial()) {
+            let cluster_level = self.options.cluster_level;
+            base.begin_reading(Reading { is_traceable: self.is_traceable, cluster_level });
+            if !self.partial.contains(&position) {
+                self.partial.push(position);
+            }
+        }
         if entry.has_only_expired_fields(now) {
             entry.content = Content::Absent;
-        }
-        let is_partial = entry.base.as_deref().is_some_and(BaseValue::is_partial);
-        if is_partial && !self.partial.contains(&position) {
-            self.partial.push(position);
         }
         position
     }

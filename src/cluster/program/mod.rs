@@ -3,6 +3,8 @@
 //! - `steps`, `runner`: the commands of a program, and one run of them.
 //! - `draft`, `base`: the buffered writes, and the values that they apply to.
 //! - `string_layer`: the parts of a large string that a draft uses.
+//! - `patch`: the changes to a table of which a draft has only chunks.
+//! - `trace`: the commands by which a primary finds the blocks that a draft lacks.
 //! - `overdraft`: the writes that may exceed the memory limit.
 //! - `history`: the replies of the parts of a script that are already committed.
 //! - `group`: one run of several programs on a common draft.
@@ -18,12 +20,14 @@ pub(super) mod history;
 mod info;
 pub(super) mod listing;
 mod overdraft;
+mod patch;
 pub(super) mod runner;
 mod running;
 pub(super) mod scripts;
 pub(super) mod steps;
 mod string_layer;
 mod time;
+mod trace;
 mod undeclared;
 
 use std::sync::Arc;

@@ -321,6 +321,7 @@ impl Programs {
             draft.select(step.db);
             reply.clear();
             let mut encoder = Encoder::within(&mut reply, Proto::Resp2, SLOT_REPLY_MAX);
+            draft.begin_command(step.row, step.args);
             command::execute(step.row, step.args, &mut draft, &mut encoder);
         }
     }
@@ -542,6 +543,7 @@ impl Runner<'_> {
             return self.interrupt(RunResult::Failed(errors::QUARANTINED));
         };
         inject_into(args);
+        self.draft.begin_command(row, args);
         self.lookups.add_keys(row, args, &mut self.draft);
         command::execute(row, args, &mut self.draft, reply);
         self.draft.end_command(row, args);

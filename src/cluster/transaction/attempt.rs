@@ -418,6 +418,12 @@ impl<'a, 'c> Attempt<'a, 'c> {
         locked?;
         for (base, response) in bases.into_iter().zip(responses) {
             let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };
+            // The commands may have read much more than the wanted blocks.
+            let received: usize = blocks.iter().map(|(_, block)| block.len()).sum();
+            if received > bytes && !self.permit.grow(received - bytes) {
+                return Err(Interruption::Retry(MEMORY_BUSY));
+            }
+            bytes = bytes.saturating_sub(received);
             for (number, block) in blocks {
                 base.insert(number, block);
             }

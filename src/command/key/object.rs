@@ -32,14 +32,21 @@ pub(crate) const ENCODING_LIMITS: [(&str, usize); 7] = [
     ("zset-max-listpack-value", ITEM_MAX),
 ];
 
+/// Returns whether a list has at most `LIST_MAX` bytes. A transaction need not load the rest.
+fn is_short_list(blocks: BlocksRef<'_>) -> bool {
+    let mut lengths = (0..blocks.count()).map(|number| blocks.block_len(number));
+    lengths.try_fold(LIST_MAX, usize::checked_sub).is_some()
+}
+
 /// Returns the encoding that Redis would use for this collection.
 fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) -> &'static [u8] {
     let is_short = |text: &[u8]| text.len() <= ITEM_MAX;
     match kind {
         Kind::Hash => {
             let hash = HashRef::new(blocks, seed, now);
-            let is_small = hash.len() <= HASH_MAX
-                && hash.iter().all(|(field, value)| is_short(field) && is_short(value));
+            let is_small = (1..).zip(hash.iter()).all(|(count, (field, value))| {
+                count <= HASH_MAX && is_short(field) && is_short(value)
+            });
             match is_small {
                 true if hash.is_timed() => b"listpackex",
                 true => b"listpack",
@@ -62,7 +69,7 @@ fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) ->
                 sorted.len() <= ITEMS_MAX && sorted.from(0).all(|(member, _)| is_short(member));
             if is_small { b"listpack" } else { b"skiplist" }
         }
-        Kind::List if blocks.bytes() <= LIST_MAX => b"listpack",
+        Kind::List if is_short_list(blocks) => b"listpack",
         Kind::List => b"quicklist",
         Kind::Stream => b"stream",
     }

@@ -141,7 +141,8 @@ pub struct FetchRequest {
     /// The wall-clock time at which the transaction's commands run.
     pub now: WallMillis,
     /// The numbers of the requested blocks. A string is block 0. From level 3, number N is also the
-    /// Nth KiB of a string above 64 KiB.
+    /// Nth KiB of a string above 64 KiB. From level 4, the numbers after a collection's blocks are
+    /// chunks of its tables.
     pub wanted: Vec<u32>,
     /// The numbers of the blocks that the coordinator has.
     pub known: Vec<u32>,

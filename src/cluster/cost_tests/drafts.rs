@@ -1,0 +1,34 @@
+//! The blocks that a transaction fetches.
+
+use super::*;
+
+const MOVES: [&str; 2] = ["lmove $list %list right left", "lmove %list $list right left"];
+
+async fn costs_of_moves(level: u16, size: usize) -> Vec<Cost> {
+    let cluster = Cluster::at_level(level);
+    let items = " #0".repeat(100);
+    for _ in (0..size).step_by(100) {
+        cluster.prepare(&format!("rpush $list{items}")).await;
+    }
+    let mut costs = Vec::new();
+    for line in MOVES {
+        let (reply, cost) = cluster.run(line, Way::TwoSlots).await;
+        assert!(reply.len() > ITEM, "{reply:?}");
+        costs.push(cost);
+    }
+    costs
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_fetches_few_leaves_below_level_four() {
+    for cost in costs_of_moves(3, SMALL).await {
+        assert!(cost.bytes < 10 * BLOCK && cost.blocks < 200, "{cost:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_fetches_few_leaves_and_few_chunks_of_tables() {
+    for cost in costs_of_moves(4, LARGE).await {
+        assert!(cost.bytes < 10 * BLOCK && cost.blocks < 200, "{cost:?}");
+    }
+}
