@@ -223,6 +223,9 @@ pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
 /// Maximum number of keys that a script touches plus changes that it makes. All changes to a slot
 /// are applied under one lock, so this bounds the time for which that lock is held.
 pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;
+/// Maximum bytes of a script or library that accompanies each call to the primary. A longer one is
+/// named by its hash.
+pub(crate) const INLINE_SOURCE_MAX: usize = 256;
 /// Maximum messages that a script may publish. Each is sent to all members when the script ends.
 pub(crate) const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
 /// Maximum bytes of a transaction's draft, however much transient memory is allowed. Its writes to

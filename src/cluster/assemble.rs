@@ -105,7 +105,7 @@ impl ClusterState {
             parts.clock,
         );
         let registry = Arc::new(Registry::default());
-        let programs = Programs::new(&context, &observers, &replication, scripts);
+        let programs = Programs::new(&context, &observers, &replication, &registry, scripts);
         let transactions = Transactions::new(&context, &key_locks, &programs, origin);
         let status = StatusReporter::new(&context, &links, &observers, &roles, &ownership);
         Arc::new(Self {

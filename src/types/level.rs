@@ -83,6 +83,8 @@ pub(crate) enum Feature {
     Quarantine,
     /// Requests of a transaction for chunks of the tables of a large collection.
     TableChunks,
+    /// Operations that name a long script or library by its hash.
+    ScriptsByHash,
 }
 
 impl Feature {
@@ -123,7 +125,8 @@ impl Feature {
             | Self::Quarantine
             | Self::ClusterIds
             | Self::Overdraft
-            | Self::TableChunks => 4,
+            | Self::TableChunks
+            | Self::ScriptsByHash => 4,
         }
     }
 

@@ -3,6 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::command::{CommandSpec, Flags, Id};
+use crate::limits::INLINE_SOURCE_MAX;
 use crate::peer::quarantine::thread::{self, CommandGuard};
 use crate::peer::wire::message::SlotOperation;
 
@@ -36,7 +37,19 @@ pub(in crate::cluster) fn must_wait(row: &CommandSpec) -> bool {
 /// Hashes a command with its key, or with all arguments if it may be slow. All nodes must agree.
 fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
     let count = if may_be_slow(row) { args.len() } else { 1 };
-    args.iter().skip(1).take(count).fold(row.id.wire().into(), |seed, arg| {
+    // A script must have one fingerprint, whether it travels with its source or with its hash.
+    let (seed, first) = match (row.id, args) {
+        (Id::FCall | Id::FCallRo, [_, callee, ..]) => {
+            let name = callee.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            (xxh3_64_with_seed(name, Id::FCall.wire().into()), 2)
+        }
+        (Id::EvalSha | Id::EvalShaRo, _) => (Id::EvalSha.wire().into(), 2),
+        (Id::Eval | Id::EvalRo, [_, text, ..]) if text.len() > INLINE_SOURCE_MAX => {
+            (Id::EvalSha.wire().into(), 2)
+        }
+        (id, _) => (id.wire().into(), 1),
+    };
+    args.iter().skip(first).take(count).fold(seed, |seed, arg| {
         let (head, rest) = arg.split_at(arg.len().min(HASHED_BYTES));
         let hash = xxh3_64_with_seed(head, seed);
         let tail = rest.rchunks(HASHED_BYTES).next();

@@ -4,6 +4,7 @@
 //! reads of stored blocks.
 
 mod drafts;
+mod scripts;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

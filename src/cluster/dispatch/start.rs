@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cluster::call::operation::ReplyTo;
@@ -13,9 +14,10 @@ use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
 use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
 use crate::cluster::coordinator::multi::Transaction;
 use crate::cluster::level_one::StartFn;
+use crate::cluster::program::scripts::NEEDS_SOURCE;
 use crate::cluster::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
 use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::command::table::parse::has_one_key;
+use crate::command::table::parse::{has_one_key, keys};
 use crate::command::table::spec::Group;
 use crate::command::transaction::has_script;
 use crate::command::{Id, Runs, blocking};
@@ -33,6 +35,11 @@ use super::Dispatcher;
 
 /// The interval at which a waiting command checks for free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Returns the arguments of a script, with `source` in place of the one that names it.
+fn with_source<'a>(args: &[&'a [u8]], source: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
+    args.iter().enumerate().map(|(at, arg)| if at == 1 { source } else { *arg }).collect()
+}
 
 impl Dispatcher {
     /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
@@ -251,9 +258,7 @@ impl Dispatcher {
             Ok(SourceLookup::Inline(text)) => {
                 self.start_with_source(call, context, text, out, details)
             }
-            Ok(SourceLookup::Cached(text)) => {
-                self.start_with_source(call, context, &text, out, details)
-            }
+            Ok(SourceLookup::Cached(text)) => self.start_by_hash(call, context, text, out, details),
             Ok(SourceLookup::Missing) => {
                 let dispatcher = Arc::clone(self);
                 let owned = OwnedCall::of(call, context);
@@ -266,12 +271,64 @@ impl Dispatcher {
                     };
                     let call = owned.call(&args, &dispatcher.context);
                     let reply = run_to_reply(&dispatcher.context, owned.proto, |out, details| {
-                        dispatcher.start_with_source(&call, &owned.context, &text, out, details)
+                        dispatcher.start_by_hash(&call, &owned.context, text, out, details)
                     });
                     reply.await
                 }))
             }
         }
+    }
+
+    /// Starts a script whose client has not sent its source, `text`. If another node is the primary
+    /// of its declared keys, that node gets the source only if it lacks it.
+    fn start_by_hash(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        text: Bytes,
+        out: &mut Vec<u8>,
+        details: &mut ReplyDetails,
+    ) -> StartResult<OperationReply> {
+        let needs_source = |reply: &[u8]| {
+            reply.strip_prefix(b"-").and_then(|it| it.strip_suffix(b"\r\n"))
+                == Some(NEEDS_SOURCE.as_bytes())
+        };
+        if self.catalog.programs.travels_by_hash(&text)
+            && let KeySpan::OneSlot(slot) = KeySpan::Unbound.with_keys(keys(call.row, call.args))
+            && !self.roles.hints().is_own(slot)
+            && let Some(hash) = self.catalog.hash_argument(call)
+        {
+            let args = with_source(call.args, &hash);
+            let by_hash = CommandCall { args: &args, place: None, ..*call };
+            let from = out.len();
+            let reply = ReplyTo::detailed(out, details);
+            let started = self.coordinator.route_operation(&by_hash, context, slot, reply);
+            if let StartResult::<OperationReply>::Waiting(first) = started {
+                let dispatcher = Arc::clone(self);
+                let mut owned = OwnedCall::of(call, context);
+                return StartResult::Waiting(Box::pin(async move {
+                    let reply = first.await;
+                    let span = if needs_source(&reply.bytes) {
+                        KeySpan::OneSlot(slot)
+                    } else if dispatcher.must_widen(&reply.details, owned.port) {
+                        KeySpan::ManySlots
+                    } else {
+                        return reply;
+                    };
+                    owned.command.row = row_with_text(owned.command.row);
+                    if let Some(place) = owned.command.args.get_mut(1) {
+                        *place = text;
+                    }
+                    Box::pin(dispatcher.resume_script(owned, ScriptProbe::Keys(span))).await
+                }));
+            }
+            if !needs_source(&out[from..]) && !self.must_widen(details, call.port) {
+                return started;
+            }
+            out.truncate(from);
+            *details = ReplyDetails::default();
+        }
+        self.start_with_source(call, context, &text, out, details)
     }
 
     /// Finds the keys of a script whose source is `text`, and starts the script.
@@ -283,10 +340,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        let mut args: SmallVec<[&[u8]; 8]> = call.args.iter().copied().collect();
-        if let Some(place) = args.get_mut(1) {
-            *place = text;
-        }
+        let args = with_source(call.args, text);
         let call = CommandCall { row: row_with_text(call.row), args: &args, place: None, ..*call };
         if let Some(probe) = self.catalog.probe_briefly(&call, context) {
             return self.start_probed(probe, &call, context, out, details);

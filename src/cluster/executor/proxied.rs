@@ -34,6 +34,7 @@ impl SlotExecutor {
         let mut details = ReplyDetails::default();
         out.resize(HEAD_MAX, 0);
         let Envelope { row, run, context, .. } = envelope;
+        self.programs.keep_resent_source(row, &run.args);
         let operation =
             Operation { row, run, context, now: self.context.clock.wall(), place: None };
         let began = self.context.clock.roughly();

@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use crate::cluster::context::NodeContext;
 use crate::cluster::observers::Observers;
+use crate::cluster::registry::Registry;
 use crate::cluster::replication::Replication;
 
 use scripts::Scripts;
@@ -45,6 +46,7 @@ pub(super) struct Programs {
     pub(super) context: Arc<NodeContext>,
     observers: Arc<Observers>,
     replication: Arc<Replication>,
+    registry: Arc<Registry>,
 
     pub(super) scripts: Scripts,
     pub(super) undeclared: UndeclaredKeys,
@@ -56,12 +58,14 @@ impl Programs {
         context: &Arc<NodeContext>,
         observers: &Arc<Observers>,
         replication: &Arc<Replication>,
+        registry: &Arc<Registry>,
         scripts: Scripts,
     ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             observers: Arc::clone(observers),
             replication: Arc::clone(replication),
+            registry: Arc::clone(registry),
             scripts,
             undeclared: UndeclaredKeys::default(),
             script_clock: ScriptClock::default(),

@@ -47,7 +47,7 @@ use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
 use super::history::{History, Record, as_scan};
 use super::info::info;
 use super::overdraft::Overdraft;
-use super::scripts::{ScriptLimits, stop_error};
+use super::scripts::{NEEDS_SOURCE, ScriptLimits, stop_error};
 use super::time::write_time;
 use super::{Programs, steps as program};
 
@@ -391,6 +391,16 @@ impl Runner<'_> {
         let has_changed = seen.is_none_or(|seen| self.draft.has_changed(name, seen));
         self.note_misses()?;
         Ok(has_changed)
+    }
+
+    /// Returns the source with this hash. Ends the run if this node lacks it.
+    pub(super) fn source_of(
+        &mut self,
+        function: Option<&[u8]>,
+        hash: &[u8],
+    ) -> Result<Bytes, Stop> {
+        let text = self.programs.source_of(function, hash);
+        text.map_or_else(|| self.interrupt(RunResult::Failed(NEEDS_SOURCE)), Ok)
     }
 
     /// Returns the memory limit and the random seed for the next script.

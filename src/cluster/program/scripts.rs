@@ -10,10 +10,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::command::number::parse_integer;
 use crate::command::{CommandSpec, Id};
+use crate::limits::INLINE_SOURCE_MAX;
 use crate::resp::{Proto, errors};
 use crate::runtime::tasks::{Executor, lock};
 use crate::script::{Sha, SourceCache, Stop};
 use crate::types::Instant;
+use crate::types::level::Feature;
 
 use super::Programs;
 use super::running::{RunningFunctions, RunningGuard};
@@ -21,6 +23,10 @@ use super::running::{RunningFunctions, RunningGuard};
 /// The error for a script that timed out while it waited for other scripts.
 pub(in crate::cluster) const SCRIPTS_BUSY: &str =
     "TRYAGAIN the script timed out while waiting for other scripts (script.time_limit)";
+/// The error of a primary that lacks the code for a hash. The coordinator then sends the code, so
+/// this text is part of the peer protocol.
+pub(in crate::cluster) const NEEDS_SOURCE: &str =
+    "NOSCRIPT the primary needs the source of this hash";
 pub(in crate::cluster) const NODE_STOPPING: &str = "this node is stopping";
 /// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
 /// over several slots.
@@ -317,6 +323,31 @@ impl Programs {
         let most = self.scripts.time_limit().as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
         let is_over = self.context.clock.now() >= until || work as u128 > most;
         if is_over { Err(Stop::Time) } else { Ok(()) }
+    }
+
+    /// Returns the source with this hash: a cached script, or the library of a function.
+    pub(super) fn source_of(&self, function: Option<&[u8]>, hash: &[u8]) -> Option<Bytes> {
+        let sha = Sha::parse(hash)?;
+        let Some(name) = function else { return self.scripts.known_text(sha) };
+        let libraries = self.registry.libraries();
+        let (_, library) = libraries.find(name)?;
+        (library.sha() == sha).then(|| library.code.clone())
+    }
+
+    /// Returns whether a call names this source by its hash at first.
+    pub(in crate::cluster) fn travels_by_hash(&self, text: &[u8]) -> bool {
+        text.len() > INLINE_SOURCE_MAX && Feature::ScriptsByHash.is_at(self.context.level())
+    }
+
+    /// Caches the source that a coordinator has sent in place of its hash. The operation then has
+    /// the row of `EVAL`, but still the name that the client gave.
+    pub(in crate::cluster) fn keep_resent_source(&self, row: &CommandSpec, args: &[&[u8]]) {
+        if let (Id::Eval | Id::EvalRo, [name, text, ..]) = (row.id, args)
+            && !name.eq_ignore_ascii_case(row.name.as_bytes())
+            && self.travels_by_hash(text)
+        {
+            self.scripts.keep_text(text);
+        }
     }
 
     /// Returns the number of script sources that this node caches, and their size in bytes.

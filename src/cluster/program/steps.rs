@@ -76,13 +76,19 @@ pub(super) fn run(
     if whole.row.id != Id::Exec {
         runner.select(whole.db);
         return match whole.row.runs {
-            Runs::Script => run_script(
-                runner,
-                whole,
-                ScriptSource::of(whole.row, whole.args),
-                context.rights_of(0),
-                reply,
-            ),
+            Runs::Script => {
+                let source = ScriptSource::of(whole.row, whole.args);
+                let found = source.is_hash.then(|| runner.source_of(source.function, source.text));
+                let found = found.transpose()?;
+                let text = found.as_deref().unwrap_or(source.text);
+                run_script(
+                    runner,
+                    whole,
+                    ScriptSource { text, ..source },
+                    context.rights_of(0),
+                    reply,
+                )
+            }
             _ => runner.run(whole.row.id.row(), whole.args, reply),
         };
     }

@@ -4,13 +4,14 @@
 //! by its code. So a node that receives a library knows its functions without running Lua.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
 use crate::command::function::FunctionInfo;
 use crate::limits::LIBRARIES_BYTES_MAX;
 use crate::peer::wire::registry::{RegistryEntry, Subject};
+use crate::script::Sha;
 
 use super::table::Changes;
 
@@ -28,9 +29,23 @@ pub(in crate::cluster) struct FunctionLibrary {
     pub(in crate::cluster) name: String,
     pub(in crate::cluster) functions: Vec<FunctionInfo>,
     pub(in crate::cluster) code: Bytes,
+    sha: OnceLock<Sha>,
 }
 
 impl FunctionLibrary {
+    pub(in crate::cluster) const fn new(
+        name: String,
+        functions: Vec<FunctionInfo>,
+        code: Bytes,
+    ) -> Self {
+        Self { name, functions, code, sha: OnceLock::new() }
+    }
+
+    /// Returns the hash of the code.
+    pub(in crate::cluster) fn sha(&self) -> Sha {
+        *self.sha.get_or_init(|| Sha::of(&self.code))
+    }
+
     fn encode(&self) -> Bytes {
         let functions = postcard::to_stdvec(&self.functions).expect("plain fields can be encoded");
         [&functions[..], &self.code].concat().into()
@@ -38,7 +53,7 @@ impl FunctionLibrary {
 
     fn decode(name: &str, value: &Bytes) -> Option<Self> {
         let (functions, code) = postcard::take_from_bytes(value).ok()?;
-        Some(Self { name: name.to_owned(), functions, code: value.slice_ref(code) })
+        Some(Self::new(name.to_owned(), functions, value.slice_ref(code)))
     }
 
     /// Returns the bytes that count towards [`LIBRARIES_BYTES_MAX`].
@@ -184,7 +199,7 @@ mod tests {
     fn library(name: &str, function: &str, code: &[u8]) -> FunctionLibrary {
         let description = Some(b"d".to_vec());
         let functions = vec![FunctionInfo { name: function.to_owned(), description, flags: 5 }];
-        FunctionLibrary { name: name.to_owned(), functions, code: Bytes::copy_from_slice(code) }
+        FunctionLibrary::new(name.to_owned(), functions, Bytes::copy_from_slice(code))
     }
 
     fn index(libraries: &[FunctionLibrary]) -> Libraries {

@@ -86,6 +86,15 @@ impl Registry {
         Ok(entries)
     }
 
+    /// Installs a library at this node alone, which then counts as up to date.
+    #[cfg(test)]
+    pub(super) fn install_here(&self, library: libraries::FunctionLibrary) {
+        let plan =
+            |known: &Libraries| known.plan_install(&[library], libraries::InstallPolicy::Replace);
+        self.change_libraries(plan, NodeId(0), WallMillis(1)).unwrap();
+        self.caught_up.open();
+    }
+
     fn merge_into(&self, table: &mut RegistryTable, entries: &[RegistryEntry]) {
         let adopted = table.merge(entries);
         let has_settings = adopted.iter().any(|it| matches!(it, Subject::Setting(_)));

@@ -80,6 +80,16 @@ impl ScriptCatalog {
         self.find_text(Sha::parse(named).ok_or(errors::NOSCRIPT)?).await.ok_or(errors::NOSCRIPT)
     }
 
+    /// Returns the argument that names the source of a client's call to another node; `None` if
+    /// the client has sent the source itself.
+    pub(in crate::cluster) fn hash_argument(&self, call: &CommandCall<'_>) -> Option<Bytes> {
+        let named = call.args.get(1)?;
+        if is_function_call(call.row) {
+            return Some(self.known_function(named)?.with_hash());
+        }
+        is_by_hash(call.row).then(|| Bytes::copy_from_slice(named))
+    }
+
     /// Prepares a script command inside a transaction, so that the node that runs it needs no
     /// cached source. Replaces a script's hash by its source, and adds the library's code to a
     /// function's name. `expanded` has the hashes of the sources that earlier calls have inserted
@@ -96,9 +106,8 @@ impl ScriptCatalog {
         if is_function_call(row) {
             let callee = self.find_function(args.get(1).ok_or(errors::SYNTAX)?).await?;
             check_arguments(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
-            let sha = Sha::of(&callee.code);
             *args.get_mut(1).ok_or(errors::SYNTAX)? =
-                if expanded.insert(sha) { callee.with_code() } else { callee.with_hash(sha) };
+                if expanded.insert(callee.sha) { callee.with_code() } else { callee.with_hash() };
             return Ok(row);
         }
         EvalArgs::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;

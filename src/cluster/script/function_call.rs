@@ -3,7 +3,7 @@
 //! like any other.
 //!
 //! In a transaction, only the first call of a library's functions carries the library's code. Later
-//! calls carry the hash of that code.
+//! calls carry the hash of that code. So does a call of a long library within one slot.
 
 use bytes::Bytes;
 
@@ -16,7 +16,8 @@ use super::ScriptCatalog;
 /// A function that the coordinator has found.
 pub(super) struct Callee {
     name: String,
-    pub(super) code: Bytes,
+    code: Bytes,
+    pub(super) sha: Sha,
 }
 
 impl Callee {
@@ -26,8 +27,8 @@ impl Callee {
     }
 
     /// Returns the argument that names the library by its hash.
-    pub(super) fn with_hash(&self, sha: Sha) -> Bytes {
-        format!("{}\n{sha}", self.name).into()
+    pub(super) fn with_hash(&self) -> Bytes {
+        format!("{}\n{}", self.name, self.sha).into()
     }
 }
 
@@ -44,7 +45,7 @@ impl ScriptCatalog {
         let registry = &self.registry;
         let libraries = registry.has_caught_up().then(|| registry.libraries())?;
         let (function, library) = libraries.find(name)?;
-        Some(Callee { name: function.name.clone(), code: library.code.clone() })
+        Some(Callee { name: function.name.clone(), code: library.code.clone(), sha: library.sha() })
     }
 
     /// Returns a function. Asks the other members if this node lacks it, because its library may

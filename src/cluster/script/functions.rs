@@ -231,8 +231,7 @@ fn compile(programs: &Programs, sources: &[Bytes]) -> Result<Vec<FunctionLibrary
                 "ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned()
             }
         })?;
-        bytes +=
-            libraries.push_mut(FunctionLibrary { name, functions, code: code.clone() }).bytes();
+        bytes += libraries.push_mut(FunctionLibrary::new(name, functions, code.clone())).bytes();
         if bytes > LIBRARIES_BYTES_MAX {
             return Err(LIBRARIES_TOO_LARGE.to_owned());
         }

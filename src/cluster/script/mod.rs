@@ -2,7 +2,8 @@
 //!
 //! 1. The coordinator finds the script's source code and the slot, and sends the script to the
 //!    slot's primary like any operation. A script that declares no keys runs at the coordinator at
-//!    first. If it touches a key, it starts again at the primary of that key's slot.
+//!    first. If it touches a key, it starts again at the primary of that key's slot. A long
+//!    source is named by its hash, and follows only if the primary lacks it.
 //! 2. The primary (`executor::script`) runs the script without locks on a *draft*, a private view
 //!    of the keyspace that buffers its writes. A *long* script, one that would block a shard
 //!    thread, runs on a script thread instead (`transaction::long_script`).
