@@ -1,14 +1,18 @@
 //! Function libraries: their first line, and the code that registers their functions.
 //!
 //! A library's top-level code sees only `redis.register_function`, `redis.log` and a few constants,
-//! so it has the same result wherever it runs. It runs again before each call. A function therefore
+//! so it has the same result wherever it runs. A thread keeps the library loaded until a call
+//! changes one of its variables or tables, and then runs that code again. A function therefore
 //! keeps no state between calls, and can run at any node and be repeated like a script.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::command::function::{FLAGS, FunctionInfo};
 use crate::resp::split_words;
-use crate::script::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm};
+use crate::script::lua::{
+    Arguments, Error, KeptObjects, Library, Native, Outcome, Table, Text, Value, Vm, memory_used,
+};
 
 use super::redis;
 
@@ -20,6 +24,10 @@ const NAME_MAX: usize = 1_024;
 const FLAGS_MAX: usize = 64;
 /// The work units that a registration adds to the interpreter's count of executed steps.
 const REGISTRATION_WORK: usize = 20;
+/// Maximum bytes of the libraries that a thread keeps loaded.
+const LOADED_MAX: usize = 16 * 1024 * 1024;
+/// The size of compiled code, as a multiple of that of its source.
+const CODE_FACTOR: usize = 20;
 const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) \
                             and must be at least one character long";
 
@@ -72,6 +80,43 @@ pub(super) struct Loader {
 /// The functions that a library has registered, by their names in lower case.
 pub(super) struct Registrations(Rc<Table>);
 
+/// A library whose top-level code has run.
+pub(super) struct LoadedLibrary {
+    pub(super) functions: Registrations,
+    /// The values of that run; `None` if they end with the current call.
+    objects: Option<KeptObjects>,
+    bytes: usize,
+}
+
+/// The libraries that no call has changed since they were loaded, by their source.
+#[derive(Default)]
+pub(super) struct LoadedLibraries {
+    by_text: BTreeMap<Box<[u8]>, Rc<LoadedLibrary>>,
+    bytes: usize,
+}
+
+impl LoadedLibraries {
+    pub(super) fn get(&self, text: &[u8]) -> Option<Rc<LoadedLibrary>> {
+        self.by_text.get(text).cloned()
+    }
+
+    /// Keeps a library after a call, or drops it if the call has changed it.
+    pub(super) fn end_call(&mut self, text: &[u8], library: Rc<LoadedLibrary>, is_changed: bool) {
+        if is_changed {
+            self.bytes -= self.by_text.remove(text).map_or(0, |library| library.bytes);
+        } else if library.objects.is_some()
+            && library.bytes <= LOADED_MAX
+            && !self.by_text.contains_key(text)
+        {
+            if self.bytes + library.bytes > LOADED_MAX {
+                *self = Self::default();
+            }
+            self.bytes += library.bytes;
+            self.by_text.insert(text.into(), library);
+        }
+    }
+}
+
 /// The arguments of `redis.register_function`.
 #[derive(Default)]
 struct Registration {
@@ -95,12 +140,20 @@ impl Loader {
     }
 
     /// Like [`Self::load`], but suppresses `redis.log`, because the library's top-level code has
-    /// already run and logged once.
-    pub(super) fn reload(&self, vm: &mut Vm<'_>, chunk: &Value) -> Result<Registrations, Error> {
+    /// already run and logged once. `vm` must have created no object yet.
+    pub(super) fn reload(
+        &self,
+        vm: &mut Vm<'_>,
+        text: &[u8],
+        chunk: &Value,
+    ) -> Result<LoadedLibrary, Error> {
+        let used = memory_used();
         self.log.upvalues.borrow_mut().fill(Value::Boolean(true));
         let loaded = self.load(vm, chunk);
         self.log.upvalues.borrow_mut().fill(Value::Nil);
-        loaded
+        let functions = loaded?;
+        let bytes = memory_used().saturating_sub(used) + CODE_FACTOR * text.len();
+        Ok(LoadedLibrary { functions, objects: vm.keep_objects(), bytes })
     }
 
     /// Runs a library's top-level code. `vm` must use [`Self::environment`].

@@ -41,11 +41,11 @@ use crate::command::rights::{AclDenial, Rights};
 use crate::command::table::parse;
 use crate::resp::{Encoder, Proto};
 use crate::runtime::rng::Randomness;
-use crate::script::lua::{Error, Host, Library, Table, Value, Vm, load};
+use crate::script::lua::{Error, Host, KeptObjects, Library, Table, Value, Vm, load};
 
 pub use crate::script::lua::Stop;
-use functions::Loader;
 pub(crate) use functions::library_name;
+use functions::{LoadedLibraries, Loader};
 pub(crate) use texts::{Sha, SourceCache};
 
 /// Maximum source bytes of the compiled scripts that a thread caches. The compiled form is about
@@ -144,6 +144,7 @@ struct Engine {
     /// The settings of the global `cjson`.
     json_settings: Rc<Table>,
     compiled: CompileCache,
+    loaded: LoadedLibraries,
 }
 
 /// A cache of compiled scripts, keyed by source. It is a tree, because hashing a short source takes
@@ -253,7 +254,13 @@ impl Engine {
         redis::add(&library);
         library.protect();
         let loader = Loader::new(&library);
-        Self { library, loader, json_settings, compiled: CompileCache::default() }
+        Self {
+            library,
+            loader,
+            json_settings,
+            compiled: CompileCache::default(),
+            loaded: LoadedLibraries::default(),
+        }
     }
 
     fn run(
@@ -262,7 +269,7 @@ impl Engine {
         commands: &mut dyn Commands,
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        let Self { library, loader, json_settings, compiled } = self;
+        let Self { library, loader, json_settings, compiled, loaded } = self;
         let prepared = match call.function {
             Some(_) => {
                 compiled.library(call.text).map(|chunk| (chunk, shebang::ScriptFlags::default()))
@@ -290,28 +297,55 @@ impl Engine {
         let mut session = Session { commands, proto: Proto::Resp2, is_read_only, rights };
         library.seed_random(call.random_seed);
         let mut vm = Vm::new(library, &mut session, call.memory);
-        let tables = [call.keys, call.arguments].map(|words| table_of(&mut vm, words));
         let stopped = if let Some(name) = call.function {
             vm.set_library(&loader.environment);
-            let found = loader.reload(&mut vm, &chunk).map(|functions| functions.find(name));
+            let reload = || loader.reload(&mut vm, call.text, &chunk).map(Rc::new);
+            let found = loaded.get(call.text).map_or_else(reload, Ok);
             vm.set_library(library);
-            call_function(&mut vm, call, found, &tables, reply)
+            match found {
+                Ok(found) => {
+                    let tables = tables_of(&mut vm, call);
+                    let function = found.functions.find(name);
+                    let (stopped, is_changed) = KeptObjects::watch(|| {
+                        call_function(&mut vm, call, function, &tables, reply)
+                    });
+                    loaded.end_call(call.text, found, is_changed);
+                    stopped
+                }
+                Err(error) => encode_result(&mut vm, call, Err(error), reply),
+            }
         } else {
-            let names = ["KEYS", "ARGV"];
-            for (name, table) in names.into_iter().zip(tables) {
-                library.globals.define(name, table);
-            }
-            let ended = vm.call_for_one(&chunk, &[]);
-            let stopped = encode_result(&mut vm, call, ended, reply);
-            for name in names {
-                library.globals.define(name, Value::Nil);
-            }
-            stopped
+            call_script(&mut vm, call, library, &chunk, reply)
         };
         vm.end();
         json_settings::reset(json_settings);
         stopped
     }
+}
+
+/// Runs a compiled script with the globals `KEYS` and `ARGV`, and appends its reply.
+fn call_script(
+    vm: &mut Vm<'_>,
+    call: &Call<'_>,
+    library: &Library,
+    chunk: &Value,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
+    let names = ["KEYS", "ARGV"];
+    for (name, table) in names.into_iter().zip(tables_of(vm, call)) {
+        library.globals.define(name, table);
+    }
+    let ended = vm.call_for_one(chunk, &[]);
+    let stopped = encode_result(vm, call, ended, reply);
+    for name in names {
+        library.globals.define(name, Value::Nil);
+    }
+    stopped
+}
+
+/// Returns the tables of a call's keys and arguments.
+fn tables_of(vm: &mut Vm<'_>, call: &Call<'_>) -> [Value; 2] {
+    [call.keys, call.arguments].map(|words| table_of(vm, words))
 }
 
 fn table_of(vm: &mut Vm<'_>, words: &[&[u8]]) -> Value {
@@ -326,16 +360,16 @@ fn table_of(vm: &mut Vm<'_>, words: &[&[u8]]) -> Value {
 fn call_function(
     vm: &mut Vm<'_>,
     call: &Call<'_>,
-    found: Result<Option<(FunctionInfo, Value)>, Error>,
+    found: Option<(FunctionInfo, Value)>,
     arguments: &[Value],
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
     match found {
-        Ok(None) => reply.error("ERR Function not found"),
-        Ok(Some((info, _))) if call.is_read_only && !info.is_read_only() => {
+        None => reply.error("ERR Function not found"),
+        Some((info, _)) if call.is_read_only && !info.is_read_only() => {
             reply.error("ERR Can not execute a script with write flag using *_ro command.");
         }
-        Ok(Some((info, callback))) => {
+        Some((info, callback)) => {
             if info.is_read_only() {
                 vm.host().forbid_writes();
             }
@@ -345,7 +379,6 @@ fn call_function(
             let ended = vm.call_for_one(&callback, arguments);
             return encode_result(vm, call, ended, reply);
         }
-        Err(error) => return encode_result(vm, call, Err(error), reply),
     }
     Ok(())
 }

@@ -26,9 +26,14 @@ impl Commands for WorkBudget {
 
 /// Runs a script that may do `work` units of work, and returns its reply.
 fn reply_within(source: &str, work: usize) -> Result<String, Stop> {
+    call_within(source, None, work)
+}
+
+/// Like [`reply_within`], for a script or for a function of a library.
+fn call_within(source: &str, function: Option<&[u8]>, work: usize) -> Result<String, Stop> {
     let call = Call {
         text: source.as_bytes(),
-        function: None,
+        function,
         keys: &[],
         arguments: &[],
         is_read_only: false,
@@ -148,4 +153,51 @@ fn errors_in_an_array_count_towards_the_reply_limit() {
     assert_eq!(reply_of("return {{err = 'a\\nb'}}").unwrap(), "*1\r\n-a b\r\n");
     let source = "local t, e = {}, {err = ('x'):rep(1e5)} for i = 1, 30 do t[i] = e end return t";
     assert!(reply_of(source).unwrap().len() <= BYTES_MAX);
+}
+
+#[test]
+fn a_call_does_not_run_an_unchanged_library_again() {
+    let source = "#!lua name=l\nlocal names = {} for i = 1, 300 do names[i] = 'f' .. i \
+                  redis.register_function(names[i], function() local t = {} t[1] = i return #names + t[1] end) end";
+    assert_eq!(call_within(source, Some(b"f1"), 2_000), Err(Stop::Time));
+    assert_eq!(call_within(source, Some(b"f1"), usize::MAX).unwrap(), ":301\r\n");
+    assert_eq!(call_within(source, Some(b"f7"), 0).unwrap(), ":307\r\n");
+}
+
+#[test]
+fn a_function_keeps_no_state_between_calls() {
+    for change in [
+        "n = n + 1",
+        "t.x = 1",
+        "t[1] = 9",
+        "t.inner.x = 1",
+        "rawset(t, 'x', 1)",
+        "table.insert(t, 1, 9)",
+        "table.insert(t, 9)",
+        "table.remove(t)",
+        "table.sort(t)",
+        "setmetatable(t, {__index = {x = 1}})",
+        "n = 1 error('failed')",
+        "n = 1 while true do end",
+    ] {
+        let source = format!(
+            "#!lua name=l\nlocal n, t = 0, {{2, 1, inner = {{}}}} \
+             redis.register_function('change', function() {change} end) \
+             redis.register_function('read', function() \
+             return n .. table.concat(t) .. (t.x or '') .. (t.inner.x or '') end)"
+        );
+        for _ in 0..2 {
+            assert_eq!(
+                call_within(&source, Some(b"read"), 9_999).unwrap(),
+                "$3\r\n021\r\n",
+                "{change}"
+            );
+            let _may_be_stopped = call_within(&source, Some(b"change"), 9_999);
+        }
+    }
+    let source = "#!lua name=l\nlocal each = ('12'):gmatch('.') \
+                  redis.register_function('f', function() return each() end)";
+    for _ in 0..2 {
+        assert_eq!(call_within(source, Some(b"f"), 9_999).unwrap(), "$1\r\n1\r\n");
+    }
 }

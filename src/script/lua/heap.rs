@@ -17,10 +17,21 @@ thread_local! {
     static SEED: Cell<u64> = const { Cell::new(0) };
     static PENDING: RefCell<Vec<Value>> = const { RefCell::new(Vec::new()) };
     static IS_FREEING: Cell<bool> = const { Cell::new(false) };
+    static IS_KEPT_CHANGED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Records that an object which outlives its script was changed.
+pub(super) fn note_kept_change() {
+    IS_KEPT_CHANGED.set(true);
+}
+
+/// Returns whether such an object was changed since the last call.
+pub(super) fn take_kept_change() -> bool {
+    IS_KEPT_CHANGED.replace(false)
 }
 
 /// Returns the bytes used by all values of this thread.
-pub(super) fn used() -> usize {
+pub(crate) fn used() -> usize {
     USED.get()
 }
 

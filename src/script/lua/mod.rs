@@ -43,12 +43,13 @@ mod vm;
 
 pub(crate) use error::Error;
 pub use error::Stop;
+pub(crate) use heap::used as memory_used;
 pub(crate) use library::Library;
 pub(crate) use number::write_with;
 pub(crate) use table::Table;
 pub(crate) use text::Text;
 pub(crate) use value::{Native, NativeFn, Value};
-pub(crate) use vm::{Arguments, Host, Outcome, Vm, load};
+pub(crate) use vm::{Arguments, Host, KeptObjects, Outcome, Vm, load};
 
 #[cfg(test)]
 mod tests;

@@ -243,6 +243,7 @@ fn gmatch(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let text = vm.text(arguments, 0)?;
     let pattern = vm.text(arguments, 1)?;
     let kept = vec![Value::Text(text), Value::Text(pattern), Value::Number(0.0)];
+    vm.has_hidden_state = true;
     vm.push_result(Value::Native(Native::with_upvalues("gmatch", next_match, kept)));
     Ok(())
 }

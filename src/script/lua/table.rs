@@ -5,7 +5,7 @@
 //! traversal can continue after any key, even one that the script has removed during that
 //! traversal.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 
 use hashbrown::HashTable;
@@ -25,6 +25,8 @@ pub(crate) struct Table {
     parts: RefCell<TableData>,
     metatable: RefCell<Option<Rc<Self>>>,
     is_read_only: Cell<bool>,
+    /// Whether the table outlives the script that created it.
+    pub(super) is_kept: Cell<bool>,
 }
 
 #[derive(Default)]
@@ -66,6 +68,17 @@ impl Table {
             parts.update_charge();
         }
         table
+    }
+
+    fn note_change(&self) {
+        if self.is_kept.get() {
+            heap::note_kept_change();
+        }
+    }
+
+    fn parts_mut(&self) -> RefMut<'_, TableData> {
+        self.note_change();
+        self.parts.borrow_mut()
     }
 
     /// Returns the value of a key, or `nil`.
@@ -110,26 +123,26 @@ impl Table {
             Value::Nil => return Err(TableSetError::NilKey),
             Value::Number(number) if number.is_nan() => return Err(TableSetError::NanKey),
             Value::Number(number) => {
-                let mut parts = self.parts.borrow_mut();
+                let mut parts = self.parts_mut();
                 match array_index(number) {
                     Some(at) if at <= parts.array.len() => parts.set_at(at, value),
                     // Adding zero turns -0 into 0.
                     _ => parts.set(Value::Number(number + 0.0), value),
                 }
             }
-            key => self.parts.borrow_mut().set(key, value),
+            key => self.parts_mut().set(key, value),
         };
         Ok(())
     }
 
     /// Sets a string key, even if the table is read-only.
     pub(crate) fn define(&self, name: &str, value: impl Into<Value>) {
-        let _before = self.parts.borrow_mut().set(name.into(), value.into());
+        let _before = self.parts_mut().set(name.into(), value.into());
     }
 
     /// Stores values in the array after its first `start` items.
     pub(super) fn set_list(&self, start: usize, values: impl ExactSizeIterator<Item = Value>) {
-        let mut parts = self.parts.borrow_mut();
+        let mut parts = self.parts_mut();
         if parts.array.len() < start {
             // The last of the first `start` items were `nil`, so `trim` removed them. Restore them.
             parts.holes += start - parts.array.len();
@@ -212,7 +225,7 @@ impl Table {
     /// removes and returns that item if `value` is `None`. Later items are shifted. Returns `None`
     /// if there is no such item.
     pub(super) fn splice(&self, at: usize, value: Option<Value>) -> Option<Value> {
-        let mut parts = self.parts.borrow_mut();
+        let mut parts = self.parts_mut();
         if at >= parts.array.len() {
             return None;
         }
@@ -243,6 +256,7 @@ impl Table {
 
     /// Sets or removes the metatable.
     pub(crate) fn set_metatable(&self, metatable: Option<Rc<Self>>) {
+        self.note_change();
         let _before = self.metatable.replace(metatable);
     }
 

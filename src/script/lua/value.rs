@@ -1,6 +1,6 @@
 //! Lua values.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::code::Code;
@@ -60,7 +60,11 @@ pub(crate) struct Native {
 
 /// A variable that is shared with closures.
 #[derive(Debug, Default)]
-pub(crate) struct Upvalue(pub(super) RefCell<Value>);
+pub(crate) struct Upvalue {
+    value: RefCell<Value>,
+    /// Whether the variable outlives the script that created it.
+    pub(super) is_kept: Cell<bool>,
+}
 
 /// The overhead in bytes that is charged for a function, and for an upvalue.
 const FUNCTION_OVERHEAD: usize = 64;
@@ -214,21 +218,24 @@ impl std::fmt::Debug for Native {
 impl Upvalue {
     pub(super) fn new(value: Value) -> Rc<Self> {
         heap::charge(UPVALUE_OVERHEAD);
-        Rc::new(Self(RefCell::new(value)))
+        Rc::new(Self { value: RefCell::new(value), is_kept: Cell::new(false) })
     }
 
     pub(super) fn get(&self) -> Value {
-        self.0.borrow().clone()
+        self.value.borrow().clone()
     }
 
     pub(super) fn set(&self, value: Value) {
-        let _before = self.0.replace(value);
+        if self.is_kept.get() {
+            heap::note_kept_change();
+        }
+        let _before = self.value.replace(value);
     }
 }
 
 impl Drop for Upvalue {
     fn drop(&mut self) {
         heap::release(UPVALUE_OVERHEAD);
-        heap::free(std::iter::once(self.0.take()));
+        heap::free(std::iter::once(self.value.take()));
     }
 }

@@ -116,6 +116,8 @@ pub(crate) struct Vm<'h> {
     /// The objects whose cycles [`Self::end`] breaks.
     tracked: Vec<TrackedObject>,
     sweep_at: usize,
+    /// Whether the script has created a native function with state of its own.
+    pub(super) has_hidden_state: bool,
 }
 
 /// A weak reference to an object that can be part of a reference cycle.
@@ -126,6 +128,14 @@ enum TrackedObject {
 }
 
 impl TrackedObject {
+    fn break_cycles(&self) {
+        match self {
+            Self::Table(it) => it.upgrade().iter().for_each(|it| it.break_cycles()),
+            Self::Captured(it) => it.upgrade().iter().for_each(|it| it.set(Value::Nil)),
+            Self::Coroutine(it) => it.upgrade().iter().for_each(|it| it.break_cycles()),
+        }
+    }
+
     fn is_freed(&self) -> bool {
         match self {
             Self::Table(it) => it.strong_count() == 0,
@@ -156,6 +166,7 @@ impl<'h> Vm<'h> {
             memory_max: heap::used().saturating_add(memory),
             tracked: Vec::new(),
             sweep_at: SWEEP_MIN,
+            has_hidden_state: false,
         }
     }
 
@@ -511,17 +522,41 @@ impl<'h> Vm<'h> {
     pub(crate) fn end(mut self) {
         self.calls = CallStack::default();
         self.results.clear();
-        for born in std::mem::take(&mut self.tracked) {
-            match born {
-                TrackedObject::Table(it) => it.upgrade().iter().for_each(|it| it.break_cycles()),
-                TrackedObject::Captured(it) => {
-                    it.upgrade().iter().for_each(|it| it.set(Value::Nil));
-                }
-                TrackedObject::Coroutine(it) => {
-                    it.upgrade().iter().for_each(|it| it.break_cycles());
-                }
+        self.tracked.iter().for_each(TrackedObject::break_cycles);
+    }
+
+    /// Lets the objects that the script has created so far outlive it. Returns `None` if a change
+    /// to one of them could go unnoticed.
+    pub(crate) fn keep_objects(&mut self) -> Option<KeptObjects> {
+        if self.has_hidden_state {
+            return None;
+        }
+        self.tracked.retain(|object| !object.is_freed());
+        for object in &self.tracked {
+            match object {
+                TrackedObject::Table(it) => it.upgrade()?.is_kept.set(true),
+                TrackedObject::Captured(it) => it.upgrade()?.is_kept.set(true),
+                TrackedObject::Coroutine(_) => return None,
             }
         }
+        Some(KeptObjects(std::mem::take(&mut self.tracked)))
+    }
+}
+
+/// Objects that outlive the script that created them. Their cycles are broken when this is dropped.
+pub(crate) struct KeptObjects(Vec<TrackedObject>);
+
+impl KeptObjects {
+    /// Calls `run`, and also returns whether it has changed any kept object.
+    pub(crate) fn watch<T>(run: impl FnOnce() -> T) -> (T, bool) {
+        heap::take_kept_change();
+        (run(), heap::take_kept_change())
+    }
+}
+
+impl Drop for KeptObjects {
+    fn drop(&mut self) {
+        self.0.iter().for_each(TrackedObject::break_cycles);
     }
 }
 
