@@ -13,10 +13,17 @@
 //!                                    │ consumers created 4
 //!   2 │ group 4 │ name of a consumer │ its number 4 │ last seen 8
 //!   3 │ group 4 │ id of an entry 16  │ consumer 4 │ delivery time 8 │ deliveries 4
+//!   3 │ `INDEX_GROUP` 4 │ group 4 │ consumer 4 │ id of an entry 16, without a value
 //!   4 │ id of an entry 16            │ fields and values
 //! ```
+//!
+//! The records without a value are the *index* of a group's pending entries by consumer. A group
+//! has either a complete index or none. It gets one when many entries are pending, from cluster
+//! level 4, and loses it with its last pending entry.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use crate::types::{BlocksMut, BlocksRef};
 
@@ -31,6 +38,12 @@ const GROUP: u8 = 1;
 const CONSUMER: u8 = 2;
 const PENDING: u8 = 3;
 const ENTRY: u8 = 4;
+
+/// The group number under which the indexes are stored, after all pending entries.
+const INDEX_GROUP: u32 = u32::MAX;
+/// The numbers of pending entries at which a group gets an index. Fewer are scanned quickly, and
+/// more would take too long to index in one command.
+const INDEXED_FROM: RangeInclusive<usize> = 256..=16_384;
 
 /// Bytes of an id.
 const ID: usize = 16;
@@ -293,6 +306,20 @@ fn pending_key(group: u32, id: EntryId) -> Vec<u8> {
     [&group_key(PENDING, group)[..], &id.to_bytes()].concat()
 }
 
+/// Returns the key prefix of a group's index.
+fn index_key(group: u32) -> Vec<u8> {
+    [&group_key(PENDING, INDEX_GROUP)[..], &group.to_be_bytes()].concat()
+}
+
+/// Returns the key prefix of a consumer's part of the index.
+fn owner_key(group: u32, consumer: u32) -> Vec<u8> {
+    [&index_key(group)[..], &consumer.to_be_bytes()].concat()
+}
+
+fn owned_key(group: u32, consumer: u32, id: EntryId) -> Vec<u8> {
+    [&owner_key(group, consumer)[..], &id.to_bytes()].concat()
+}
+
 /// Parses an entry record; `None` for any other kind of record.
 fn entry(item: Item<'_>) -> Option<Entry<'_>> {
     let (id, texts) = item.name.strip_prefix(&[ENTRY])?.split_first_chunk()?;
@@ -424,6 +451,62 @@ impl<'a> StreamRef<'a> {
             let (id, pending) = record.split_first_chunk()?;
             Some((EntryId::of_bytes(*id), Pending::read(pending)))
         })
+    }
+
+    fn is_indexed(self, group: u32) -> bool {
+        self.find(&index_key(group)).is_some()
+    }
+
+    /// Iterates over a consumer's pending entries from an id.
+    pub(crate) fn pending_of(
+        self,
+        group: u32,
+        consumer: u32,
+        id: EntryId,
+    ) -> Box<dyn Iterator<Item = (EntryId, Pending)> + 'a> {
+        if !self.is_indexed(group) {
+            return Box::new(
+                self.pending(group, id).filter(move |(_, it)| it.consumer == consumer),
+            );
+        }
+        let records = self.records(owner_key(group, consumer), &owned_key(group, consumer, id));
+        Box::new(records.filter_map(move |record| {
+            let id = EntryId::of_bytes(*record.first_chunk()?);
+            Some((id, self.pending_at(group, id)?))
+        }))
+    }
+
+    /// Returns the number of pending entries of each consumer that has any, by its number.
+    pub(crate) fn pending_counts(self, group: u32) -> BTreeMap<u32, usize> {
+        let mut counts = BTreeMap::new();
+        if !self.is_indexed(group) {
+            for (_, pending) in self.pending(group, EntryId::default()) {
+                *counts.entry(pending.consumer).or_default() += 1;
+            }
+            return counts;
+        }
+        let prefix = index_key(group);
+        let mut start = self.locate(&prefix);
+        while let Some(owner) = self.value_at(start, &prefix).and_then(<[u8]>::first_chunk) {
+            let consumer = u32::from_be_bytes(*owner);
+            let last = owned_key(group, consumer, EntryId::LAST);
+            let end = self.0.partition(|item| *item.name <= *last);
+            let count = self.0.position(end).saturating_sub(self.0.position(start));
+            // In corrupt or missing blocks, the search may not advance.
+            if counts.insert(consumer, count).is_some() {
+                break;
+            }
+            start = end;
+        }
+        counts
+    }
+
+    /// Returns the id of a group's last pending entry.
+    pub(crate) fn last_pending(self, group: u32) -> Option<EntryId> {
+        let end = self.locate(&group_key(PENDING, group.saturating_add(1)));
+        let record =
+            self.0.before(end).next()?.name.strip_prefix(&group_key(PENDING, group)[..])?;
+        record.first_chunk().copied().map(EntryId::of_bytes)
     }
 
     /// Returns the number of pending entries in a group.
@@ -565,6 +648,7 @@ impl<'b> StreamMut<'b> {
     /// Removes a group with its consumers and pending entries. Returns `false` if there is none.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.view().group(name) else { return false };
+        self.take_all(&index_key(group.number));
         self.take_all(&group_key(PENDING, group.number));
         self.take_all(&group_key(CONSUMER, group.number));
         self.take(&named_key(&[GROUP], name))
@@ -586,8 +670,7 @@ impl<'b> StreamMut<'b> {
     /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub fn remove_consumer(&mut self, group: u32, name: &[u8]) -> usize {
         let Some(consumer) = self.view().consumer(group, name) else { return 0 };
-        let pending = self.view().pending(group, EntryId::default());
-        let own = pending.filter(|(_, pending)| pending.consumer == consumer.number);
+        let own = self.view().pending_of(group, consumer.number, EntryId::default());
         let own: Vec<EntryId> = own.map(|(id, _)| id).collect();
         for id in &own {
             self.done(group, *id);
@@ -598,11 +681,45 @@ impl<'b> StreamMut<'b> {
 
     /// Stores the delivery state of an entry.
     pub fn set_pending(&mut self, group: u32, id: EntryId, pending: Pending) {
+        self.set_owner(group, id, Some(pending.consumer));
         self.put(&pending_key(group, id), &pending.to_bytes());
     }
 
     /// Acknowledges an entry. Returns `false` if it was not pending.
     pub fn done(&mut self, group: u32, id: EntryId) -> bool {
+        self.set_owner(group, id, None);
         self.take(&pending_key(group, id))
+    }
+
+    /// Updates the group's index, if it has one, before an entry changes its owner.
+    fn set_owner(&mut self, group: u32, id: EntryId, owner: Option<u32>) {
+        if !self.view().is_indexed(group) {
+            return;
+        }
+        let former = self.view().pending_at(group, id).map(|pending| pending.consumer);
+        if let Some(owner) = owner.filter(|_| owner != former) {
+            self.put(&owned_key(group, owner, id), &[]);
+        }
+        if let Some(former) = former.filter(|_| owner != former) {
+            self.take(&owned_key(group, former, id));
+        }
+    }
+
+    /// Gives a group an index if many of its entries are pending. Needs cluster level 4, because
+    /// earlier releases do not update an index.
+    pub(crate) fn index_if_long(&mut self, group: u32) {
+        let view = self.view();
+        if view.0.is_small()
+            || !INDEXED_FROM.contains(&view.pending_len(group))
+            || view.is_indexed(group)
+        {
+            return;
+        }
+        let pending = view.pending(group, EntryId::default());
+        let mut owned: Vec<_> = pending.map(|(id, pending)| (pending.consumer, id)).collect();
+        owned.sort_unstable();
+        for (consumer, id) in owned {
+            self.put(&owned_key(group, consumer, id), &[]);
+        }
     }
 }

@@ -505,3 +505,45 @@ fn a_scan_returns_each_member_once_while_members_are_removed() {
         assert_eq!(seen, count);
     }
 }
+
+#[test]
+fn the_index_of_a_group_agrees_with_its_pending_entries() {
+    let id = |millis: u64| EntryId { millis, number: 0 };
+    let mut blocks = ReplicatedBlocks::default();
+    let mut stream = StreamMut::new(&mut blocks);
+    for name in [b"a", b"b"] {
+        stream.add_group(name, EntryId::default(), None);
+    }
+    stream.push(id(1), &[b"f", b"v"]);
+    for step in 0..3_000_u32 {
+        let group = step % 2;
+        let entry = id(u64::from(step * 7 % 997));
+        if step % 11 == 0 {
+            stream.done(group, entry);
+        } else {
+            stream.set_pending(group, entry, Pending { consumer: step % 5, since: 0, count: step });
+        }
+        stream.index_if_long(group);
+        let view = stream.view();
+        if step % 101 == 0 {
+            let all = || view.pending(group, EntryId::default());
+            let own = |consumer| all().filter(move |(_, it)| it.consumer == consumer);
+            let counts = (0..5).map(|it| (it, own(it).count())).filter(|(_, count)| *count > 0);
+            assert!(view.pending_counts(group).into_iter().eq(counts));
+            assert!((0..5).all(|it| view.pending_of(group, it, EntryId::default()).eq(own(it))));
+            assert_eq!(view.last_pending(group), all().last().map(|(id, _)| id));
+            assert_eq!((view.pending_len(group), view.len()), (all().count(), 1));
+        }
+    }
+    let pending = stream.view().pending_len(0) + stream.view().pending_len(1);
+    let records =
+        |blocks: &ReplicatedBlocks| Sequence::new(blocks.view(), placed(Layout::Text)).len();
+    assert_eq!(records(&blocks), 4 + 2 * pending, "both groups have an index");
+    let mut stream = StreamMut::new(&mut blocks);
+    stream.remove_group(b"a");
+    for millis in 0..997 {
+        stream.done(1, id(millis));
+    }
+    assert_eq!(records(&blocks), 3, "the metadata, a group and an entry are left");
+    blocks.check(&[placed(Layout::Text)]);
+}

@@ -85,6 +85,8 @@ pub(crate) enum Feature {
     TableChunks,
     /// Operations that name a long script or library by its hash.
     ScriptsByHash,
+    /// An index of a stream's pending entries by consumer.
+    ConsumerIndex,
 }
 
 impl Feature {
@@ -126,7 +128,8 @@ impl Feature {
             | Self::ClusterIds
             | Self::Overdraft
             | Self::TableChunks
-            | Self::ScriptsByHash => 4,
+            | Self::ScriptsByHash
+            | Self::ConsumerIndex => 4,
         }
     }
 

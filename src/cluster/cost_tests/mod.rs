@@ -5,6 +5,7 @@
 
 mod drafts;
 mod scripts;
+mod streams;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

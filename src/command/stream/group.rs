@@ -205,17 +205,13 @@ pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> CommandResult {
     let name_of = |number: u32| names.get(&number).copied().unwrap_or_default();
     let reply = &mut *call.reply;
     let Some(Filter { idle, start, end, count, consumer }) = filter else {
-        let mut counts = BTreeMap::new();
-        let mut first = None;
-        let mut last = None;
-        let mut all = 0_usize;
-        for (id, pending) in stream.pending(group, EntryId::default()) {
-            (first, last, all) = (first.or(Some(id)), Some(id), all.saturating_add(1));
-            let of_one = counts.entry(name_of(pending.consumer)).or_insert(0_usize);
-            *of_one = of_one.saturating_add(1);
-        }
+        let counts = stream.pending_counts(group).into_iter();
+        let counts: BTreeMap<_, _> =
+            counts.map(|(number, count)| (name_of(number), count)).collect();
+        let first = stream.pending(group, EntryId::default()).next().map(|(id, _)| id);
+        let last = stream.last_pending(group);
         reply.array(4);
-        reply.count(all);
+        reply.count(counts.values().sum());
         reply.optional(first.map(text_of).as_deref().map(str::as_bytes));
         reply.optional(last.map(text_of).as_deref().map(str::as_bytes));
         if counts.is_empty() {
@@ -230,11 +226,13 @@ pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> CommandResult {
         }
         return Ok(());
     };
-    let is_wanted = |(_, pending): &(EntryId, Pending)| {
-        consumer.is_none_or(|consumer| name_of(pending.consumer) == consumer)
-            && now.saturating_sub(pending.since) >= idle
+    let entries: Box<dyn Iterator<Item = _>> = match consumer.map(|it| stream.consumer(group, it)) {
+        None => Box::new(stream.pending(group, start)),
+        Some(Some(consumer)) => stream.pending_of(group, consumer.number, start),
+        Some(None) => Box::new(std::iter::empty()),
     };
-    let found = stream.pending(group, start).take_while(|(id, _)| *id <= end).filter(is_wanted);
+    let is_idle = |(_, pending): &(EntryId, Pending)| now.saturating_sub(pending.since) >= idle;
+    let found = entries.take_while(|(id, _)| *id <= end).filter(is_idle);
     let found: Vec<_> = found.take(count).collect();
     reply.array(found.len());
     for (id, pending) in found {

@@ -195,11 +195,7 @@ pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
     let now = call.keyspace.now().0;
     let stream = call.keyspace.stream(key)?;
     let group = stream.group(name).ok_or_else(|| no_group(key, name))?.number;
-    let mut counts = BTreeMap::new();
-    for (_, pending) in stream.pending(group, EntryId::default()) {
-        let count = counts.entry(pending.consumer).or_insert(0_usize);
-        *count = count.saturating_add(1);
-    }
+    let counts = stream.pending_counts(group);
     let consumers: BTreeMap<&[u8], _> = stream.consumers(group).collect();
     call.reply.array(consumers.len());
     for (name, consumer) in consumers {

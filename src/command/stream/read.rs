@@ -16,6 +16,7 @@ use crate::command::table::Id;
 use crate::command::table::parse::streams;
 use crate::command::table::spec::CommandSpec;
 use crate::resp::Proto;
+use crate::types::level::Feature;
 
 /// The maximum number of entries that one command delivers to a consumer from each stream. The
 /// limit exists because the command blocks other clients while it runs.
@@ -266,8 +267,10 @@ impl<'a> StreamRead<'a> {
             return Ok(Some(Delivery { key, member, new, redelivered: Vec::new() }));
         };
         let consumer = stream.consumer(group.number, member.name).map(|it| it.number);
-        let pending = id.next().into_iter().flat_map(|id| stream.pending(group.number, id));
-        let own = pending.filter(|(_, pending)| Some(pending.consumer) == consumer);
+        let own = consumer
+            .zip(id.next())
+            .into_iter()
+            .flat_map(|(consumer, id)| stream.pending_of(group.number, consumer, id));
         let mut redelivered: Vec<_> = own.take(max).collect();
         call.reply.array(redelivered.len());
         for (id, _) in &redelivered {
@@ -345,6 +348,7 @@ impl Delivery<'_> {
     fn record(&self, call: &mut Call<'_, '_>, no_ack: bool) -> CommandResult {
         let now = call.keyspace.now().0;
         let Self { key, member, new, redelivered } = self;
+        let may_index = Feature::ConsumerIndex.is_at(call.keyspace.cluster_level());
         call.keyspace.change_stream(key, |stream| {
             let Some(mut group) = stream.view().group(member.group) else { return };
             let progress = stream.view().progress();
@@ -362,6 +366,9 @@ impl Delivery<'_> {
                 }
             }
             stream.set_group(member.group, group);
+            if may_index {
+                stream.index_if_long(group.number);
+            }
         })
     }
 }
