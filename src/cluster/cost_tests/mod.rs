@@ -4,6 +4,7 @@
 //! reads of stored blocks.
 
 mod drafts;
+mod keyspace;
 mod scripts;
 mod streams;
 

@@ -46,6 +46,8 @@ pub(in crate::cluster) const PAUSE: Duration = Duration::from_millis(20);
 const KEYS_VISIT_LIMIT: u32 = 64 * 1024;
 /// The number of keys that `RANDOMKEY` chooses from.
 const RANDOM_KEYS: u32 = 16;
+/// The number of slots in which `RANDOMKEY` looks first.
+const RANDOM_SLOTS: usize = 128;
 /// The maximum number of slots in the first round of a `SCAN` call.
 const SCAN_SLOTS_AT_FIRST: usize = 64;
 /// The maximum number of rounds in a `SCAN` call.
@@ -216,13 +218,14 @@ impl KeyspaceCommands {
         Ok(found)
     }
 
-    /// Returns a random one of the first keys found from a random slot onward. If those slots have
-    /// no key, it scans again from slot 0.
+    /// Returns a random one of the first keys found from a random slot onward. It asks for a few
+    /// slots first, then for all later ones, and then for all.
     async fn random_key(self: &Arc<Self>, db: Db, port: Port) -> Result<Option<Vec<u8>>, String> {
         let rng = &self.context.rng;
         let asked = KeyNameFilter { visit_limit: RANDOM_KEYS, pattern: Raw(b"*"), kind: None };
         let first = Slot::from_hash((rng.next_u64() >> 48) as u16);
-        for slots in [SlotSet::onward(first), SlotSet::full()] {
+        let near = first.onward().take(RANDOM_SLOTS).collect();
+        for slots in [near, SlotSet::onward(first), SlotSet::full()] {
             let mut walk = KeyScan::new(self, db, port, slots);
             while !walk.remaining.is_empty() {
                 let pages = walk.round(Some(asked)).await?;
