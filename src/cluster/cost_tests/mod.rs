@@ -7,6 +7,7 @@ mod drafts;
 mod keyspace;
 mod scripts;
 mod streams;
+mod table;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
