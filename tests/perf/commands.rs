@@ -1,8 +1,8 @@
 //! Compares the CPU time of ordinary operations with Valkey's, to find those that cost many times
 //! as much: `cargo bench --bench commands [-- FAMILY...]`.
 //!
-//! One node is compared with one Valkey, and three nodes with a primary and its replica. All clients
-//! use one node, and no pipeline.
+//! One node is compared with one Valkey, and three nodes with a primary and its replica. All
+//! clients use one node, and no pipeline.
 
 mod harness;
 #[path = "../support/mod.rs"]

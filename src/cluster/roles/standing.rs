@@ -105,8 +105,15 @@ impl Roles {
         self.standing.is_survivor.load(Ordering::Relaxed)
     }
 
-    pub(super) fn has_had_majority(&self) -> bool {
-        lock(&self.standing.state).confirmed_at.is_some()
+    /// Returns the former members while this node has unconfirmed copies, or has had no majority.
+    /// The node file must keep them, because the node has to expect them after another restart too.
+    pub(in crate::cluster) fn members_to_remember(&self) -> BTreeSet<NodeId> {
+        let has_had_majority = lock(&self.standing.state).confirmed_at.is_some();
+        if self.has_unproved_copies() || !has_had_majority {
+            self.warm_restart.former_members().clone()
+        } else {
+            BTreeSet::new()
+        }
     }
 
     pub(in crate::cluster) fn is_defeated(&self) -> bool {

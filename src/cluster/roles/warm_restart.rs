@@ -244,13 +244,6 @@ impl Roles {
         self.warm_restart.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
     }
 
-    /// Returns the former members while this node has unconfirmed copies, or has had no majority.
-    /// The node file must keep them, because the node has to expect them after another restart too.
-    pub(in crate::cluster) fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        let expects_them = self.has_unproved_copies() || !self.has_had_majority();
-        if expects_them { self.warm_restart.former.clone() } else { BTreeSet::new() }
-    }
-
     /// Returns whether this node has copies from a snapshot that are not in sync yet.
     pub(in crate::cluster) fn has_unproved_copies(&self) -> bool {
         self.warm_restart.until() != 0 || self.warm_restart.is_pending()

@@ -58,7 +58,7 @@ impl Transactor {
         self.executor.serve_parked(|| {
             Box::pin(async move {
                 let mut drafted = std::pin::pin!(transactor.draft_for(from, request));
-                // The coordinator runs declined programs itself, so it must first learn if one hangs.
+                // The coordinator runs declined programs itself, so it must know if one hangs.
                 let answer = loop {
                     let answer = within(transactor.group_timeout(), &mut drafted).await;
                     if answer.is_some() || !has_suspect_command() {
