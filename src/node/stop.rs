@@ -122,11 +122,17 @@ impl NodeState {
                 "slots could not be handed over: they have no primary until one of their nodes returns"
             );
         }
+        // Slots that were not handed over survive only in the snapshot, so writing it gets a
+        // timeout of its own. The wait for clients and their scripts does not count in either case.
+        let slots = awaited + stranded;
+        let left = if slots == 0 { deadline.saturating_since(self.clock.now()) } else { timeout };
         self.close_standalone_clients().await;
-        let deadline = deadline + self.redirect_cluster_clients().await;
+        self.redirect_cluster_clients().await;
         self.close_clients().await;
-        let saved = self.save_final_snapshot(awaited + stranded, deadline).await;
-        if within(timeout, self.save_provisional_writes()).await.is_none() {
+        let deadline = self.clock.now() + left;
+        let saved = self.save_final_snapshot(slots, left).await;
+        let left = deadline.saturating_since(self.clock.now());
+        if within(left, self.save_provisional_writes()).await.is_none() {
             tracing::error!("provisional writes were not stored in time");
         }
         self.stop_tasks().await;
@@ -134,13 +140,7 @@ impl NodeState {
     }
 
     /// Writes the snapshot of a pausing node that could not hand over `slots` slots.
-    async fn save_final_snapshot(&self, slots: usize, deadline: Instant) -> Result<(), PauseError> {
-        // Slots that were not handed over survive only in the snapshot, so writing it gets a
-        // timeout of its own.
-        let left = match slots {
-            0 => deadline.saturating_since(self.clock.now()),
-            _ => self.config.cluster.leave_timeout,
-        };
+    async fn save_final_snapshot(&self, slots: usize, left: Duration) -> Result<(), PauseError> {
         let saved = async {
             // Write the cluster level to the node file first: a release that does not support that
             // level then refuses to start, and so never reads the snapshot.
@@ -311,17 +311,15 @@ impl NodeState {
     }
 
     /// Keeps the cluster port open while its clients are active, so that they get `MOVED`. Some
-    /// libraries do not reload their slot map after a refused connection. Returns the time taken.
-    async fn redirect_cluster_clients(&self) -> Duration {
-        let began = self.clock.now();
-        self.wait_until(began + REDIRECT_GRACE, |inner| {
+    /// libraries do not reload their slot map after a refused connection.
+    async fn redirect_cluster_clients(&self) {
+        self.wait_until(self.clock.now() + REDIRECT_GRACE, |inner| {
             let clients = inner.server.clients();
             let active = clients.count_active(Port::Cluster, inner.clock.now(), CLIENT_ACTIVITY);
             (active == 0 || !inner.has_successors(), active)
         })
         .await;
         self.cluster_listeners.stop();
-        self.clock.now().saturating_since(began)
     }
 
     /// Waits up to `MOVING_GRACE` for the clients that got a `MOVING` notification to disconnect,

@@ -84,6 +84,19 @@ fn an_orderly_stop_waits_for_a_script_and_loses_none_of_its_jobs() {
 }
 
 #[test]
+fn a_script_that_outlasts_the_leave_timeout_does_not_cost_the_snapshot() {
+    let mut cluster = Cluster::started(2, &["cluster.leave_timeout=5s", "script.time_limit=8s"]);
+    let mut client = cluster.client(0);
+    let endless = "redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], 1) while true do end";
+    client.send(&["eval", endless, "2", "a", "b"]).unwrap();
+    wait_for("the keys are locked", || {
+        (sum(&cluster, "chickadee_locked_keys") > 1.0).then_some(())
+    });
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    assert!(cluster.nodes[0].data().join("snapshot").exists());
+}
+
+#[test]
 fn a_writer_waits_for_a_script_that_is_killed_and_the_slow_log_shows_it() {
     let cluster = Cluster::started(2, &UNHURRIED);
     let [mut script, mut writer, mut other] = [0, 1, 1].map(|number| cluster.client(number));

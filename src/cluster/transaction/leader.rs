@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use crate::cluster::call::identity::OpenCall;
 use crate::cluster::call::program::Program;
 use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
+use crate::limits::BUSY_WAIT_MAX;
 use crate::peer::ServerAnswer;
 use crate::peer::quarantine::thread::has_suspect_command;
 use crate::peer::wire::envelope::Envelope;
@@ -59,9 +60,11 @@ impl Transactor {
             Box::pin(async move {
                 let mut drafted = std::pin::pin!(transactor.draft_for(from, request));
                 // The coordinator runs declined programs itself, so it must know if one hangs.
+                let deadline = transactor.context.clock.now() + BUSY_WAIT_MAX;
                 let answer = loop {
                     let answer = within(transactor.group_timeout(), &mut drafted).await;
-                    if answer.is_some() || !has_suspect_command() {
+                    let is_late = transactor.context.clock.now() >= deadline;
+                    if answer.is_some() || is_late || !has_suspect_command() {
                         break answer.flatten();
                     }
                 };
