@@ -17,6 +17,11 @@ macro_rules! pages {
     )*};
 }
 
+/// Runs the README's Rust example as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+mod readme {}
+
 pages! {
     clients commands guarantees
     operations migrating upgrading monitoring security performance

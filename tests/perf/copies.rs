@@ -4,7 +4,8 @@
 //! | part | comparison |
 //! |---|---|
 //! | `peers` | All clients use one node, so half of their writes are proxied. |
-//! | `wait` | The same, and the other servers wait for their replica after each pipeline. |
+//! | `three` | The same with three nodes, so a third of the reads are proxied too. |
+//! | `wait` | Like `peers`, and the other servers wait for their replica after each pipeline. |
 //! | `large` | Values have 10 KB. |
 //! | `cluster` | Cluster clients use three nodes, or three primaries with a replica each. |
 //! | `threads` | Chickadee with two shard threads, against one. |
@@ -38,6 +39,20 @@ fn compare_with_peers(options: &Options) -> Result<(), String> {
     let title = "CPU time of a command with two copies, in µs (less is better)";
     std::fs::write(path, chart::draw(title, &names, panels.as_flattened()))
         .map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn compare_three_nodes(options: &Options) -> Result<(), String> {
+    let mut sides = vec![Deployment::chickadee(&options.program, 3, &[])];
+    sides.extend(peers::find()?.iter().map(|peer| Deployment::peer(peer, 2)));
+    sides.extend(Deployment::baseline(options, 3));
+    fill(&sides, SET);
+    let comparison = Comparison::begin("three nodes", &sides, options);
+    for template in [SET, GET] {
+        for load in [Load::UNPIPELINED, Load::PIPELINED] {
+            comparison.measure(template, load);
+        }
+    }
+    Ok(())
 }
 
 fn compare_with_waiting_peers(options: &Options) -> Result<(), String> {
@@ -135,12 +150,14 @@ fn compare_proxied_with_local(options: &Options) {
 }
 
 fn main() -> ExitCode {
-    options::run("copies [-- peers|wait|large|cluster|threads|proxy]", |options| {
-        let parts = options.parts(&["peers", "wait", "large", "cluster", "threads", "proxy"])?;
+    options::run("copies [-- peers|three|wait|large|cluster|threads|proxy]", |options| {
+        let parts =
+            options.parts(&["peers", "three", "wait", "large", "cluster", "threads", "proxy"])?;
         require_generator()?;
         for part in parts {
             match part {
                 "peers" => compare_with_peers(options)?,
+                "three" => compare_three_nodes(options)?,
                 "wait" => compare_with_waiting_peers(options)?,
                 "large" => compare_large_values(options)?,
                 "cluster" => compare_clusters(options)?,

@@ -1,4 +1,4 @@
-//! Measures how the cost of a node and of a command grows with the cluster:
+//! Measures how the cost of a node, a command, a join and a crash grows with the cluster:
 //! `cargo bench --bench fleet [-- NODES…]`.
 //!
 //! The load is the same at every size, and all clients connect to one node. Traffic is counted at
@@ -11,6 +11,8 @@ mod support;
 
 use std::fs;
 use std::process::ExitCode;
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread;
 use std::time::Duration;
 
 use harness::deployment::Deployment;
@@ -18,9 +20,14 @@ use harness::load::{GET, Load, SET, fill, require_generator};
 use harness::options::{self, Options};
 use harness::table::Table;
 use harness::{median, sleep};
-use support::now;
+use support::resp::ok;
+use support::{Cluster, now};
 
-const DEFAULT_SIZES: [u32; 3] = [3, 12, 24];
+const DEFAULT_SIZES: [u32; 3] = [3, 12, 48];
+/// The short grace period lets the others replace a dead node's copies at once.
+const SETTINGS: [&str; 2] = ["memory.limit=128MiB", "cluster.ring_grace=3s"];
+/// The pause between the writes during a join or a crash.
+const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// One figure of a cluster.
 struct Figure {
@@ -101,15 +108,61 @@ fn measure_commands(cluster: &Deployment, options: &Options) -> [Figure; 3] {
     ]
 }
 
+/// Runs `event` while one client writes. Returns the event's duration and the slowest write in
+/// seconds, and the number of writes that failed.
+fn write_during(cluster: &mut Cluster, event: impl FnOnce(&mut Cluster)) -> [f64; 3] {
+    let mut client = cluster.client(0);
+    let (running, ended) = mpsc::channel::<()>();
+    let writer = thread::spawn(move || {
+        let (mut slowest, mut failed) = (Duration::ZERO, 0.0);
+        for key in (0..).take_while(|_| ended.try_recv() == Err(TryRecvError::Empty)) {
+            let began = now();
+            if client.run(&["SET", &format!("churn:{}", key % 10_000), "v"]) != ok() {
+                failed += 1.0;
+            }
+            slowest = slowest.max(now() - began);
+            sleep(WRITE_INTERVAL);
+        }
+        (slowest, failed)
+    });
+    let began = now();
+    event(cluster);
+    let duration = now() - began;
+    drop(running);
+    let (slowest, failed) = writer.join().expect("the writer gets every reply");
+    [duration.as_secs_f64(), slowest.as_secs_f64(), failed]
+}
+
+/// Adds a node, and then kills it. Each event lasts until all copies are in place again.
+fn measure_churn(cluster: &mut Cluster) -> [Figure; 5] {
+    let count = cluster.nodes.len();
+    let [join, slowest_in_join, failed_in_join] = write_during(cluster, |cluster| {
+        cluster.add(&[]);
+        cluster.wait_settled(count + 1);
+    });
+    let [crash, slowest_in_crash, failed_in_crash] = write_during(cluster, |cluster| {
+        cluster.nodes[count].kill();
+        cluster.wait_settled(count);
+    });
+    [
+        Figure { label: "a join, s", value: join },
+        Figure { label: "its slowest write, s", value: slowest_in_join },
+        Figure { label: "a crash, until the copies are restored, s", value: crash },
+        Figure { label: "its slowest write, s", value: slowest_in_crash },
+        Figure { label: "failed writes in both", value: failed_in_join + failed_in_crash },
+    ]
+}
+
 #[expect(clippy::print_stderr, reason = "the table is complete only after the last size")]
 fn measure(nodes: u32, options: &Options) -> Vec<Figure> {
     let start = now();
     let count = usize::try_from(nodes).expect("a small number");
-    let cluster = Deployment::chickadee(&options.program, count, &["memory.limit=128MiB"]);
+    let mut cluster = Deployment::chickadee(&options.program, count, &SETTINGS);
     let settling = now().duration_since(start).as_secs_f64();
     let mut figures = vec![Figure { label: "time to form the cluster, s", value: settling }];
     figures.extend(measure_idle(&cluster, nodes, options));
     figures.extend(measure_commands(&cluster, options));
+    figures.extend(cluster.cluster_mut().into_iter().flat_map(measure_churn));
     let values: Vec<String> = figures.iter().map(|figure| rounded(figure.value)).collect();
     eprintln!("{nodes} nodes: {}", values.join(", "));
     figures
@@ -136,7 +189,8 @@ fn print(sizes: &[u32], clusters: &[Vec<Figure>]) {
         cells.extend(clusters.iter().map(|figures| rounded(figures[row].value)));
         if last > 0 {
             let largest = clusters[last][row].value;
-            cells.push(format!("{:.1} ×", largest / smallest.value));
+            let growth = Some(largest / smallest.value).filter(|growth| growth.is_finite());
+            cells.push(growth.map_or_else(String::new, |growth| format!("{growth:.1} ×")));
             cells.push(rounded((largest - smallest.value) / f64::from(sizes[last] - sizes[0])));
         }
         table.row(&cells);

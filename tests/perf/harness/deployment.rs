@@ -176,6 +176,14 @@ impl Deployment {
         }
     }
 
+    /// Returns the cluster of Chickadee nodes. A peer has none.
+    pub(crate) const fn cluster_mut(&mut self) -> Option<&mut Cluster> {
+        match &mut self.processes {
+            Processes::Chickadee(cluster) => Some(cluster),
+            Processes::Peer(_) => None,
+        }
+    }
+
     fn pids(&self) -> Vec<u32> {
         match &self.processes {
             Processes::Chickadee(cluster) => cluster.nodes.iter().map(Node::pid).collect(),
