@@ -9,7 +9,7 @@ use mimalloc::MiMalloc;
 ///
 /// A proxied command makes several short-lived allocations, and the C library is slow at those.
 /// For large allocations the C library is better: their virtual memory pages take no physical
-/// memory until they are written, and are returned to the system as soon as they are freed.
+/// memory until they are written, and it keeps only a bounded amount of freed memory.
 struct Allocator;
 
 #[global_allocator]
@@ -75,13 +75,49 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// Makes glibc keep some freed memory for the next large buffers. By default it returns that memory
+/// at once, and each request or reply of 1 MB then takes hundreds of page faults.
+#[cfg(all(unix, target_env = "gnu"))]
+#[expect(unsafe_code, reason = "glibc has no other interface; see the decisions")]
+fn reuse_large_buffers() {
+    /// The freed bytes that the heap of a thread keeps at its end.
+    const KEPT: libc::c_int = 16 * 1024 * 1024;
+    /// The size from which an allocation gets a mapping of its own, unless it fits in a heap.
+    const MAPPED: libc::c_int = 8 * 1024 * 1024;
+
+    for (parameter, value) in [(libc::M_TOP_PAD, KEPT), (libc::M_MMAP_THRESHOLD, MAPPED)] {
+        // SAFETY: `mallopt` takes no pointer, and checks its arguments.
+        let _only_speed_depends_on_it = unsafe { libc::mallopt(parameter, value) };
+    }
+}
+
 fn main() -> ExitCode {
+    #[cfg(all(unix, target_env = "gnu"))]
+    reuse_large_buffers();
     chickadee::cli::run(std::env::args_os())
 }
 
 #[cfg(test)]
 mod tests {
     use super::LARGE;
+
+    #[test]
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    fn large_buffers_are_reused_within_a_limit() {
+        const MIB: usize = 1024 * 1024;
+        // The free bytes at the end of a heap stay resident, so the next buffers need no new page.
+        let resident = || {
+            let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
+            let pages: usize = pages.split(' ').nth(1).unwrap().parse().unwrap();
+            pages * rustix::param::page_size()
+        };
+        super::reuse_large_buffers();
+        let before = resident();
+        let buffers: Vec<Vec<u8>> = (0..48).map(|_| vec![1; MIB]).collect();
+        drop(std::hint::black_box(buffers));
+        let kept = resident().saturating_sub(before) / MIB;
+        assert!((12..=24).contains(&kept), "{kept} MiB");
+    }
 
     #[test]
     fn reallocation_keeps_the_contents_across_allocators() {
