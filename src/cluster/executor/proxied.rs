@@ -13,8 +13,7 @@ use crate::cluster::transient_memory::MemoryPermit;
 use crate::command::Id;
 use crate::limits::LANE_PAYLOAD_MAX;
 use crate::peer::ServerAnswer;
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::message::HEAD_MAX;
+use crate::peer::wire::envelope::{Envelope, RESPONSE_HEAD};
 use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
 
 use super::SlotExecutor;
@@ -26,13 +25,12 @@ impl SlotExecutor {
     /// Executes a peer's operation. A long reply holds transient memory until it is sent.
     pub(in crate::cluster) fn execute_for_peer(
         &self,
-
         envelope: &Envelope<'_>,
     ) -> (ExecutionResult, Bytes) {
         let mut out = Vec::with_capacity(REPLY_LEN);
         let mut permit = None;
         let mut details = ReplyDetails::default();
-        out.resize(HEAD_MAX, 0);
+        out.resize(RESPONSE_HEAD, 0);
         let Envelope { row, run, context, .. } = envelope;
         self.programs.keep_resent_source(row, &run.args);
         let operation =

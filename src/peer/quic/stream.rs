@@ -24,6 +24,8 @@ use crate::types::text::escape_and_truncate;
 
 /// The maximum size of one write to a stream.
 const CHUNK: usize = 64 * 1024;
+/// Once 1/N of a payload has arrived, its buffer gets its final size, and so moves only once more.
+const RESERVE_DIVISOR: usize = 16;
 
 /// An error in reading or writing a whole message.
 #[derive(Debug, Error)]
@@ -83,6 +85,9 @@ pub(super) async fn read_payload(
         let missing = length.saturating_sub(payload.len());
         if missing == 0 {
             return Ok(payload.freeze());
+        }
+        if payload.len() >= length / RESERVE_DIVISOR {
+            payload.reserve(missing);
         }
         let read = timer.within(TRANSFER_STALL, recv.read(&mut payload, missing));
         read.await.ok_or(ReadError::Stalled)??;

@@ -29,6 +29,8 @@ const DETAILED_REPLY: u8 = 2;
 const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
 /// The most bytes that a context adds to a bundle's part. A bundle has no scripts, so no rights.
 pub(crate) const PART_CONTEXT_MAX: usize = legacy::SUFFIX_LEN;
+/// The bytes to reserve before a reply. They hold the fields of any response without a trace.
+pub(crate) const RESPONSE_HEAD: usize = 48;
 
 /// An operation on its way between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,8 +131,8 @@ impl<'a> Envelope<'a> {
         self.is_typed || self.context.trace.is_some() || self.context.wants_ledger_age
     }
 
-    /// Turns the reply after `HEAD_MAX` reserved bytes into the response to this operation. Returns
-    /// the offset of the message. `term` is 0 unless the coordinator has to learn it.
+    /// Turns the reply after [`RESPONSE_HEAD`] reserved bytes into the response to this operation.
+    /// Returns the offset of the message. `term` is 0 unless the coordinator has to learn it.
     pub(crate) fn response_in_place(
         &self,
         term: u16,
@@ -138,19 +140,28 @@ impl<'a> Envelope<'a> {
         out: &mut Vec<u8>,
     ) -> usize {
         if self.is_typed {
-            let length = out.len().saturating_sub(HEAD_MAX);
-            insert(out, HEAD_MAX, &encoded(&(EXECUTED, term, details, length)));
-            return HEAD_MAX;
+            let length = out.len().saturating_sub(RESPONSE_HEAD);
+            let head = encoded(&(EXECUTED, term, details, length));
+            if let Some(start) = RESPONSE_HEAD.checked_sub(head.len())
+                && let Some(free) = out.get_mut(start..RESPONSE_HEAD)
+            {
+                free.copy_from_slice(&head);
+                return start;
+            }
+            insert(out, RESPONSE_HEAD, &head);
+            return RESPONSE_HEAD;
         }
         if self.wants_details() {
-            self.insert_legacy_prefix(details, out, HEAD_MAX);
+            self.insert_legacy_prefix(details, out, RESPONSE_HEAD);
         }
-        Response::reply_in_place(term, out)
+        let unused = RESPONSE_HEAD - HEAD_MAX;
+        let start = Response::reply_in_place(term, out.get_mut(unused..).unwrap_or_default());
+        unused.saturating_add(start)
     }
 
     /// Encodes the response to this operation.
     pub(crate) fn response(&self, reply: &OperationReply) -> Bytes {
-        let mut out = [&[0; HEAD_MAX], &*reply.bytes].concat();
+        let mut out = [&[0; RESPONSE_HEAD], &*reply.bytes].concat();
         let start = self.response_in_place(0, &reply.details, &mut out);
         Bytes::from(out).slice(start..)
     }

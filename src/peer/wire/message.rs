@@ -739,7 +739,12 @@ pub enum Response<'a> {
 impl Request<'_> {
     /// Encodes the request.
     pub fn encode(&self) -> Bytes {
-        encode(self)
+        // With enough capacity, the arguments behind a large value do not make the buffer move.
+        let arguments = match self {
+            Self::Run(run) | Self::RunLong(run) | Self::Execute { run, .. } => run.part_len(),
+            _ => 0,
+        };
+        encode(self, arguments)
     }
 }
 
@@ -753,7 +758,7 @@ impl<'a> Request<'a> {
 impl Response<'_> {
     /// Encodes the response.
     pub fn encode(&self) -> Bytes {
-        encode(self)
+        encode(self, 0)
     }
 }
 
@@ -828,9 +833,11 @@ fn put_head(bytes: &mut [u8], head: &impl Serialize) -> usize {
     start
 }
 
-fn encode(message: &impl Serialize) -> Bytes {
+/// Encodes a message whose payload is known to have at least about `bytes` bytes.
+fn encode(message: &impl Serialize, bytes: usize) -> Bytes {
+    let out = Vec::with_capacity(bytes.saturating_add(128));
     // Serialising plain data into memory cannot fail; an empty payload would read as unsupported.
-    postcard::to_extend(message, Vec::with_capacity(128)).map(Bytes::from).unwrap_or_default()
+    postcard::to_extend(message, out).map(Bytes::from).unwrap_or_default()
 }
 
 #[cfg(test)]
