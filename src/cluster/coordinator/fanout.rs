@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::cluster::call::bundle::Bundles;
 use crate::cluster::call::operation::ReplyTo;
 use crate::cluster::call::ordering::OrderGuard;
@@ -13,14 +15,18 @@ use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::locks::snapshot_read::may_be_torn;
 use crate::command::table::parse::keys;
 use crate::command::{CommandSpec, Id, Merge, OwnedCommand};
-use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
+use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP, READ_AHEAD_MAX};
 use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use crate::store::{Access, KeyPlace};
 use crate::types::Instant;
 
 use super::Coordinator;
 use super::merge::ReplyMerger;
 use super::pending_parts::PendingParts;
-use super::split::{CommandSplitter, OwnedArgs};
+use super::split::{CommandPart, CommandSplitter, OwnedArgs};
+
+/// The parts that start next, each with the store location of its first key.
+type NextParts<'a> = SmallVec<[(CommandPart<'a>, Option<KeyPlace>); READ_AHEAD_MAX]>;
 
 /// A split command whose first parts have been started.
 struct FanOut {
@@ -52,7 +58,7 @@ impl Coordinator {
         merge: Merge,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let mut parts = CommandSplitter::of(call.row, call.args);
+        let parts = CommandSplitter::of(call.row, call.args);
         if let Some(slot) = parts.only_slot() {
             return self.route_operation(call, context, slot, out.into());
         }
@@ -60,61 +66,87 @@ impl Coordinator {
             // The parts must not overtake earlier commands that are still in a bundle.
             self.send_open(earlier);
         }
-        let bundles = Bundles::default();
         let total = keys(call.row, call.args).count();
-        let mut merged = ReplyMerger::new(merge, total, call.proto, call.reply_limit);
-        let mut in_flight = PendingParts::default();
-        let mut written = Vec::new();
         let wants_ledger_age = matches!(call.row.id, Id::MGet | Id::Exists)
             && total > 1
             && self.context.has_transactions();
-        let context = OperationContext { wants_ledger_age, ..context.clone() };
-        let began = wants_ledger_age.then(|| self.context.clock.now());
-        let arg = |at| call.args.get(at).copied().unwrap_or_default();
-        while in_flight.len() < FAN_OUT_MAX
-            && parts.consumed() < FAN_OUT_STEP
-            && !can_skip_rest(call.row, &merged)
-            && let Some(part) = parts.next(arg)
-        {
-            // Compute the store location of the part's first key once, because both the command and
-            // the sampling of usage need it.
-            let store = &self.context.store;
-            let place = part.args.get(1).map(|name| store.place_in(part.slot, call.db, name));
-            let call = CommandCall {
-                args: &part.args,
-                place: place.as_ref(),
-                reply_limit: merged.reply_limit(),
-                bundles: Some(&bundles),
-                ..*call
-            };
-            let mut reply = Vec::new();
-            let mut details = ReplyDetails::default();
-            let to = ReplyTo::detailed(&mut reply, &mut details);
-            match self.route_operation(&call, &context, part.slot, to) {
-                StartResult::Done => merged
-                    .add_detailed(&part.positions, OperationReply { bytes: reply.into(), details }),
-                StartResult::Written(awaited) => {
-                    merged.add(&part.positions, reply.into());
-                    written.push(awaited);
-                }
-                StartResult::Waiting(reply) => in_flight.push(part.positions, reply),
-                StartResult::Bundled(place) => in_flight.push_bundled(part.positions, place),
-            }
-        }
+        let mut fan_out = FanOut {
+            parts,
+            guards: Vec::new(),
+            merged: ReplyMerger::new(merge, total, call.proto, call.reply_limit),
+            in_flight: PendingParts::default(),
+            written: Vec::new(),
+            context: OperationContext { wants_ledger_age, ..context.clone() },
+            began: wants_ledger_age.then(|| self.context.clock.now()),
+        };
+        let bundles = Bundles::default();
+        self.start_parts(&CommandCall { bundles: Some(&bundles), ..*call }, &mut fan_out);
+        let FanOut { parts, guards, merged, in_flight, written, began, .. } = &mut fan_out;
         // Later commands of the connection may follow these parts.
         self.send_open(&bundles);
         self.send_bundles_as(&bundles).into_iter().for_each(|sent| in_flight.add_bundle(sent));
-        let slots = parts.slots().filter(|_| !can_skip_rest(call.row, &merged));
-        let guards: Vec<OrderGuard> = slots.map(|slot| call.order.join(slot, None)).collect();
+        let slots = parts.slots().filter(|_| !can_skip_rest(call.row, merged));
+        guards.extend(slots.map(|slot| call.order.join(slot, None)));
         if in_flight.is_empty()
             && written.is_empty()
             && guards.is_empty()
-            && !self.is_torn(began, &merged)
+            && !self.is_torn(*began, merged)
         {
-            merged.encode(out);
+            fan_out.merged.encode(out);
             return StartResult::Done;
         }
-        self.end_fan_out(call, FanOut { parts, guards, merged, in_flight, written, context, began })
+        self.end_fan_out(call, fan_out)
+    }
+
+    /// Starts the parts that may be in flight together.
+    fn start_parts(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: &mut FanOut) {
+        let FanOut { parts, merged, in_flight, written, context, .. } = fan_out;
+        let mut next = NextParts::new();
+        while !can_skip_rest(call.row, merged) {
+            self.prepare_parts(call, parts, FAN_OUT_MAX - in_flight.len(), &mut next);
+            if next.is_empty() {
+                break;
+            }
+            for (CommandPart { slot, args, positions }, place) in next.drain(..) {
+                let reply_limit = merged.reply_limit();
+                let call = CommandCall { args: &args, place: place.as_ref(), reply_limit, ..*call };
+                let mut reply = Vec::new();
+                let mut details = ReplyDetails::default();
+                let to = ReplyTo::detailed(&mut reply, &mut details);
+                match self.route_operation(&call, context, slot, to) {
+                    StartResult::Done => merged
+                        .add_detailed(&positions, OperationReply { bytes: reply.into(), details }),
+                    StartResult::Written(awaited) => {
+                        merged.add(&positions, reply.into());
+                        written.push(awaited);
+                    }
+                    StartResult::Waiting(reply) => in_flight.push(positions, reply),
+                    StartResult::Bundled(place) => in_flight.push_bundled(positions, place),
+                }
+            }
+        }
+    }
+
+    /// Moves up to `count` parts to `next`, and prefetches their first keys together. Takes none
+    /// once [`FAN_OUT_STEP`] keys have started.
+    fn prepare_parts<'a>(
+        &self,
+        call: &CommandCall<'a>,
+        parts: &mut CommandSplitter,
+        count: usize,
+        next: &mut NextParts<'a>,
+    ) {
+        let arg = |at| call.args.get(at).copied().unwrap_or_default();
+        while next.len() < count.min(READ_AHEAD_MAX)
+            && parts.consumed() < FAN_OUT_STEP
+            && let Some(part) = parts.next(arg)
+        {
+            let place = |name: &&[u8]| self.context.store.place_in(part.slot, call.db, name);
+            let place = part.args.get(1).map(place);
+            next.push((part, place));
+        }
+        let places = next.iter().filter_map(|(_, place)| place.as_ref());
+        self.warm(places, Access::of(call.row.is_write()));
     }
 
     /// Returns whether the parts of a read may have seen only some of a transaction's writes.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::cluster::call::error_reply;
 use crate::command::Merge;
@@ -17,6 +17,8 @@ use crate::resp::{Encoder, Proto, Reply, elements, errors};
 
 /// The error for a part's reply that has the wrong shape for its command.
 const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
+/// The head of the reply to a part with one key, as most parts are.
+const ONE_ELEMENT: &[u8] = b"*1\r\n";
 
 /// The replies of the parts, merged so far.
 pub(in crate::cluster) struct ReplyMerger {
@@ -87,7 +89,7 @@ impl ReplyMerger {
         reply.truncate(length);
         if reply.starts_with(b"-") {
             self.answer = MergeState::Failed(reply);
-        } else if let Err(text) = self.merge(positions, &reply) {
+        } else if let Err(text) = self.merge(positions, reply) {
             self.answer = MergeState::Failed(error_reply(self.proto, text));
         }
     }
@@ -99,18 +101,23 @@ impl ReplyMerger {
     }
 
     /// Merges a successful reply, or returns the error to send to the client instead.
-    fn merge(&mut self, positions: &[usize], reply: &Bytes) -> Result<(), &'static str> {
+    fn merge(&mut self, positions: &[usize], mut reply: Bytes) -> Result<(), &'static str> {
         match &mut self.answer {
-            MergeState::Sum(sum) => match Reply::decode(reply) {
+            MergeState::Sum(sum) => match Reply::decode(&reply) {
                 Ok(Some((Reply::Integer(count), _))) => *sum = sum.saturating_add(count),
                 _ => return Err(NOT_UNDERSTOOD),
             },
             MergeState::Values(values) => {
                 let left =
                     self.reply_limit.checked_sub(reply.len()).ok_or(errors::REPLY_TOO_LONG)?;
-                let found = elements(reply).filter(|found| found.len() == positions.len());
-                for (place, value) in positions.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
-                    values[*place] = value;
+                if let ([place], true) = (positions, reply.starts_with(ONE_ELEMENT)) {
+                    reply.advance(ONE_ELEMENT.len());
+                    values[*place] = reply;
+                } else {
+                    let found = elements(&reply).filter(|found| found.len() == positions.len());
+                    for (place, value) in positions.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
+                        values[*place] = value;
+                    }
                 }
                 self.reply_limit = left;
             }

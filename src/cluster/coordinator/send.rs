@@ -15,18 +15,42 @@ use crate::cluster::roles::route::Target;
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::command::Id;
 use crate::command::Runs;
-use crate::limits::LANE_PAYLOAD_MAX;
+use crate::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
 use crate::resp::errors;
 use crate::runtime::tasks::BoxFuture;
+use crate::store::{Access, KeyPlace};
 use crate::types::{Db, Slot};
 
 use super::Coordinator;
 use super::retry::identify;
 
 impl Coordinator {
+    /// Prefetches the entries of those of the first [`READ_AHEAD_MAX`] keys that this node is
+    /// likely to serve.
+    #[inline]
+    pub(in crate::cluster) fn warm<'p>(
+        &self,
+        places: impl Iterator<Item = &'p KeyPlace>,
+        access: Access,
+    ) {
+        let leases = &self.executor.replica_reader.leases;
+        let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
+        let mut count = 0;
+        for place in places.take(READ_AHEAD_MAX) {
+            // Branchless: the processor cannot predict which node is a slot's primary.
+            own[count] = place.spot();
+            count += usize::from(
+                self.roles.hints().is_own(place.slot()) | leases.had_lease(place.slot()),
+            );
+        }
+        if count > 0 {
+            self.context.store.warm(own[..count].iter().copied(), access);
+        }
+    }
+
     /// Starts an operation in one of three ways. It runs locally if it is routed to this node, and
     /// running it now would not overtake an in-flight command of the connection. Otherwise it is
     /// sent to the primary at once, if it can follow those commands there in order. Failing that,

@@ -21,7 +21,6 @@ use crate::command::table::parse::{has_one_key, keys};
 use crate::command::table::spec::Group;
 use crate::command::transaction::has_script;
 use crate::command::{Id, Runs, blocking};
-use crate::limits::READ_AHEAD_MAX;
 use crate::peer::wire::operation::{
     NO_CONTEXT, OperationContext, OperationOutcome, OperationReply, ReplyDetails, ReplyForm,
 };
@@ -29,7 +28,7 @@ use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::runtime::tasks::BoxFuture;
 use crate::store::{Access, KeyPlace};
-use crate::types::{Db, Slot};
+use crate::types::Db;
 
 use super::Dispatcher;
 
@@ -413,20 +412,7 @@ impl Dispatcher {
     ) {
         let store = &self.context.store;
         places.extend(names.map(|name| name.map(|name| store.place(db, name))));
-        // A key is prefetched only if this node is likely to serve it.
-        let leases = &self.coordinator.executor.replica_reader.leases;
-        let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
-        let mut count = 0;
-        for place in places.iter().flatten().take(READ_AHEAD_MAX) {
-            // Branchless: the processor cannot predict which node is a slot's primary.
-            own[count] = place.spot();
-            count += usize::from(
-                self.roles.hints().is_own(place.slot()) | leases.had_lease(place.slot()),
-            );
-        }
-        if count > 0 {
-            store.warm(own[..count].iter().copied(), access);
-        }
+        self.coordinator.warm(places.iter().flatten(), access);
     }
 
     /// Returns whether any command holds transient memory.
