@@ -1,6 +1,8 @@
 //! The latest samples of operations or evictions, with the names of their keys.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use hashbrown::HashTable;
 
 use crate::types::{Db, Slot, WallMillis};
 
@@ -52,8 +54,13 @@ pub(crate) struct SampleLog {
     samples: VecDeque<(Sample, u16)>,
     /// The names of the samples, concatenated.
     names: VecDeque<u8>,
-    /// The total weight of each key's samples, by fingerprint.
-    weights: BTreeMap<u32, u32>,
+    /// The total weight of each key's samples, after its fingerprint.
+    weights: HashTable<(u32, u32)>,
+}
+
+/// Repeats a fingerprint in the high bits, which a table uses too.
+const fn table_hash(fingerprint: u32) -> u64 {
+    (fingerprint as u64) << 32 | fingerprint as u64
 }
 
 impl SampleLog {
@@ -63,7 +70,7 @@ impl SampleLog {
             capacity,
             samples: VecDeque::new(),
             names: VecDeque::new(),
-            weights: BTreeMap::new(),
+            weights: HashTable::new(),
         }
     }
 
@@ -82,17 +89,21 @@ impl SampleLog {
         }
         self.samples.push_back((sample, u16::try_from(name.len()).unwrap_or_default()));
         self.names.extend(name);
-        let weight = self.weights.entry(sample.fingerprint).or_default();
+        let key = sample.fingerprint;
+        let entry = self.weights.entry(table_hash(key), |it| it.0 == key, |it| table_hash(it.0));
+        let (_, weight) = entry.or_insert((key, 0)).into_mut();
         *weight = weight.saturating_add(sample.weight);
     }
 
     fn drop_oldest(&mut self) {
         let Some((sample, length)) = self.samples.pop_front() else { return };
         self.names.drain(..usize::from(length));
-        if let Some(weight) = self.weights.get_mut(&sample.fingerprint) {
+        let key = sample.fingerprint;
+        if let Ok(mut entry) = self.weights.find_entry(table_hash(key), |it| it.0 == key) {
+            let (_, weight) = entry.get_mut();
             *weight = weight.saturating_sub(sample.weight);
             if *weight == 0 {
-                self.weights.remove(&sample.fingerprint);
+                entry.remove();
             }
         }
     }
@@ -104,7 +115,8 @@ impl SampleLog {
         while self.samples.front().is_some_and(is_old) {
             self.drop_oldest();
         }
-        let weight = self.weights.get(&fingerprint).copied().unwrap_or(0);
+        let found = self.weights.find(table_hash(fingerprint), |it| it.0 == fingerprint);
+        let weight = found.map_or(0, |(_, weight)| *weight);
         (1..=u8::MAX).take_while(|root| u32::from(*root).pow(3) <= weight).last().unwrap_or(0)
     }
 

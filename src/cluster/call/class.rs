@@ -28,19 +28,19 @@ pub(crate) enum RequestClass {
 }
 
 impl RequestClass {
-    /// Classifies a request. `args` begins with the name.
+    /// Classifies a request. `args` returns its arguments, the name first; most need none.
     #[inline]
-    pub(crate) fn of<'a>(
+    pub(crate) fn of<'a, A: Iterator<Item = &'a [u8]>>(
         row: &CommandSpec,
         port: Port,
-        args: impl Iterator<Item = &'a [u8]>,
+        args: impl FnOnce() -> A,
     ) -> Self {
         match row.runs {
             Runs::Slot if has_one_key(row) || row.flags.has(Flags::BLOCKING) => Self::Command,
-            Runs::Slot => Self::of_planned(row, port, args),
+            Runs::Slot => Self::of_planned(row, port, args()),
             Runs::FanOut(_) => Self::Command,
             Runs::Nodes if is_message(row) => {
-                if keeps_order(args) {
+                if keeps_order(args()) {
                     Self::Message
                 } else {
                     Self::Program

@@ -47,7 +47,7 @@ impl Drop for BacklogGuard {
 
 #[inline]
 fn class_of(call: &CommandCall<'_>) -> RequestClass {
-    RequestClass::of(call.row, call.port, call.args.iter().copied())
+    RequestClass::of(call.row, call.port, || call.args.iter().copied())
 }
 
 fn span_of(call: &CommandCall<'_>) -> KeySpan {

@@ -127,17 +127,18 @@ impl Barrier {
     }
 
     /// Returns whether a command may add or remove a reference to a key that a write in flight
-    /// changes, judging by the ids in which its arguments end. `args` are all arguments of the
+    /// changes, judging by the ids in which its arguments end. `args` returns all arguments of the
     /// command, the name included.
     #[inline]
-    fn is_reference<'a>(
+    fn is_reference<'a, A: Iterator<Item = &'a [u8]>>(
         &self,
         row: &CommandSpec,
-        mut args: impl Iterator<Item = &'a [u8]>,
+        args: impl FnOnce() -> A,
     ) -> bool {
         if !is_index(row) || !row.is_write() {
             return false;
         }
+        let mut args = args();
         // Writes to one key are ordered anyway.
         let is_same_key = args
             .nth(1)
@@ -151,11 +152,11 @@ impl Barrier {
 
     /// Decides when a request may start. `is_waiting` says whether any reply is deferred.
     #[inline]
-    pub(super) fn admit<'a>(
+    pub(super) fn admit<'a, A: Iterator<Item = &'a [u8]>>(
         &self,
         row: &CommandSpec,
         class: RequestClass,
-        args: impl Iterator<Item = &'a [u8]>,
+        args: impl FnOnce() -> A,
         is_waiting: bool,
     ) -> Admission {
         let wait_if = |must_wait| if must_wait { Admission::AfterReplies } else { Admission::Now };
@@ -219,7 +220,7 @@ mod tests {
             [first, second].map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         let mut barrier = Barrier::default();
         barrier.record(resolve(&first).unwrap(), RequestClass::Command, &first, route);
-        barrier.is_reference(resolve(&second).unwrap(), second.iter().copied())
+        barrier.is_reference(resolve(&second).unwrap(), || second.iter().copied())
     }
 
     #[test]
@@ -246,7 +247,7 @@ mod tests {
         let push: [&[u8]; 3] = [b"rpush", b"queue", b"17"];
         let mut barrier = Barrier::default();
         barrier.record_lease(resolve(&set).unwrap(), &set, true);
-        assert!(barrier.is_reference(resolve(&push).unwrap(), push.into_iter()));
+        assert!(barrier.is_reference(resolve(&push).unwrap(), || push.into_iter()));
     }
 
     #[test]

@@ -608,7 +608,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Classifies a request. One that is unknown, or only queued, is answered at once.
     #[inline]
     fn class_of(&self, request: &ParsedRequest) -> RequestClass {
-        let classify = |row| RequestClass::of(row, self.port, request.args(&self.io.input));
+        let classify = |row| RequestClass::of(row, self.port, || request.args(&self.io.input));
         let row = request.row.filter(|row| !self.session.is_queueing(row));
         row.map_or(RequestClass::Immediate, classify)
     }
@@ -618,7 +618,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     fn needs_earlier_replies(&self, request: &ParsedRequest, class: RequestClass) -> bool {
         let Some(row) = request.row else { return false };
         let is_waiting = !self.replies.are_all_immediate();
-        match self.barrier.admit(row, class, request.args(&self.io.input), is_waiting) {
+        match self.barrier.admit(row, class, || request.args(&self.io.input), is_waiting) {
             Admission::Now => false,
             Admission::ToBacklog => !(self.order.has_backlog() && suits_backlog(&self.session)),
             Admission::AfterReplies => true,
