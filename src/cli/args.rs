@@ -605,7 +605,7 @@ pub(super) fn suggest_setting(error: &mut clap::Error) {
 fn argument(row: &'static Setting) -> Arg {
     let default = if row.default.is_empty() { row.fallback } else { row.default };
     let long =
-        format!("{} {}\nTakes {}; default: {default}", row.doc, row.more, row.kind.describe());
+        format!("{} {}\nTakes {}; default: {default}", row.doc, row.more, row.describe_values());
     let mut argument = Arg::new(row.key)
         .long(flag_of(row))
         .value_name("VALUE")

@@ -35,7 +35,7 @@ fn commented(f: &mut fmt::Formatter<'_>, row: &Setting) -> fmt::Result {
     if !row.more.is_empty() {
         writeln!(f, "# {}", row.more)?;
     }
-    let range = row.kind.describe();
+    let range = row.describe_values();
     match row.kind {
         _ if row.default.is_empty() => {
             writeln!(f, "#{name} =  # {range}; default: {}", row.fallback)
@@ -103,7 +103,7 @@ fn range_and_names(row: &Setting) -> String {
     let short = row.flag.map(|short| format!("`--{short}`, ")).unwrap_or_default();
     format!(
         "Takes {}. Default: {default}. `{}` · {short}`--{}`",
-        row.kind.describe(),
+        row.describe_values(),
         row.variable(),
         row.long_flag()
     )

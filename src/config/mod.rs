@@ -153,7 +153,7 @@ impl Config {
         let fault = |why: String| format!("{name}: {why}");
         let value = row.kind.parse(&Raw(vec![text.to_owned()]), ByteSize(0)).map_err(fault)?;
         if value == Value::Nothing {
-            return Err(fault(format!("takes {}", row.kind.describe())));
+            return Err(fault(format!("takes {}", row.describe_values())));
         }
         let mut changed = self.following(facts);
         (row.put)(&mut changed, value);

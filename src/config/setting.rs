@@ -47,6 +47,14 @@ pub struct Setting {
 }
 
 impl Setting {
+    /// Describes the valid values. [`Kind`] is closed to new variants, so a file mode is a name.
+    pub(crate) fn describe_values(&self) -> String {
+        match self.key {
+            "client.unix_socket_mode" => "octal 600 to 777".to_owned(),
+            _ => self.kind.describe(),
+        }
+    }
+
     /// Returns the environment variable that sets it.
     pub fn variable(&self) -> String {
         format!("CHICKADEE_{}", self.key.replace('.', "_").to_uppercase())

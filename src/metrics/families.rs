@@ -614,7 +614,7 @@ family! {
             shard_delay;
         }
         Gauge "chickadee_overloaded" {
-            "1 if that delay was at least 10 ms for most of the last 8 seconds."
+            "1 if new work waited 10 ms or more for a shard thread in most of the last 8 seconds."
             overloaded;
         }
         Counter "chickadee_antientropy_keys_repaired_total" {
