@@ -453,8 +453,8 @@ pub(crate) const ADMIN_RESPONSES_MAX: usize = 16 * 1024 * 1024;
 /// The largest request body of an admin action, in bytes.
 pub(crate) const ADMIN_BODY_MAX: usize = 64 * 1024;
 
-/// The longest path of a Unix socket: 108 bytes on Linux, including the terminating zero.
-pub(crate) const UNIX_PATH_MAX: usize = 107;
+/// The longest path of a Unix socket, without the terminating zero.
+pub(crate) const UNIX_PATH_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103 };
 
 /// Free disk space in bytes that a node needs to start. The node file and the key ring are written
 /// next to their previous versions, so replacing them needs free space.

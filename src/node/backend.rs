@@ -14,10 +14,10 @@ use crate::cluster::{
 };
 use crate::peer::Directory;
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
-use crate::persist::machine::{processor_time, resident_memory};
 use crate::pubsub::Channels;
 use crate::resp::Proto;
 use crate::ring::slot_of;
+use crate::runtime::platform::{processor_time, resident_memory};
 use crate::runtime::tasks::BoxFuture;
 use crate::server::backend::SnapshotFacts;
 use crate::server::{

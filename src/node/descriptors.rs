@@ -8,6 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::{ClientConfig, Config, keys};
 use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR, LANE_SOCKETS_MAX};
+use crate::runtime::platform::{HAS_LANE_SOCKETS, open_files_max};
 
 use super::shards::shards_of;
 
@@ -37,11 +38,11 @@ impl Descriptors {
     /// threads.
     pub(super) fn claim(shards: usize) -> Self {
         let limit = getrlimit(Resource::Nofile);
-        if limit.current != limit.maximum {
-            let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-            if let Err(error) = setrlimit(Resource::Nofile, raised) {
-                tracing::debug!(%error, "the limit of open files could not be raised");
-            }
+        let raised = Rlimit { current: open_files_max(), maximum: limit.maximum };
+        if raised != limit
+            && let Err(error) = setrlimit(Resource::Nofile, raised)
+        {
+            tracing::debug!(%error, "the limit of open files could not be raised");
         }
         Self::share(getrlimit(Resource::Nofile).current, shards)
     }
@@ -62,7 +63,8 @@ impl Descriptors {
     /// lanes. Returns the number for each shard thread. A single one reads the peer port itself.
     pub(super) fn take_lane_sockets(&mut self, config: &ClientConfig, shards: usize) -> usize {
         let spare = self.clients.saturating_sub(config.max_clients) / 2;
-        let each = if shards > 1 { (spare / shards).min(LANE_SOCKETS_MAX) } else { 0 };
+        let is_useful = HAS_LANE_SOCKETS && shards > 1;
+        let each = if is_useful { (spare / shards).min(LANE_SOCKETS_MAX) } else { 0 };
         self.clients -= each * shards;
         each
     }

@@ -2,12 +2,10 @@
 //! can also run entirely on the caller's runtime.
 
 use crate::config::NodeConfig;
+use crate::runtime::platform;
 use crate::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
-
-/// The nice value of the two script threads, which lowers their priority.
-const NICENESS: i32 = 10;
 
 /// The threads of a node. They end when this is dropped.
 pub(super) enum Threads {
@@ -111,10 +109,7 @@ impl Threads {
 
 fn start_script_thread(name: &str) -> Result<RuntimeThread, Error> {
     let scripts = RuntimeThread::start(name).map_err(Error::Thread)?;
-    scripts.executor().spawn("give way", async {
-        // If this is not permitted, scripts run at normal priority.
-        let _nicer = rustix::process::nice(NICENESS);
-    });
+    scripts.executor().spawn("give way", async { platform::lower_thread_priority() });
     Ok(scripts)
 }
 

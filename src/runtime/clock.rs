@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::runtime::platform::{coarse_stamp, uptime_nanos};
 use crate::runtime::wake::WakeFilter;
 use crate::types::{Instant, WallMillis};
 
@@ -65,28 +66,6 @@ fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-#[cfg(target_os = "linux")]
-#[inline]
-fn read_nanos(clock: rustix::time::ClockId) -> u64 {
-    let time = rustix::time::clock_gettime(clock);
-    time.tv_sec.wrapping_mul(1_000_000_000).wrapping_add(time.tv_nsec).cast_unsigned()
-}
-
-/// Returns the nanoseconds since a fixed moment, including suspensions of the machine.
-#[cfg(target_os = "linux")]
-#[inline]
-fn uptime_nanos() -> u64 {
-    read_nanos(rustix::time::ClockId::Boottime)
-}
-
-/// Returns the nanoseconds since a fixed moment. Whether suspensions count depends on the system.
-#[cfg(not(target_os = "linux"))]
-#[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
-fn uptime_nanos() -> u64 {
-    static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
-    nanos(ORIGIN.get_or_init(std::time::Instant::now).elapsed())
-}
-
 /// The operating system's monotonic and wall clocks.
 ///
 /// On Linux, the monotonic time includes suspensions of the machine, so that roles, leases and
@@ -101,9 +80,7 @@ pub struct SystemClock {
     /// The time from which a reading measures `timer_lag` again, in nanoseconds.
     next_lag_check: AtomicU64,
     /// The coarse wall-clock time at which `rough_nanos` was read.
-    #[cfg(target_os = "linux")]
     rough_stamp: AtomicU64,
-    #[cfg(target_os = "linux")]
     rough_nanos: AtomicU64,
 }
 
@@ -116,9 +93,7 @@ impl SystemClock {
             timer_origin: timer_now(),
             timer_lag: AtomicU64::new(0),
             next_lag_check: AtomicU64::new(0),
-            #[cfg(target_os = "linux")]
             rough_stamp: AtomicU64::new(0),
-            #[cfg(target_os = "linux")]
             rough_nanos: AtomicU64::new(0),
         }
     }
@@ -136,7 +111,6 @@ impl SystemClock {
         self.next_lag_check.store(elapsed.saturating_add(LAG_CHECK_NANOS), Ordering::Release);
     }
 
-    #[cfg(target_os = "linux")]
     #[cold]
     fn refresh_rough_time(&self, stamp: u64) {
         self.rough_nanos.fetch_max(self.elapsed_nanos(), Ordering::Relaxed);
@@ -171,9 +145,8 @@ impl Clock for SystemClock {
 
     /// Linux has no coarse form of `CLOCK_BOOTTIME`. So this reuses a precise reading until the
     /// coarse wall clock changes, which it does with each tick and each suspension.
-    #[cfg(target_os = "linux")]
     fn roughly(&self) -> Duration {
-        let stamp = read_nanos(rustix::time::ClockId::RealtimeCoarse);
+        let Some(stamp) = coarse_stamp() else { return self.now().since_origin() };
         if stamp != self.rough_stamp.load(Ordering::Acquire) {
             self.refresh_rough_time(stamp);
         }
@@ -189,7 +162,6 @@ impl Clock for SystemClock {
         Duration::from_nanos(self.elapsed_nanos())
     }
 
-    #[cfg(target_os = "linux")]
     fn cpu_time(&self) -> Option<Duration> {
         rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok()
     }
@@ -365,7 +337,6 @@ mod tests {
     /// Advances the uptime but not the runtime's timers, as a suspension of the machine does.
     fn suspend(clock: &mut SystemClock, span: Duration) {
         clock.uptime_origin = clock.uptime_origin.wrapping_sub(nanos(span));
-        #[cfg(target_os = "linux")]
         clock.rough_stamp.fetch_sub(nanos(span), Ordering::Relaxed);
     }
 

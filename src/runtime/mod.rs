@@ -4,6 +4,7 @@
 //! - `beat`: the waits between the runs of periodic tasks.
 //! - `rng`: seedable randomness.
 //! - `net`, `quic_socket`, `unix_socket`: TCP, UDP and Unix sockets.
+//! - `platform`: what differs between Linux and other systems.
 //! - `input_file`: the files that an operator provides.
 //! - `tasks`: named tasks, task groups and runtime threads.
 //! - `stripe`: values with one copy for each thread.
@@ -15,6 +16,7 @@ pub(crate) mod buffer_pool;
 pub mod clock;
 pub(crate) mod input_file;
 pub mod net;
+pub(crate) mod platform;
 pub(crate) mod quic_socket;
 pub mod rng;
 pub(crate) mod stripe;

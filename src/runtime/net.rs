@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::runtime::platform;
 use crate::runtime::quic_socket::{OsQuicSocket, udp_socket};
 
 /// The network that a node uses.
@@ -124,8 +125,7 @@ impl Net {
         match self {
             Self::Os => {
                 let socket = os_udp(address, buffer)?;
-                let reported = socket2::SockRef::from(&socket).recv_buffer_size()?;
-                let receive_buffer = reported / REPORTED_PER_GRANTED;
+                let receive_buffer = platform::receive_buffer(&socket2::SockRef::from(&socket))?;
                 // Set after the bind, so that a second node on this port still fails to start.
                 socket2::SockRef::from(&socket).set_reuse_port(true)?;
                 let socket = OsQuicSocket::new(socket)?;
@@ -179,9 +179,6 @@ pub(crate) fn os_tcp_listener(
     socket.bind(address)?;
     socket.listen(BACKLOG.unsigned_abs())
 }
-
-/// Linux reports twice the granted size, because it counts its own overhead.
-const REPORTED_PER_GRANTED: usize = if cfg!(target_os = "linux") { 2 } else { 1 };
 
 fn os_udp(address: SocketAddr, buffer: usize) -> io::Result<std::net::UdpSocket> {
     let socket = udp_socket(address, buffer)?;

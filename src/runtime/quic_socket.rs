@@ -13,14 +13,15 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+use crate::runtime::platform;
+
 /// Creates an unbound UDP socket for `address`, and requests `buffer` bytes in each direction.
 pub(super) fn udp_socket(address: SocketAddr, buffer: usize) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() && address.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    socket.set_recv_buffer_size(buffer)?;
-    socket.set_send_buffer_size(buffer)?;
+    platform::request_buffers(&socket, buffer)?;
     socket.set_nonblocking(true)?;
     Ok(socket)
 }

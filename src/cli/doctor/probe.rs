@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rustix::fs::{Access, access};
-use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
-use rustix::process::{Resource, geteuid, getrlimit};
+use rustix::process::geteuid;
 
 use crate::cli::file_report::{describe, file_reports};
 use crate::cli::sources;
@@ -23,6 +22,7 @@ use crate::node::{Error, allows_anonymous};
 use crate::persist::{aside, available_in, snapshot_file};
 use crate::runtime::clock::{Clock, SystemClock, within};
 use crate::runtime::net::Net;
+use crate::runtime::platform;
 use crate::tls::pem::{self, PemError};
 use crate::tls::{Secret, SecretError};
 use crate::types::ByteSize;
@@ -34,8 +34,6 @@ use super::facts::{
 
 /// How long a seed's name may take to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The file with the mode of transparent huge pages.
-const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 
 /// Gathers the input of all checks.
 pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
@@ -73,14 +71,7 @@ fn routes(seeds: &[Seed], node: Option<&NodeFacts>) -> Vec<Route> {
     let seeds = seeds.iter().flat_map(|seed| seed.addresses.iter().flatten().copied());
     let peers = node.filter(|node| node.is_here).into_iter().flat_map(|node| &node.peers);
     let targets = seeds.chain(peers.filter_map(|peer| peer.address));
-    targets.filter_map(|to| Some(Route { to, mtu: route_mtu(to).ok()? })).collect()
-}
-
-/// Returns the MTU of the route to an address. No packet is sent.
-fn route_mtu(to: SocketAddr) -> io::Result<u32> {
-    let socket = std::net::UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
-    socket.connect(to)?;
-    Ok(if to.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) }?)
+    targets.filter_map(|to| Some(Route { to, mtu: platform::route_mtu(to)? })).collect()
 }
 
 /// Lists the snapshot files that a node has set aside under another name instead of deleting them.
@@ -99,16 +90,10 @@ fn machine() -> MachineFacts {
     MachineFacts {
         memory: sources::machine().total_memory,
         receive_buffer: socket.ok().map(|socket| socket.receive_buffer),
-        // A node raises its soft limit to this hard limit.
-        open_files: getrlimit(Resource::Nofile).maximum,
-        huge_pages: fs::read_to_string(HUGE_PAGES).ok().and_then(|text| chosen(&text)),
+        open_files: platform::open_files_max(),
+        huge_pages: platform::huge_page_mode(),
         is_root: geteuid().is_root(),
     }
-}
-
-/// Returns the word in brackets from a text like `always [madvise] never`.
-fn chosen(text: &str) -> Option<String> {
-    Some(text.split_once('[')?.1.split_once(']')?.0.to_owned())
 }
 
 fn folder(path: &Path) -> Folder {
@@ -273,12 +258,6 @@ mod tests {
         assert!(matches!(secret(&at.join("none")), SecretFileState::Bad(_)));
         assert_eq!((mode(&at.join("open")), mode(&at.join("none"))), (Some(0o644), None));
         assert!(matches!(folder(&at.join("good/below")), Folder::Refused(_)));
-    }
-
-    #[test]
-    fn the_chosen_word_is_that_in_brackets() {
-        assert_eq!(chosen("always [madvise] never\n").as_deref(), Some("madvise"));
-        assert_eq!(chosen("always"), None);
     }
 
     #[tokio::test]
