@@ -102,7 +102,7 @@ mod tests {
     use super::LARGE;
 
     #[test]
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[cfg(all(unix, target_env = "gnu"))]
     fn large_buffers_are_reused_within_a_limit() {
         const MIB: usize = 1024 * 1024;
         // The free bytes at the end of a heap stay resident, so the next buffers need no new page.
