@@ -15,7 +15,7 @@ use crate::types::{Slot, WallMillis};
 use super::Programs;
 use super::draft::{Draft, Missing, SlotWrites, Source};
 use super::history::History;
-use super::runner::{BRIEF_MEMORY, BRIEF_TIME, BRIEF_WORK, Pace, RunOptions, Scope};
+use super::runner::{BRIEF_MEMORY, BRIEF_TIME, BRIEF_WORK, RunOptions, Scope};
 use super::steps::walked_bytes;
 
 /// The most programs in a group.
@@ -40,7 +40,6 @@ pub(in crate::cluster) enum GroupResult {
 
 /// The result of a valid run of a group.
 pub(in crate::cluster) struct GroupCompletion {
-    pub(in crate::cluster) now: WallMillis,
     /// The replies of the first programs. The others have not run.
     pub(in crate::cluster) replies: Vec<OperationReply>,
     pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
@@ -76,10 +75,10 @@ impl Programs {
         members: &[Arc<Program>],
         source: &mut dyn Source,
         history: &History,
+        now: WallMillis,
         seed: u64,
     ) -> GroupResult {
         let walks: Vec<_> = members.iter().map(|program| walk_work(program, source)).collect();
-        let now = self.context.clock.wall();
         let mut draft = Draft::new(source, self.draft_options(now, seed, Scope::Cluster));
         let mut replies = Vec::with_capacity(members.len());
         let mut messages = Vec::new();
@@ -90,17 +89,8 @@ impl Programs {
         let mut bytes = 0;
         let until = self.context.clock.roughly() + BRIEF_TIME;
         for (position, program) in members.iter().enumerate() {
-            let options = RunOptions {
-                now,
-                random_seed: xxhash_rust::xxh3::xxh3_64_with_seed(&position.to_le_bytes(), seed),
-                pace: Pace::Brief,
-                scope: Scope::Cluster,
-                context: &program.context,
-                speculates: true,
-                history,
-                proto: program.proto,
-                reply_limit: program.reply_limit,
-            };
+            let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&position.to_le_bytes(), seed);
+            let options = RunOptions::of(program, history, now, seed);
             let touched = draft.key_count();
             let run = program.with_step(|whole| self.run_member(whole, draft, options));
             draft = run.draft;
@@ -126,12 +116,7 @@ impl Programs {
         if let Some(position) = first_miss {
             return GroupResult::Incomplete(position, Missing { queries, ..draft.into_missing() });
         }
-        GroupResult::Complete(GroupCompletion {
-            now,
-            replies,
-            writes: draft.into_parts().1,
-            messages,
-            publishers,
-        })
+        let writes = draft.into_parts().1;
+        GroupResult::Complete(GroupCompletion { replies, writes, messages, publishers })
     }
 }

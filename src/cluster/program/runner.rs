@@ -104,6 +104,31 @@ pub(in crate::cluster) struct RunOptions<'o> {
     pub(in crate::cluster) reply_limit: usize,
 }
 
+impl<'o> RunOptions<'o> {
+    /// Returns the options of a brief run over any keys.
+    pub(in crate::cluster) const fn of(
+        program: &'o Program,
+        history: &'o History,
+        now: WallMillis,
+        random_seed: u64,
+    ) -> Self {
+        let Program { ref context, proto, reply_limit, .. } = *program;
+        let pace = Pace::Brief;
+        let scope = Scope::Cluster;
+        Self {
+            now,
+            random_seed,
+            pace,
+            scope,
+            context,
+            speculates: true,
+            history,
+            proto,
+            reply_limit,
+        }
+    }
+}
+
 /// How a run has ended.
 pub(in crate::cluster) enum RunResult {
     /// The run is valid, and may be committed.

@@ -14,7 +14,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::context::transfer_time;
-use crate::cluster::executor::queue::LOCKED;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::locks::table::{LEASE, lease_for};
 use crate::cluster::program::base::BaseValue;
@@ -23,14 +22,12 @@ use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
 use crate::peer::wire::transaction::{
     FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, TransactionId,
 };
-use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::runtime::tasks::lock;
 use crate::types::level::Feature;
 use crate::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
 
 use super::Transactor;
-use super::consent::Voter;
 use super::rounds::{Envelope, Messenger};
 
 /// The base values of the locked keys: their stored values when the locks were granted.
@@ -44,6 +41,8 @@ pub(super) enum Interruption {
     Retry(&'static str),
     /// Nothing was written. A slot waits for another transaction, or for the repair of a replica.
     Busy,
+    /// Nothing was written. The transaction has waited too long for its locks.
+    Timeout,
     /// Nothing was written. The text is the client's error.
     Refused(String),
     /// A program that is confined to one slot needs others. Nothing was written.
@@ -83,8 +82,6 @@ pub(super) struct Attempt<'a, 'c> {
     permit: MemoryPermit,
     /// The time spent waiting for the locks of busy slots.
     pub(super) waited: Duration,
-    /// The forwarded programs, whose coordinators must consent to the commit.
-    pub(super) voters: Vec<Voter>,
 }
 
 impl Leases {
@@ -142,31 +139,26 @@ impl From<SlotResponse> for Interruption {
 
 impl<'a, 'c> Attempt<'a, 'c> {
     pub(super) fn new(
-        transactor: &'c Arc<Transactor>,
         messenger: &'a mut Messenger<'c>,
         leases: &'a Leases,
         mode: LockMode,
+        read_only: BTreeSet<Slot>,
         is_local: bool,
     ) -> Self {
+        let transactor = messenger.transactor;
         Self {
             transactor,
             messenger,
             id: transactor.transactions.next_id(),
             leases,
             mode,
-            read_only: BTreeSet::new(),
+            read_only,
             newest_lock: None,
             is_local,
             values: Arc::default(),
             permit: transactor.context.transient_memory.empty_permit(),
             waited: Duration::ZERO,
-            voters: Vec::new(),
         }
-    }
-
-    /// Makes the locks of these slots shared.
-    pub(super) fn sharing(self, read_only: BTreeSet<Slot>) -> Self {
-        Self { read_only, ..self }
     }
 
     /// Returns whether a slot has just granted the attempt's last locks. Its values were then read
@@ -317,7 +309,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         let response = self.transactor.wait_for_lock(self.id, slot, node, request).await;
         self.waited += clock.now().saturating_since(since);
         self.note_lock(slot, node, keys, response).map_err(|response| match response {
-            SlotResponse::Busy => Interruption::Refused(errors::try_again(LOCKED)),
+            SlotResponse::Busy => Interruption::Timeout,
             other => other.into(),
         })
     }

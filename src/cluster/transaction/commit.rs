@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{FutureExt, try_join};
+use futures_util::future::try_join;
 
 use crate::cluster::call::identity::OpenCall;
 use crate::cluster::context::transfer_time;
@@ -26,11 +26,10 @@ use crate::peer::wire::transaction::Writes;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::resp::errors;
 use crate::types::level::Feature;
-use crate::types::{Db, Key, NodeId, Receipt, Slot, WallMillis, WriteId};
+use crate::types::{Db, Key, NodeId, Slot, WallMillis, WriteId};
 
-use super::Transactor;
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
-use super::consent::gather_consent;
+use super::consent::Voter;
 use super::inquiry::WriteFate;
 use super::rounds::{Envelope, RETRY_PAUSE};
 
@@ -48,21 +47,27 @@ fn written_keys(writes: &Writes<'_>) -> Vec<Key> {
     keys.collect()
 }
 
+/// The effects of a valid run.
+pub(super) struct Changes {
+    pub(super) now: WallMillis,
+    pub(super) writes: BTreeMap<Slot, SlotWrites>,
+    pub(super) messages: Vec<OwnedCommand>,
+    /// The receipt and the reply for the coordinator of a script that this node runs as primary.
+    pub(super) receipt: Option<(WriteId, Bytes)>,
+    pub(super) voters: Vec<Voter>,
+}
+
 impl Attempt<'_, '_> {
     /// Commits the writes of a transaction whose commands have all run, and releases all locks.
     /// After an error the caller aborts the attempt, unless its outcome is unknown. `locks` are the
-    /// lock requests that the attempt has not sent yet. `receipt` is for the coordinator of a
-    /// script that this node runs as the primary.
+    /// lock requests that the attempt has not sent yet.
     ///
     /// The messages are published before any lock is released, so they arrive in the order of the
     /// commits.
     pub(super) async fn commit(
         &mut self,
-        mut writes: BTreeMap<Slot, SlotWrites>,
+        Changes { now, mut writes, messages, receipt, voters }: Changes,
         mut locks: BTreeMap<Slot, LockRequest>,
-        now: WallMillis,
-        receipt: Option<Receipt<'_>>,
-        messages: &[OwnedCommand],
     ) -> Result<(), Interruption> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
@@ -79,7 +84,7 @@ impl Attempt<'_, '_> {
         };
         let home = writes.iter().max_by_key(rank).map(|(slot, _)| *slot);
         let Some((home, own)) = home.and_then(|home| writes.remove_entry(&home)) else {
-            return self.end_without_writes(messages).await;
+            return self.end_without_writes(&messages).await;
         };
         let home_node = *leases.get(&home).ok_or(Interruption::Retry(NO_PRIMARY))?;
 
@@ -109,27 +114,19 @@ impl Attempt<'_, '_> {
         }
         let has_record = !participants.is_empty();
         let mut call = None;
-        if !self.voters.is_empty() {
+        if !voters.is_empty() {
             let keys = writes.values().chain([&own]).flat_map(SlotWrites::keys).cloned().collect();
-            call =
-                Some(Box::pin(self.propose(envelopes, home, home_node, has_record, keys)).await?);
+            let id = self.id;
+            let commit = |receipt| ProposedCommit { id, home, has_record, receipt, keys };
+            let consent = self.transactor.gather_consent(voters, home_node, commit);
+            call = Some(Box::pin(try_join(consent, self.confirm(envelopes))).await?.0);
         } else if !is_confirmed {
             self.confirm(envelopes).await?;
         }
         drop(writes);
         self.decide((home, home_node), participants.clone(), &own.view(now), receipt, call).await?;
-        self.transactor.executor.publisher.publish_all(messages).await;
-
-        let mut written = Vec::new();
-        let mut read = Vec::new();
-        for (slot, node) in leases {
-            if participants.binary_search(&slot).is_ok() || slot == home && has_record {
-                written.push(Envelope { slot, node, request: SlotRequest::Finish });
-            } else if slot != home {
-                read.push(Envelope { slot, node, request: SlotRequest::Release });
-            }
-        }
-        self.finish(home, written, read, transfer_time(bytes)).await;
+        self.transactor.executor.publisher.publish_all(&messages).await;
+        self.finish((home, home_node), participants, transfer_time(bytes)).await;
         Ok(())
     }
 
@@ -154,33 +151,13 @@ impl Attempt<'_, '_> {
         Ok(())
     }
 
-    /// Sends the requests that precede the commit, and obtains the consent of the voters meanwhile.
-    /// Returns the call to which they have consented.
-    async fn propose(
-        &mut self,
-        envelopes: Vec<Envelope>,
-        home: Slot,
-        node: NodeId,
-        has_record: bool,
-        keys: Vec<Key>,
-    ) -> Result<Arc<OpenCall>, Interruption> {
-        let Transactor { context, roles, transactions, .. } = &**self.transactor;
-        let call = transactions.proposed_calls.open(context, node, roles.stalls());
-        let call = Arc::new(call.ok_or(Interruption::Busy)?);
-        let receipt = WriteId { call: call.id, index: 0 };
-        let commit = ProposedCommit { id: self.id, home, has_record, receipt, keys };
-        let consent = gather_consent(std::mem::take(&mut self.voters), commit, &call);
-        let (has_consent, ()) = try_join(consent.map(Ok), self.confirm(envelopes)).await?;
-        has_consent.then_some(call).ok_or(Interruption::Retry("a coordinator did not consent"))
-    }
-
     /// Sends the commit to the home. Returns `Ok` if the transaction has committed.
     async fn decide(
         &mut self,
         (home, node): (Slot, NodeId),
         participants: Vec<Slot>,
         own: &Writes<'_>,
-        receipt: Option<Receipt<'_>>,
+        receipt: Option<(WriteId, Bytes)>,
         proposed: Option<Arc<OpenCall>>,
     ) -> Result<(), Interruption> {
         let transactor = self.transactor;
@@ -188,13 +165,10 @@ impl Attempt<'_, '_> {
         let is_needed = !self.is_local && proposed.is_none();
         let opened = if is_needed { transactor.calls.open_call(node) } else { None };
         let call = proposed.as_deref().or(opened.as_ref());
-        let id = call.map(|call| WriteId { call: call.id, index: 0 });
+        let own_receipt = call.map(|call| (WriteId { call: call.id, index: 0 }, Bytes::new()));
         let writes = own.encode();
-        let request = match id.map(|id| Receipt { id, reply: &[] }).or(receipt) {
-            Some(Receipt { id, reply }) => {
-                let reply = Bytes::copy_from_slice(reply);
-                SlotRequest::CommitOnce { participants, writes, id, reply }
-            }
+        let request = match own_receipt.or(receipt) {
+            Some((id, reply)) => SlotRequest::CommitOnce { participants, writes, id, reply },
             None => SlotRequest::Commit { participants, writes },
         };
         let envelopes = vec![Envelope { slot: home, node, request }];
@@ -266,16 +240,22 @@ impl Attempt<'_, '_> {
     /// seeing the old values meanwhile.
     async fn finish(
         &mut self,
-        home: Slot,
-        mut written: Vec<Envelope>,
-        mut read: Vec<Envelope>,
+        (home, home_node): (Slot, NodeId),
+        participants: Vec<Slot>,
         extra_time: Duration,
     ) {
-        let mut slots: Vec<Slot> = written.iter().map(|envelope| envelope.slot).collect();
-        let home_node = written.iter().find(|it| it.slot == home).map(|it| it.node);
-        written.append(&mut read);
-        let round = self.transactor.send_round(self.id, written, extra_time);
-        let Some(home_node) = home_node else { return };
+        let has_record = !participants.is_empty();
+        let mut envelopes = self.leases().envelopes(&SlotRequest::Finish);
+        envelopes.retain(|it| has_record || it.slot != home);
+        let is_read = |slot: Slot| slot != home && participants.binary_search(&slot).is_err();
+        let read: Vec<_> = envelopes.extract_if(.., |it| is_read(it.slot)).collect();
+        let mut slots: Vec<Slot> = envelopes.iter().map(|it| it.slot).collect();
+        envelopes
+            .extend(read.into_iter().map(|it| Envelope { request: SlotRequest::Release, ..it }));
+        let round = self.transactor.send_round(self.id, envelopes, extra_time);
+        if !has_record {
+            return;
+        }
         let mut responses = round.responses().await;
         let clock = &self.transactor.context.clock;
         let deadline = clock.now() + FAILOVER_TIMEOUT;

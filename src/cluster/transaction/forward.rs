@@ -9,27 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 
-use crate::cluster::call::program::{Program, errors_for};
 use crate::cluster::context::transfer_time;
 use crate::cluster::peer_calls::ticket_of;
-use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING};
-use crate::cluster::program::steps::WantedKeys;
+use crate::cluster::program::scripts::CounterGuard;
 use crate::limits::BUSY_WAIT_MAX;
 use crate::peer::Answer;
 use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
 use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::operation::OperationReply;
-use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, lock};
 use crate::types::{Instant, Key, NodeId, Slot};
 
 use super::Transactor;
-use super::commit::UNANSWERED;
 use super::inquiry::WriteFate;
+use super::queue::{GroupOutcome, Submission};
 use super::rounds::Messenger;
 
 /// The most bytes of arguments in one request.
@@ -39,11 +34,7 @@ const FORWARDED_BYTES_MAX: usize = 256 * 1024;
 struct Forwarder {
     transactor: Arc<Transactor>,
     leader: NodeId,
-    programs: Vec<Arc<Program>>,
-    keys: WantedKeys,
-    /// The number of this node's stalls before the programs were sent.
-    stalls: u64,
-    client: oneshot::Sender<Option<Vec<OperationReply>>>,
+    submission: Submission,
 }
 
 fn decode_answer(answer: Answer) -> Option<ForwardAnswer> {
@@ -53,37 +44,27 @@ fn decode_answer(answer: Answer) -> Option<ForwardAnswer> {
 }
 
 impl Transactor {
-    /// Has the primary of `anchor` run programs, and returns the replies of the first ones. Returns
-    /// `None` if no other node has committed any of them, or ever will.
-    pub(super) async fn forward(
-        self: &Arc<Self>,
-        anchor: Slot,
-        programs: &[Arc<Program>],
-        keys: &WantedKeys,
-    ) -> Option<Vec<OperationReply>> {
-        let bytes: usize = programs.iter().flat_map(|it| &it.command.args).map(Bytes::len).sum();
-        let (client, receiver) = oneshot::channel();
-        let forwarder = Forwarder {
-            leader: self.remote_leader(anchor).filter(|_| bytes <= FORWARDED_BYTES_MAX)?,
-            transactor: Arc::clone(self),
-            programs: programs.to_vec(),
-            keys: keys.clone(),
-            stalls: self.roles.stalls(),
-            client,
-        };
-        let room = self.context.transient_memory.try_reserve(bytes)?;
+    /// Has the primary of `anchor` run a submission. Queues it at this node instead if no other
+    /// node has committed any of its programs, or ever will.
+    pub(super) fn forward(self: &Arc<Self>, anchor: Slot, submission: Submission) {
+        let bytes =
+            submission.programs.iter().flat_map(|it| &it.command.args).map(Bytes::len).sum();
+        let leader = self.remote_leader(anchor).filter(|_| bytes <= FORWARDED_BYTES_MAX);
+        let room = leader.and_then(|_| self.context.transient_memory.try_reserve(bytes));
+        let Some((leader, room)) = leader.zip(room) else { return self.enqueue(submission) };
+        let forwarder = Forwarder { transactor: Arc::clone(self), leader, submission };
         // The whole group waits for an answer, so this must outlive a client that disconnects.
         tasks::spawn("forward", async move {
             let _room = room;
-            let replies = forwarder.run(anchor).await;
-            if replies.is_none() {
-                let metrics = &forwarder.transactor.context.metrics.transactions;
-                metrics.returned.increment(forwarder.programs.len() as u64);
+            let outcome = forwarder.run(anchor).await;
+            let Forwarder { transactor, submission, .. } = forwarder;
+            if let Some(outcome) = outcome {
+                return submission.answer(outcome);
             }
-            let _the_client_may_be_gone = forwarder.client.send(replies);
+            let count = submission.programs.len() as u64;
+            transactor.context.metrics.transactions.returned.increment(count);
+            transactor.enqueue(submission);
         });
-        let unknown = |_| Some(errors_for(programs, &errors::outcome_unknown(NODE_STOPPING)));
-        receiver.await.unwrap_or_else(unknown)
     }
 
     fn remote_leader(&self, anchor: Slot) -> Option<NodeId> {
@@ -95,7 +76,7 @@ impl Transactor {
 }
 
 impl Forwarder {
-    async fn run(&self, anchor: Slot) -> Option<Vec<OperationReply>> {
+    async fn run(&self, anchor: Slot) -> Option<GroupOutcome> {
         let Transactor { context, roles, transactions, .. } = &*self.transactor;
         let _running = CounterGuard::on(transactions.running());
         let _permit = transactions.forwards.try_acquire().ok()?;
@@ -108,39 +89,31 @@ impl Forwarder {
             self.suspend();
             return None;
         };
-        let drafted = self.programs.get(..replies.len())?;
-        let count = drafted.len() as u64;
+        let count = self.submission.programs.get(..replies.len())?.len() as u64;
         let now = context.clock.now();
-        if roles.wake(now) != self.stalls || self.client.is_closed() {
+        if roles.wake(now) != self.submission.stalls || self.submission.is_abandoned() {
             if let Some((_, ticket)) = proposal {
                 self.notify(&Request::Withdraw(ticket));
             }
             return None;
         }
         if let Some(anchor) = anchor {
-            lock(&transactions.anchors).note(&self.keys, anchor, None, now);
+            lock(&transactions.anchors).note(&self.submission.keys, anchor, None, now);
         }
-        let metrics = &context.metrics.transactions;
         if let Some((commit, ticket)) = proposal {
             match self.consent(*commit, ticket).await {
                 WriteFate::Executed(_) => {}
                 WriteFate::NotExecuted => return None,
-                WriteFate::Unknown => {
-                    metrics.unknown.increment(count);
-                    context.metrics.cluster.outcome_unknown.increment(count);
-                    return Some(errors_for(drafted, &errors::outcome_unknown(UNANSWERED)));
-                }
+                WriteFate::Unknown => return Some(GroupOutcome { replies, is_unknown: true }),
             }
         }
-        metrics.committed.increment(count);
-        metrics.grouped.increment(count);
-        metrics.forwarded.increment(count);
-        Some(replies)
+        context.metrics.transactions.forwarded.increment(count);
+        Some(GroupOutcome { replies, is_unknown: false })
     }
 
     fn suspend(&self) {
         let now = self.transactor.context.clock.now();
-        lock(&self.transactor.transactions.anchors).suspend(&self.keys, now);
+        lock(&self.transactor.transactions.anchors).suspend(&self.submission.keys, now);
     }
 
     /// Ends a ticket at the leader. If the request is lost, the ticket expires.
@@ -150,7 +123,8 @@ impl Forwarder {
 
     async fn request_draft(&self, anchor: Slot) -> Answer {
         let Transactor { calls, links, .. } = &*self.transactor;
-        let programs = self.programs.iter().map(|program| program.to_request(anchor)).collect();
+        let programs =
+            self.submission.programs.iter().map(|program| program.to_request(anchor)).collect();
         let request = Request::Forward(ForwardRequest { anchor, programs }).encode();
         let answers = links.answers_of(self.leader);
         let answer = calls.call(self.leader, &request, false, transfer_time(request.len())).await;

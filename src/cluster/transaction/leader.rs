@@ -14,7 +14,6 @@ use crate::peer::quarantine::thread::has_suspect_command;
 use crate::peer::wire::envelope::Envelope;
 use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest};
 use crate::peer::wire::message::Response;
-use crate::peer::wire::operation::OperationReply;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::lock;
 use crate::types::NodeId;
@@ -22,7 +21,7 @@ use crate::types::NodeId;
 use super::Transactor;
 use super::consent::Proposal;
 use super::group::keys_of;
-use super::queue::{Guest, Submission};
+use super::queue::{GroupOutcome, Guest, Submission};
 
 /// Keeps the receipt of a commit for a coordinator that may ask for it. Unless the guard is
 /// released, the receipt stays until it expires.
@@ -92,15 +91,16 @@ impl Transactor {
         let keys = keys_of(&programs);
         let now = context.clock.now();
         let anchor = lock(&self.transactions.anchors).note(&keys, anchor, Some(from), now);
-        let (replies, outcome) = oneshot::channel();
+        let (mut submission, ended) = Submission::new(programs, keys, self.roles.stalls());
         let (proposal, proposed) = oneshot::channel();
-        let guest = Some(Guest { proposal: Some(proposal), _room: room });
-        self.enqueue(Submission { programs, keys, stalls: self.roles.stalls(), replies, guest });
+        submission.guest = Some(Guest { proposal: Some(proposal), _room: room });
+        self.enqueue(submission);
         let Ok(Proposal { replies, commit, call, consent }) = proposed.await else {
-            let replies = outcome.await.ok().filter(|replies| !replies.is_empty())?;
+            let replies =
+                ended.await.ok().filter(|it| !it.is_unknown && !it.replies.is_empty())?.replies;
             return Some(ForwardAnswer::Drafted { replies, anchor, proposal: None });
         };
-        let report = Arc::clone(self).report_outcome(consent, call, outcome);
+        let report = Arc::clone(self).report_outcome(consent, call, ended);
         let ticket = self.executor.issue_ticket(|| Box::pin(report))?;
         Some(ForwardAnswer::Drafted { replies, anchor, proposal: Some((Box::new(commit), ticket)) })
     }
@@ -111,13 +111,15 @@ impl Transactor {
         self: Arc<Self>,
         consent: oneshot::Sender<()>,
         call: Arc<OpenCall>,
-        outcome: oneshot::Receiver<Vec<OperationReply>>,
+        outcome: oneshot::Receiver<GroupOutcome>,
     ) -> Bytes {
         if consent.send(()).is_err() {
             return Response::Forwarded(ForwardAnswer::Declined).encode();
         }
         let guard = ReceiptGuard(Some(call));
-        let Ok(replies) = outcome.await else { return Response::Unconfirmed.encode() };
+        let Ok(GroupOutcome { replies, is_unknown: false }) = outcome.await else {
+            return Response::Unconfirmed.encode();
+        };
         if replies.is_empty() {
             guard.release();
             return Response::Forwarded(ForwardAnswer::Aborted).encode();

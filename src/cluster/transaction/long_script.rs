@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::cluster::call::program::Program;
-use crate::cluster::call::proto_of;
 use crate::cluster::program::history::History;
 use crate::cluster::program::runner::{Pace, RunResult, Scope};
 use crate::cluster::program::scripts::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
@@ -18,7 +17,6 @@ use crate::peer::wire::raw::Args;
 use crate::runtime::clock::within;
 
 use super::Transactor;
-use super::coordinator::Failure;
 
 /// The most runs without key locks of a script that keeps asking about other channels.
 const QUERY_RUNS_MAX: usize = 4;
@@ -49,11 +47,8 @@ impl Transactor {
             Some(executed) => return (self.executor.release(run.slot, executed), reply),
         }
         match self.run_locked(Program::of(row, run, context), run.slot, deadline).await {
-            Ok(reply) => (ExecutionResult::Done, reply),
-            Err(Failure::NotPrimary) => {
-                (ExecutionResult::NotPrimary(self.roles.hint(run.slot)), reply)
-            }
-            Err(failure) => (ExecutionResult::Done, failure.reply(proto_of(run))),
+            Some(reply) => (ExecutionResult::Done, reply),
+            None => (ExecutionResult::NotPrimary(self.roles.hint(run.slot)), reply),
         }
     }
 

@@ -9,7 +9,7 @@
 //! 2. **Run** the program on a local `program::draft` of those values. If the program touches a key
 //!    or a block that the draft lacks, the run continues, although its result will be discarded, in
 //!    order to find what else is missing. The coordinator then locks and fetches all that is
-//!    missing in one round, and runs the program again (module `coordinator`).
+//!    missing in one round, and runs the program again (module `driver`).
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
 //!    *intent* in the slot's `locks::ledger`, which is replicated like any entry.
 //! 4. **Commit** at the home, which stores its own intent and the *commit record*.
@@ -17,9 +17,10 @@
 //!
 //! A transaction that writes one slot skips the ledger: its commit applies the writes.
 //!
-//! Programs that contend for keys, or that one connection has pipelined, wait in a `queue`, and
-//! take these steps together as a `group`. If several coordinators contend, they `forward` their
-//! programs to one `leader`, which they find by `anchors`, and which commits with their `consent`.
+//! A `lone` program takes these steps by itself. Programs that contend for keys, or that one
+//! connection has pipelined, wait in a `queue`, and take them together as a `group`. If several
+//! coordinators contend, they `forward` their programs to one `leader`, which they find by
+//! `anchors`, and which commits with their `consent`.
 //!
 //! Locks exist only in the memory of the primary. They end with the primary's term, or when the
 //! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
@@ -32,11 +33,12 @@ mod attempt;
 mod commit;
 mod consent;
 mod contention;
-mod coordinator;
+mod driver;
 mod forward;
 pub(super) mod group;
 pub(super) mod inquiry;
 mod leader;
+mod lone;
 mod long_script;
 mod queue;
 pub(super) mod recovery;
@@ -61,6 +63,7 @@ use crate::cluster::program::Programs;
 use crate::cluster::roles::Roles;
 use crate::limits::TRANSACTIONS_MAX;
 use crate::peer::wire::transaction::TransactionId;
+use crate::resp::errors;
 
 use anchors::Anchors;
 use contention::Contention;
@@ -146,4 +149,13 @@ pub(super) struct Transactor {
     pub(super) executor: Arc<SlotExecutor>,
     pub(super) keyspace: Arc<KeyspaceCommands>,
     pub(super) transactions: Arc<Transactions>,
+}
+
+impl Transactor {
+    /// Counts transactions that may have committed, and returns the error for their clients.
+    fn report_unknown(&self, count: u64, why: &'static str) -> String {
+        self.context.metrics.transactions.unknown.increment(count);
+        self.context.metrics.cluster.outcome_unknown.increment(count);
+        errors::outcome_unknown(why)
+    }
 }

@@ -23,9 +23,17 @@ pub(super) struct Submission {
     pub(super) keys: WantedKeys,
     /// The number of this node's stalls before the submission.
     pub(super) stalls: u64,
-    /// Receives the replies of the first programs. The others have not run.
-    pub(super) replies: oneshot::Sender<Vec<OperationReply>>,
+    outcome: oneshot::Sender<GroupOutcome>,
     pub(super) guest: Option<Guest>,
+}
+
+/// The result of a submission.
+#[derive(Default)]
+pub(super) struct GroupOutcome {
+    /// The replies of the first programs. The others have not run.
+    pub(super) replies: Vec<OperationReply>,
+    /// Whether it is unknown if those programs have committed.
+    pub(super) is_unknown: bool,
 }
 
 /// The state of a submission that another node has forwarded.
@@ -55,6 +63,44 @@ struct Queue {
     has_head: bool,
     /// Wakes the task that commits the waiting transactions.
     task: Option<Arc<Notify>>,
+}
+
+impl Submission {
+    /// Returns a submission of this node, and the receiver of its outcome.
+    pub(super) fn new(
+        programs: Vec<Arc<Program>>,
+        keys: WantedKeys,
+        stalls: u64,
+    ) -> (Self, oneshot::Receiver<GroupOutcome>) {
+        let (outcome, receiver) = oneshot::channel();
+        (Self { programs, keys, stalls, outcome, guest: None }, receiver)
+    }
+
+    pub(super) fn answer(self, outcome: GroupOutcome) {
+        let _the_client_may_be_gone = self.outcome.send(outcome);
+    }
+
+    /// Returns whether the programs can no longer commit, or nobody waits for them.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.outcome.is_closed() || self.guest.as_ref().is_some_and(|it| it.proposal.is_none())
+    }
+}
+
+/// Removes the programs of a group that `is_unfit` selects, given their positions, and the later
+/// ones of their clients. Returns whether there were any.
+pub(super) fn eject(
+    members: &mut [Submission],
+    mut is_unfit: impl FnMut(usize, &Program) -> bool,
+) -> bool {
+    let mut start = 0;
+    let mut has_ejected = false;
+    for Submission { programs, .. } in members {
+        let first = programs.iter().zip(start..).position(|(it, position)| is_unfit(position, it));
+        start += programs.len();
+        programs.truncate(first.unwrap_or(usize::MAX));
+        has_ejected |= first.is_some();
+    }
+    has_ejected
 }
 
 impl GroupQueues {

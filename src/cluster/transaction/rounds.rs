@@ -62,7 +62,7 @@ pub(super) struct RoundInFlight {
 
 /// Finds the primaries of slots for one transaction.
 pub(super) struct Messenger<'c> {
-    transactor: &'c Arc<Transactor>,
+    pub(super) transactor: &'c Arc<Transactor>,
     /// The nodes that a `NotPrimary` has named. Each gets the next request for its slot, even if it
     /// seems unresponsive.
     redirects: BTreeMap<Slot, NodeId>,
