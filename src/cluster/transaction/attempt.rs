@@ -72,7 +72,7 @@ pub(super) struct Attempt<'a, 'c> {
     mode: LockMode,
     /// The slots whose locks are shared whatever the mode. The attempt must not write to them.
     read_only: BTreeSet<Slot>,
-    /// The slot of the last request for locks, if it was the only one, and the time of its answer.
+    /// The slot that has granted the last locks, if that is known, and the time of its answer.
     newest_lock: Option<(Slot, Instant)>,
     /// Whether only this node may be asked. Such an attempt sends no messages, so it also works
     /// below cluster level 2, which introduced the messages of transactions.
@@ -279,7 +279,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
             // releases the slots that turn out to be busy.
             lock(&self.leases.0).extend(slots.iter().copied().zip(nodes.iter().copied()));
         }
+        let last = round.last;
         let responses = round.responses().await;
+        let answered_at = self.transactor.context.clock.now();
         let mut busy = None;
         let mut failure = None;
         let answered = pending.into_iter().zip(nodes).zip(responses);
@@ -293,7 +295,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
                 Err(response) => failure = Some(response),
             }
         }
-        self.newest_lock.take_if(|_| slots.len() > 1);
+        self.newest_lock =
+            last.filter(|_| busy.is_none() && failure.is_none()).map(|slot| (slot, answered_at));
         failure.map_or(Ok(busy), |response| Err(response.into()))
     }
 
@@ -308,6 +311,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         let since = clock.now();
         let response = self.transactor.wait_for_lock(self.id, slot, node, request).await;
         self.waited += clock.now().saturating_since(since);
+        self.newest_lock = Some((slot, clock.now()));
         self.note_lock(slot, node, keys, response).map_err(|response| match response {
             SlotResponse::Busy => Interruption::Timeout,
             other => other.into(),
@@ -337,7 +341,6 @@ impl<'a, 'c> Attempt<'a, 'c> {
             SlotResponse::Granted(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
-        self.newest_lock = Some((slot, self.transactor.context.clock.now()));
         let store = &self.transactor.context.store;
         let values = Arc::make_mut(&mut self.values);
         for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {

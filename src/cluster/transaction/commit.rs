@@ -143,7 +143,12 @@ impl Attempt<'_, '_> {
     /// Confirms and releases the locks of a transaction that has only read.
     async fn end_without_writes(&mut self, messages: &[OwnedCommand]) -> Result<(), Interruption> {
         if messages.is_empty() {
-            return self.confirm(self.leases().envelopes(&SlotRequest::Release)).await;
+            let me = self.transactor.context.options.me;
+            let mut envelopes = self.leases().envelopes(&SlotRequest::Release);
+            let is_last = |it: &mut Envelope| it.node != me && self.was_locked_last(it.slot);
+            let last = envelopes.extract_if(.., is_last).collect();
+            drop(self.transactor.send_round(self.id, last, Duration::ZERO));
+            return self.confirm(envelopes).await;
         }
         self.confirm(self.leases().envelopes(&SlotRequest::Renew)).await?;
         self.transactor.executor.publisher.publish_all(messages).await;

@@ -132,6 +132,7 @@ impl<'c> Driver<'c> {
             if !may_retry || !policy.retries(self, is_busy) {
                 return result;
             }
+            tracing::debug!(?result, "an attempt of a transaction was interrupted");
             transactor.context.metrics.transactions.retries.increment(1);
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;

@@ -57,6 +57,8 @@ enum BatchCall {
 pub(super) struct RoundInFlight {
     transactor: Arc<Transactor>,
     count: usize,
+    /// The slot whose request executes after all others of the round, if that is certain.
+    pub(super) last: Option<Slot>,
     calls: Vec<(NodeId, Vec<usize>, BatchCall)>,
 }
 
@@ -134,10 +136,13 @@ impl Transactor {
     ) -> RoundInFlight {
         let count = envelopes.len();
         let me = self.context.options.me;
+        let is_ordered = envelopes.iter().filter(|it| it.node != me).count() <= 1;
         let mut batches = batches(envelopes);
         let extra_time = extra_time + transfer_time(batches.iter().map(|it| it.bytes).sum());
-        // Run this node's batch last, so that the other nodes work in the meantime.
-        batches.sort_by_key(|batch| batch.node == me);
+        // Run this node's batch last, so that the other nodes work in the meantime. A single
+        // request for another node follows it instead, because a known order can save a round.
+        batches.sort_by_key(|batch| (batch.node == me) != is_ordered);
+        let last = batches.last().filter(|_| is_ordered).and_then(|it| Some(it.requests.last()?.0));
         let send = |Batch { node, positions, requests, .. }| {
             let round = Round { id, requests };
             let call = if node == me {
@@ -153,6 +158,7 @@ impl Transactor {
         RoundInFlight {
             transactor: Arc::clone(self),
             count,
+            last,
             calls: batches.into_iter().map(send).collect(),
         }
     }

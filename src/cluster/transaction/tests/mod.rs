@@ -391,6 +391,7 @@ macro_rules! scenarios {
 mod forwarding;
 mod groups;
 mod outages;
+mod reads;
 mod receipts;
 mod strings;
 mod unchanged;
