@@ -14,7 +14,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cluster::context::transfer_time;
-use crate::cluster::executor::queue::LOCKED;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::locks::table::{LEASE, lease_for};
 use crate::cluster::program::base::BaseValue;
@@ -23,14 +22,12 @@ use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
 use crate::peer::wire::transaction::{
     FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, TransactionId,
 };
-use crate::resp::errors;
 use crate::ring::slot_of;
 use crate::runtime::tasks::lock;
 use crate::types::level::Feature;
 use crate::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
 
 use super::Transactor;
-use super::consent::Voter;
 use super::rounds::{Envelope, Messenger};
 
 /// The base values of the locked keys: their stored values when the locks were granted.
@@ -44,6 +41,8 @@ pub(super) enum Interruption {
     Retry(&'static str),
     /// Nothing was written. A slot waits for another transaction, or for the repair of a replica.
     Busy,
+    /// Nothing was written. The transaction has waited too long for its locks.
+    Timeout,
     /// Nothing was written. The text is the client's error.
     Refused(String),
     /// A program that is confined to one slot needs others. Nothing was written.
@@ -73,7 +72,7 @@ pub(super) struct Attempt<'a, 'c> {
     mode: LockMode,
     /// The slots whose locks are shared whatever the mode. The attempt must not write to them.
     read_only: BTreeSet<Slot>,
-    /// The slot of the last request for locks, if it was the only one, and the time of its answer.
+    /// The slot that has granted the last locks, if that is known, and the time of its answer.
     newest_lock: Option<(Slot, Instant)>,
     /// Whether only this node may be asked. Such an attempt sends no messages, so it also works
     /// below cluster level 2, which introduced the messages of transactions.
@@ -83,8 +82,6 @@ pub(super) struct Attempt<'a, 'c> {
     permit: MemoryPermit,
     /// The time spent waiting for the locks of busy slots.
     pub(super) waited: Duration,
-    /// The forwarded programs, whose coordinators must consent to the commit.
-    pub(super) voters: Vec<Voter>,
 }
 
 impl Leases {
@@ -142,31 +139,26 @@ impl From<SlotResponse> for Interruption {
 
 impl<'a, 'c> Attempt<'a, 'c> {
     pub(super) fn new(
-        transactor: &'c Arc<Transactor>,
         messenger: &'a mut Messenger<'c>,
         leases: &'a Leases,
         mode: LockMode,
+        read_only: BTreeSet<Slot>,
         is_local: bool,
     ) -> Self {
+        let transactor = messenger.transactor;
         Self {
             transactor,
             messenger,
             id: transactor.transactions.next_id(),
             leases,
             mode,
-            read_only: BTreeSet::new(),
+            read_only,
             newest_lock: None,
             is_local,
             values: Arc::default(),
             permit: transactor.context.transient_memory.empty_permit(),
             waited: Duration::ZERO,
-            voters: Vec::new(),
         }
-    }
-
-    /// Makes the locks of these slots shared.
-    pub(super) fn sharing(self, read_only: BTreeSet<Slot>) -> Self {
-        Self { read_only, ..self }
     }
 
     /// Returns whether a slot has just granted the attempt's last locks. Its values were then read
@@ -287,7 +279,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
             // releases the slots that turn out to be busy.
             lock(&self.leases.0).extend(slots.iter().copied().zip(nodes.iter().copied()));
         }
+        let last = round.last;
         let responses = round.responses().await;
+        let answered_at = self.transactor.context.clock.now();
         let mut busy = None;
         let mut failure = None;
         let answered = pending.into_iter().zip(nodes).zip(responses);
@@ -301,7 +295,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
                 Err(response) => failure = Some(response),
             }
         }
-        self.newest_lock.take_if(|_| slots.len() > 1);
+        self.newest_lock =
+            last.filter(|_| busy.is_none() && failure.is_none()).map(|slot| (slot, answered_at));
         failure.map_or(Ok(busy), |response| Err(response.into()))
     }
 
@@ -316,8 +311,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
         let since = clock.now();
         let response = self.transactor.wait_for_lock(self.id, slot, node, request).await;
         self.waited += clock.now().saturating_since(since);
+        self.newest_lock = Some((slot, clock.now()));
         self.note_lock(slot, node, keys, response).map_err(|response| match response {
-            SlotResponse::Busy => Interruption::Refused(errors::try_again(LOCKED)),
+            SlotResponse::Busy => Interruption::Timeout,
             other => other.into(),
         })
     }
@@ -345,7 +341,6 @@ impl<'a, 'c> Attempt<'a, 'c> {
             SlotResponse::Granted(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
-        self.newest_lock = Some((slot, self.transactor.context.clock.now()));
         let store = &self.transactor.context.store;
         let values = Arc::make_mut(&mut self.values);
         for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {
