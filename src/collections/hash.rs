@@ -6,10 +6,11 @@
 
 use crate::types::{BlocksMut, BlocksRef, WallMillis};
 
+use super::expiries;
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
 use super::members::Scanned;
-use super::sequence::{ItemOrder, MAIN, Sequence, SequenceShape, TIMED};
+use super::sequence::{INDEXED, ItemOrder, MAIN, Sequence, SequenceShape, TIMED};
 
 const fn shape(seed: u64) -> SequenceShape {
     SequenceShape { layout: Layout::Pair, tables: MAIN, order: ItemOrder::Hashed(seed) }
@@ -26,6 +27,8 @@ pub struct HashRef<'a> {
 pub struct HashMut<'b> {
     items: Leaves<'b>,
     now: WallMillis,
+    /// Whether the index of expiries may be created. An existing one is always maintained.
+    may_index: bool,
 }
 
 /// A field with its value and its expiry.
@@ -59,6 +62,18 @@ impl<'a> HashRef<'a> {
         self.items.flags() & TIMED != 0
     }
 
+    const fn is_indexed(self) -> bool {
+        self.items.flags() & INDEXED != 0
+    }
+
+    /// Returns the number of expired fields, if it is known without visiting all fields.
+    fn expired_len(self) -> Option<usize> {
+        if self.is_indexed() {
+            return Some(expiries::count_expired(self.items.blocks, self.now));
+        }
+        (!self.is_timed()).then_some(0)
+    }
+
     fn is_live(self, item: &Item<'_>) -> bool {
         item.ends_at == 0 || item.ends_at >= self.now.0
     }
@@ -69,7 +84,8 @@ impl<'a> HashRef<'a> {
 
     /// Returns the number of live fields.
     pub fn len(self) -> usize {
-        if self.is_timed() { self.iter().count() } else { self.items.len() }
+        let live = self.expired_len().map(|expired| self.items.len().saturating_sub(expired));
+        live.unwrap_or_else(|| self.iter().count())
     }
 
     /// Returns the number of stored fields, including expired ones, without visiting them.
@@ -114,7 +130,7 @@ impl<'a> HashRef<'a> {
 
     /// Returns the fields at `positions` with their values, in that order.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], &'a [u8])> {
-        if self.is_timed() {
+        if self.expired_len() != Some(0) {
             let all: Vec<_> = self.iter().collect();
             return positions.filter_map(|position| all.get(position).copied()).collect();
         }
@@ -139,7 +155,12 @@ impl<'a> HashRef<'a> {
 impl<'b> HashMut<'b> {
     /// Interprets `blocks` as a hash. An empty `blocks` is an empty hash.
     pub fn new(blocks: &'b mut dyn BlocksMut, seed: u64, now: WallMillis) -> Self {
-        Self { items: Leaves { blocks, shape: shape(seed) }, now }
+        Self { items: Leaves { blocks, shape: shape(seed) }, now, may_index: false }
+    }
+
+    /// Sets whether all nodes maintain the index of expiries, so that a write may create it.
+    pub(crate) const fn indexing(self, may_index: bool) -> Self {
+        Self { may_index, ..self }
     }
 
     /// Returns a read-only view.
@@ -173,19 +194,54 @@ impl<'b> HashMut<'b> {
             return is_new;
         }
         if flags & TIMED == 0 {
-            self.items.splice(0, 0, 1, &[flags | TIMED]);
+            self.create_index();
+            self.set_flag(TIMED);
         }
         self.drop_ended(field);
-        let item = Layout::Pair.field(field, value, ends_at.map_or(0, |at| at.0));
-        let is_new = self.items.put_whole(field, &item);
+        let ends_at = ends_at.map_or(0, |at| at.0);
+        self.index_expiry(field, ends_at);
+        let is_new = self.items.put_whole(field, &Layout::Pair.field(field, value, ends_at));
         self.items.grow();
+        self.create_index();
         is_new
+    }
+
+    fn set_flag(&mut self, flag: u8) {
+        self.items.splice(0, 0, 1, &[self.items.view().flags() | flag]);
+    }
+
+    /// Gives a large hash the index of expiries, if that is allowed.
+    pub(crate) fn create_index(&mut self) {
+        let view = self.view();
+        if !self.may_index || view.is_indexed() || view.items.is_small() {
+            return;
+        }
+        let mut times = Vec::new();
+        if view.is_timed() {
+            times.extend(view.items.iter().map(|item| item.ends_at).filter(|at| *at > 0));
+        }
+        expiries::build(self.items.blocks, times);
+        self.set_flag(INDEXED);
+    }
+
+    /// Updates the index before a field gets the expiry `new`, which is 0 for none.
+    fn index_expiry(&mut self, field: &[u8], new: u64) {
+        let view = self.view();
+        if view.is_indexed() {
+            let old = view.items.find(field).1.map_or(0, |item| item.ends_at);
+            expiries::replace(self.items.blocks, old, new);
+        }
+    }
+
+    fn take(&mut self, field: &[u8]) -> bool {
+        self.index_expiry(field, 0);
+        self.items.take(field)
     }
 
     /// Removes a field. Returns `false` if it is absent.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         self.drop_ended(field);
-        let was_there = self.items.take(field);
+        let was_there = self.take(field);
         self.items.shrink();
         was_there
     }
@@ -204,7 +260,7 @@ impl<'b> HashMut<'b> {
         }
         self.items.blocks.set_expiring(true);
         for field in ended {
-            self.items.take(&field);
+            self.take(&field);
         }
         self.items.shrink();
         self.items.blocks.set_expiring(false);

@@ -6,7 +6,7 @@
 use crate::types::{BlocksMut, Splice};
 
 use super::item::Item;
-use super::sequence::{HEAD, LARGE, Location, MAIN, Sequence, SequenceShape};
+use super::sequence::{HEAD, INDEXED, LARGE, Location, MAIN, Sequence, SequenceShape};
 use super::table::head_number;
 use super::{LEAF_MAX, SMALL_MAX};
 
@@ -175,7 +175,7 @@ impl Leaves<'_> {
     }
 
     /// Inserts a new leaf before the one at `index`.
-    fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
+    pub(super) fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
         let block = self.allocate_block();
         self.splice(block, 0, 0, items);
         let tables = self.shape.tables;
@@ -372,7 +372,7 @@ impl Leaves<'_> {
         if view.is_small() || view.leaves() > 1 || view.leaf(0).len() > SMALL_MAX / 2 {
             return;
         }
-        let items = [&[view.flags() & !LARGE], view.leaf(0)].concat();
+        let items = [&[view.flags() & !(LARGE | INDEXED)], view.leaf(0)].concat();
         let blocks = view.blocks.count();
         for number in (1..blocks).rev() {
             let length = self.blocks.view().block_len(number);

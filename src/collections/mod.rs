@@ -17,17 +17,19 @@
 //! In block 0, each `4` is the size of a number in bytes: the item count and each free block number
 //! take 4 bytes. With this layout a change touches a few bytes regardless of the collection's size,
 //! and never rebuilds the collection. A large sorted set stores its members twice: ordered by score
-//! (blocks 1 and 2), and by hash with their scores (blocks 4 to 6).
+//! (blocks 1 and 2), and by hash with their scores (blocks 4 to 6). A large hash may
+//! index the expiries of its fields (blocks 4 and 5).
 //!
 //! - `item` is the encoding of items, `score` that of scores.
 //! - `sequence` reads items by position; `leaves` changes them, and splits and joins leaves.
 //! - `table` reads the tables.
-//! - `members` finds items by name.
+//! - `members` finds items by name, and `expiries` counts expired fields.
 //! - `hash`, `set`, `sorted_set`, `list` and `stream` are the types.
 //!
 //! Every copy of a collection has the same bytes. All nodes hash the items' names with the same
 //! seed, so they agree on the order of the items. Corrupt bytes yield wrong values, never a panic.
 
+mod expiries;
 mod hash;
 mod item;
 mod leaves;

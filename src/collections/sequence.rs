@@ -16,6 +16,8 @@ use super::table::{Table, head_number};
 pub(super) const LARGE: u8 = 1;
 /// A flag in the same byte: fields of the hash may have an expiry.
 pub(super) const TIMED: u8 = 2;
+/// A flag in the same byte: the large hash has an index of its fields' expiries.
+pub(super) const INDEXED: u8 = 4;
 /// The length of the header in block 0 of a large collection: the flags and the item count. The
 /// numbers of the unused blocks follow it.
 pub(super) const HEAD: usize = 5;
@@ -250,6 +252,12 @@ impl<'a> Sequence<'a> {
         } else {
             (self.len() + location.nth).saturating_sub(sum(behind))
         }
+    }
+
+    /// Like [`Sequence::position`], for a sequence of a large collection whose items block 0 does
+    /// not count.
+    pub(super) fn position_from_start(self, location: Location) -> usize {
+        self.counts().slices(0..location.leaf).map(sum_of).sum::<usize>() + location.nth
     }
 
     /// Returns the location of the first item that fails `is_before`. The items must be partitioned

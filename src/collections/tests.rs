@@ -142,6 +142,7 @@ proptest! {
     #[test]
     fn fields_expire_on_time(
         steps in proptest::collection::vec((0u8..8, 0u32..300, 0u64..400), 1..2_000),
+        indexed_from in 0u64..1_000,
     ) {
         let mut blocks = ReplicatedBlocks::default();
         let mut model: BTreeMap<Vec<u8>, (Vec<u8>, Option<WallMillis>)> = BTreeMap::new();
@@ -150,7 +151,7 @@ proptest! {
             model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at >= now));
             let value = text(field + u32::from(kind));
             let field = text(field);
-            let mut hash = HashMut::new(&mut blocks, SEED, now);
+            let mut hash = HashMut::new(&mut blocks, SEED, now).indexing(step >= indexed_from);
             let ends_at = WallMillis(now.0 + time);
             match kind {
                 0..=2 => {
@@ -173,7 +174,38 @@ proptest! {
             prop_assert_eq!((view.len(), view.is_empty()), (model.len(), model.is_empty()));
             prop_assert_eq!(view.ends_at(&field), model.get(&field).map(|it| it.1));
             prop_assert_eq!(view.get(&field), model.get(&field).map(|it| &it.0[..]));
-            blocks.check(&[hashed(Layout::Pair, 1)]);
+            let is_indexed = blocks.own.block(0).first().is_some_and(|it| it & sequence::INDEXED != 0);
+            let fields = [hashed(Layout::Pair, 1)];
+            blocks.check(if is_indexed { &[] } else { &fields });
+        }
+    }
+
+    /// Many fields share an expiry, and the hash shrinks to one block and grows again.
+    #[test]
+    fn an_index_of_many_leaves_counts_the_expired_fields(
+        times in proptest::collection::vec(0u64..40, 600..900),
+        indexed_from in 0usize..600,
+    ) {
+        let mut blocks = ReplicatedBlocks::default();
+        let mut model = BTreeMap::new();
+        let rounds = [Some(0), Some(7), None, Some(3)];
+        let steps = rounds.into_iter().flat_map(|round| (0..times.len()).map(move |it| (round, it)));
+        for (step, (round, field)) in steps.enumerate() {
+            let name = field.to_be_bytes();
+            let mut hash = HashMut::new(&mut blocks, SEED, NOW).indexing(step >= indexed_from);
+            if let Some(shift) = round {
+                let ends_at = NOW.0 + times[(field + shift) % times.len()];
+                hash.edit(&name, b"value");
+                hash.set_end(&name, Some(WallMillis(ends_at)));
+                model.insert(field, ends_at);
+            } else {
+                hash.remove(&name);
+                model.remove(&field);
+            }
+            blocks.check(&[]);
+            let later = NOW.0 + step as u64 % 42;
+            let live = model.values().filter(|at| **at >= later).count();
+            prop_assert_eq!(HashRef::new(blocks.view(), SEED, WallMillis(later)).len(), live);
         }
     }
 

@@ -46,7 +46,7 @@ impl<'a> Items<'a> for HashRef<'a> {
         self.len()
     }
 
-    // If any field has an expiry, counting visits all fields, so avoid the count here.
+    // Without an index of expiries, counting may visit all fields.
     fn is_empty(self) -> bool {
         self.iter().next().is_none()
     }

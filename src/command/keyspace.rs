@@ -10,6 +10,7 @@ use crate::command::error::CommandError;
 use crate::command::table::Id;
 use crate::command::table::spec::CommandSpec;
 use crate::command::transaction::WatchedState;
+use crate::types::level::Feature;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
 /// The name that earlier releases used for [`EntryStats`].
@@ -161,6 +162,12 @@ pub trait Keyspace {
     /// There is not enough memory for the expiry. Nothing is changed.
     fn expire(&mut self, name: &[u8], expires_at: Option<WallMillis>)
     -> Result<bool, CommandError>;
+
+    /// Moves a live entry, with its expiry, to a different key in the database `db`, and replaces
+    /// any value there. Returns `false`, and changes nothing, if that needs a copy of the value.
+    fn rename(&mut self, _old: &[u8], _db: Db, _new: &[u8]) -> bool {
+        false
+    }
 
     /// Removes a live entry. Returns `false` if there is none.
     ///
@@ -373,7 +380,10 @@ impl dyn Keyspace + '_ {
     ) -> Result<R, CommandError> {
         let seed = self.seed();
         let now = self.now();
-        self.changed(name, Kind::Hash, |blocks| change(&mut HashMut::new(blocks, seed, now)))
+        let may_index = Feature::ExpiryIndex.is_at(self.cluster_level());
+        self.changed(name, Kind::Hash, |blocks| {
+            change(&mut HashMut::new(blocks, seed, now).indexing(may_index))
+        })
     }
 
     /// Modifies a set, creating it if necessary.

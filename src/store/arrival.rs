@@ -83,6 +83,11 @@ impl Shard {
         self.arrival(change.key).is_some_and(|(_, known)| known.version == change.base)
     }
 
+    /// Returns whether any version of a key is arriving.
+    pub(crate) fn has_arrival(&self, key: &[u8]) -> bool {
+        self.arrival(key).is_some()
+    }
+
     /// Applies a change to the blocks received so far, if it is based on the arriving version. If
     /// the change is malformed, the arrival is discarded. Returns whether the change has that base,
     /// even if it is malformed.

@@ -90,6 +90,11 @@ impl Collection {
         &self.key
     }
 
+    pub(super) fn set_key(&mut self, key: &[u8]) {
+        self.charged = self.charged - charged_for(self.key.len()) + charged_for(key.len());
+        self.key = key.into();
+    }
+
     /// Returns the bytes charged for the collection.
     pub(super) const fn charged(&self) -> usize {
         self.charged

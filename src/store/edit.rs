@@ -48,12 +48,12 @@ pub enum EditOutcome {
 /// The entry fields of a value that is stored outside the pages, and the eviction queue that its
 /// entry is appended to.
 #[derive(Clone, Copy)]
-struct Head {
-    kind: Option<Kind>,
-    target: Target,
-    uses: u8,
-    version: Version,
-    expires_at: Option<WallMillis>,
+pub(super) struct Head {
+    pub(super) kind: Option<Kind>,
+    pub(super) target: Target,
+    pub(super) uses: u8,
+    pub(super) version: Version,
+    pub(super) expires_at: Option<WallMillis>,
 }
 
 /// A key and its current entry.
@@ -283,22 +283,19 @@ impl Shard {
     }
 
     /// Appends and indexes the entry of an outside value.
-    fn insert_outside(&mut self, place: &KeyPlace, kept: OutsideValue, fields: Head) {
+    pub(super) fn insert_outside(&mut self, place: &KeyPlace, kept: OutsideValue, fields: Head) {
         let slot = place.slot();
         let hash = place.hash();
         let Head { kind, target, uses, version, expires_at } = fields;
-        let body = match (&kept, kind) {
-            (OutsideValue::Blocks(blocks), Some(kind)) => {
-                BodyRef::Collection(kind, BlocksRef::Kept(&**blocks))
-            }
-            (OutsideValue::Whole(extent), _) => BodyRef::String(large_values::parts(extent).1),
-            (OutsideValue::Blocks(_), None) => BodyRef::Tombstone,
+        let length = match &kept {
+            OutsideValue::Blocks(blocks) => blocks.bytes(),
+            OutsideValue::Whole(extent) => large_values::parts(extent).1.len(),
         };
-        let record = RecordRef { key: place.stored(), version, expires_at, body };
-        let share = self.seeds.share(hash, &record);
+        let share = self.seeds.share_with(hash, version, expires_at, Some((kind, length)));
         let shape = self.log.head_shape(kind, version, expires_at, kept.charged());
         self.sweep.note(expires_at);
         self.header_mut(slot).add(&share, shape.charged());
+        self.tally_keys(slot, hash, 1);
         self.note_queue(slot, target.queue());
         self.open_for(target, shape.len);
         let new =

@@ -32,6 +32,8 @@ pub struct SlotHeader {
     pub forgotten: u64,
     /// Whether any key of the slot is locked, or any request is in the slot's queue for key locks.
     pub has_locks: bool,
+    /// Whether the shard's tally includes the slot.
+    pub(super) is_tallied: bool,
     /// The number of stored entries that are this slot's ledger: 0 or 1, or 2 while a new version
     /// of the ledger replaces the old one.
     ledgers: u8,

@@ -6,8 +6,10 @@
 //! The extent of a contiguous value, with sizes in bytes:
 //!
 //! ```text
-//!   key length (4) │ value length (4) │ key │ value │ unused space up to the extent's end
+//!   key length (4) │ value length (4) │ value │ unused space │ key
 //! ```
+//!
+//! The key ends with the extent, so that it can change without moving the value.
 
 use std::sync::Arc;
 
@@ -23,6 +25,9 @@ const LENGTH_LEN: usize = 4;
 const HEAD_LEN: usize = 2 * LENGTH_LEN;
 /// An extent grows by at least 1/N, so that a series of appends takes linear time.
 const GROWTH_DIVISOR: usize = 32;
+/// The unused bytes of a new extent of at least `SPARE_FROM` bytes, for a longer key.
+const KEY_SPARE: usize = 256;
+const SPARE_FROM: usize = 64 * 1024;
 
 /// A borrowed outside value with its key.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +88,22 @@ impl OutsideValue {
             Self::Blocks(collection) => collection.charged() + LIST_OVERHEAD,
         }
     }
+
+    /// Replaces the key. The value is copied only if its extent cannot hold the new key.
+    pub(super) fn set_key(&mut self, pool: &SlabPool, key: &[u8]) {
+        match self {
+            Self::Blocks(collection) => collection.set_key(key),
+            Self::Whole(extent) => {
+                let (_, value) = parts(extent);
+                let needed = HEAD_LEN + value.len() + key.len();
+                if needed <= extent.len() {
+                    return write_key(extent, key);
+                }
+                let longer = filled(pool.allocate(with_spare(needed)), (key, value));
+                pool.deallocate(std::mem::replace(extent, longer));
+            }
+        }
+    }
 }
 
 /// Bytes of bookkeeping per value in [`OutsideValues`].
@@ -100,7 +121,12 @@ pub(super) fn charged_for(record: &RecordRef<'_>) -> usize {
 
 /// Returns the bytes charged for a contiguous value: its extent and its bookkeeping.
 const fn charged(key: usize, value: usize) -> usize {
-    charged_extent(extent_len(HEAD_LEN + key + value))
+    charged_extent(extent_len(with_spare(HEAD_LEN + key + value)))
+}
+
+/// Returns the bytes to allocate for contents of this length.
+const fn with_spare(length: usize) -> usize {
+    if length < SPARE_FROM { length } else { length + KEY_SPARE }
 }
 
 /// Returns the bytes charged for an extent of this length.
@@ -120,22 +146,29 @@ pub(super) fn parts(extent: &Extent) -> (&[u8], &[u8]) {
         bytes.copy_from_slice(&head[at..at + LENGTH_LEN]);
         u32::from_le_bytes(bytes) as usize
     };
-    let (key, rest) = rest.split_at(length(0));
+    let (rest, key) = rest.split_at(rest.len() - length(0));
     (key, &rest[..length(LENGTH_LEN)])
 }
 
 /// Copies the key and the value of a record into a new extent.
 pub(super) fn copy_to_extent(pool: &SlabPool, record: &RecordRef<'_>) -> Extent {
-    let key = record.key;
     let value = record.body.whole().unwrap_or_default();
-    let mut extent = pool.allocate(HEAD_LEN + key.len() + value.len());
-    let (head, rest) = extent.split_at_mut(HEAD_LEN);
-    for (place, length) in head.chunks_exact_mut(LENGTH_LEN).zip([key.len(), value.len()]) {
-        place.copy_from_slice(&length_bytes(length));
-    }
-    rest[..key.len()].copy_from_slice(key);
-    rest[key.len()..key.len() + value.len()].copy_from_slice(value);
+    let extent = pool.allocate(with_spare(HEAD_LEN + record.key.len() + value.len()));
+    filled(extent, (record.key, value))
+}
+
+/// Writes a key and a value into an extent.
+fn filled(mut extent: Extent, (key, value): (&[u8], &[u8])) -> Extent {
+    extent[LENGTH_LEN..HEAD_LEN].copy_from_slice(&length_bytes(value.len()));
+    extent[HEAD_LEN..][..value.len()].copy_from_slice(value);
+    write_key(&mut extent, key);
     extent
+}
+
+fn write_key(extent: &mut Extent, key: &[u8]) {
+    extent[..LENGTH_LEN].copy_from_slice(&length_bytes(key.len()));
+    let start = extent.len() - key.len();
+    extent[start..].copy_from_slice(key);
 }
 
 /// Returns the length of the extent that replaces one of `current` bytes, to hold `needed` bytes.
@@ -143,7 +176,7 @@ fn grown_len(current: usize, needed: usize) -> usize {
     if needed <= current {
         return current;
     }
-    extent_len(needed.max(current + current / GROWTH_DIVISOR))
+    extent_len(with_spare(needed).max(current + current / GROWTH_DIVISOR))
 }
 
 /// Returns the bytes charged for a string after an [`edit`] that gives it `length` bytes. `outside`
@@ -168,13 +201,13 @@ pub(super) fn edit(
     part: &[u8],
 ) -> Extent {
     let (key, value) = parts(&extent);
-    let start = HEAD_LEN + key.len();
-    let end = HEAD_LEN + key.len() + value.len();
+    let start = HEAD_LEN;
+    let end = start + value.len();
+    let needed = HEAD_LEN + length + key.len();
     let mut is_new = false;
-    if start + length > extent.len() {
-        let mut longer = pool.allocate(grown_len(extent.len(), start + length));
+    if needed > extent.len() {
+        let longer = filled(pool.allocate(grown_len(extent.len(), needed)), (key, value));
         is_new = longer.is_zeroed();
-        longer[..end].copy_from_slice(&extent[..end]);
         pool.deallocate(std::mem::replace(&mut extent, longer));
     }
     if !part.is_empty() {

@@ -30,11 +30,11 @@
 //! |---|---|
 //! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `handle_set`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
-//! | writes | `put`, `edit`, `arrival`, `watches` |
+//! | writes | `put`, `edit`, `rename`, `arrival`, `watches` |
 //! | eviction | `budget`, `reclaim`, `order`, `aging`, `evict`, `exempt`, `ghost` |
 //! | eviction among copies | `balance`, `nominations`, `use_counts` |
 //! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
-//! | statistics | `header_sums`, `census` |
+//! | statistics | `header_sums`, `tally`, `census` |
 
 mod aging;
 mod arrival;
@@ -67,11 +67,13 @@ mod queue;
 mod receipts;
 mod reclaim;
 mod removal;
+mod rename;
 mod shard;
 mod shrink;
 mod slabs;
 mod stamps;
 mod table;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod tombstones;
@@ -86,6 +88,7 @@ use crate::limits::{STORE_SHARD_MIN, STORE_SHARDS_MAX};
 use crate::types::{ByteSize, Db, SLOTS, Slot, SlotSet, WallMillis};
 use budget::Budget;
 use digest::Seeds;
+use tally::Occupancy;
 
 #[cfg(test)]
 pub(crate) use blocks::BLOCK_READS;
@@ -104,6 +107,7 @@ pub use place::KeyPlace;
 pub use prefetch::Access;
 pub use removal::{EvictionSink, Remains, RemovedEntry};
 pub use shard::{MergeOutcome, Reads, Shard};
+pub(crate) use tally::KeyCount;
 
 /// The name under which earlier releases exported [`EditOutcome`].
 #[doc(hidden)]
@@ -180,6 +184,7 @@ impl ShardLayout {
 pub struct Store {
     shards: Box<[Mutex<Shard>]>,
     budget: Arc<Budget>,
+    occupancy: Arc<Occupancy>,
     seeds: Seeds,
     slot_of: fn(&[u8]) -> Slot,
     /// Whether the policy allows eviction.
@@ -205,13 +210,16 @@ impl Store {
         let budget = Arc::new(Budget::new(options.limit.0, count));
         let seeds = Seeds { hash: options.hash_seed, digest: options.digest_seed };
         let shift = count.trailing_zeros();
+        let occupancy = Arc::new(Occupancy::new());
         let shard = |index| {
             let layout = ShardLayout { index, shift, slot_of: options.slot_of };
-            Mutex::new(Shard::new(layout, seeds, options.policy, Arc::clone(&budget)))
+            let budget = Arc::clone(&budget);
+            Mutex::new(Shard::new(layout, seeds, options.policy, budget, Arc::clone(&occupancy)))
         };
         Self {
             shards: (0..count).map(shard).collect(),
             budget,
+            occupancy,
             seeds,
             slot_of: options.slot_of,
             evicts: AtomicBool::new(options.policy != Policy::Refuse),

@@ -94,6 +94,10 @@ impl Shard {
     fn append(&mut self, plan: &Plan, queue: Queue, old: Option<Handle>, record: &RecordRef<'_>) {
         let Plan { slot, hash, shape, .. } = *plan;
         let uses = old.map_or(0, |handle| self.log.entry(handle).uses() + 1);
+        if self.header(slot).is_tallied {
+            let had_value = old.is_some_and(|handle| !self.log.entry(handle).is_tombstone());
+            self.tally_keys(slot, hash, i64::from(!shape.is_tombstone()) - i64::from(had_value));
+        }
         if self.ghost.tier_of(hash).is_some() {
             self.note_miss(hash);
             self.ghost.take(hash);

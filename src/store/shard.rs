@@ -33,6 +33,7 @@ use super::queue::{Queue, Target};
 use super::receipts::ReceiptLog;
 use super::shrink::Shrinkage;
 use super::table::{KeyReader, SlotTable};
+use super::tally::{Occupancy, Tally};
 use super::tombstones::Reaper;
 use super::watches::WatchTable;
 use super::{MemoryKinds, Policy, ShardLayout};
@@ -79,6 +80,8 @@ pub struct Shard {
     /// Whether a header may have changed since `sums` was computed. All mutable access to a header
     /// sets it.
     pub(super) are_sums_stale: bool,
+    pub(super) tally: Tally,
+    pub(super) occupancy: Arc<Occupancy>,
     pub(super) log: Log,
     pub(super) ghost: Ghost,
     pub(crate) receipts: ReceiptLog,
@@ -113,6 +116,7 @@ impl Shard {
         seeds: Seeds,
         policy: Policy,
         budget: Arc<Budget>,
+        occupancy: Arc<Occupancy>,
     ) -> Self {
         Self {
             layout,
@@ -122,6 +126,8 @@ impl Shard {
             slots: (0..layout.slots()).map(|_| SlotData::default()).collect(),
             sums: Box::default(),
             are_sums_stale: false,
+            tally: Tally::default(),
+            occupancy,
             log: Log::new(&budget),
             ghost: Ghost::default(),
             receipts: ReceiptLog::default(),
@@ -288,6 +294,7 @@ impl Shard {
     pub(super) fn insert(&mut self, slot: Slot, hash: u64, handle: Handle) {
         let keys = KeyReader { log: &self.log, seeds: self.seeds };
         let table = &mut self.slots[self.layout.local(slot)].table;
+        self.occupancy.insert(slot);
         let before = table.bytes();
         table.insert(keys, hash, handle);
         self.table_bytes = self.table_bytes + table.bytes() - before;
@@ -335,6 +342,7 @@ impl Shard {
         table.remove(keys, hash, handle);
         self.table_bytes = self.table_bytes + table.bytes() - before;
         self.entry_count -= 1;
+        self.tally_keys(slot, hash, -i64::from(!entry.is_tombstone()));
         self.log.take_value(handle)
     }
 
@@ -413,6 +421,7 @@ impl Shard {
         if !self.data_mut(slot).header.raise_floor(db, floor) {
             return false;
         }
+        self.tally.invalidate();
         let dbs = self.header(slot).dbs();
         let is_affected = |of: &Db| db.is_none_or(|db| db == *of);
         if dbs.iter().all(|of| is_affected(of) && self.header(slot).is_covered(*of, floor)) {
@@ -465,6 +474,7 @@ impl Shard {
         let data = self.data_mut(slot);
         let table = mem::take(&mut data.table);
         data.header.reset_data();
+        self.tally.invalidate();
         self.discard(table);
     }
 

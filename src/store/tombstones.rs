@@ -6,7 +6,7 @@
 //!
 //! Some tombstones are *pinned*, because their version is still needed. They are never retired.
 
-use crate::types::{RecordRef, Slot};
+use crate::types::{Slot, Version};
 
 use super::digest::{LEDGER_HASH, db_of};
 use super::entry::EntryRef;
@@ -94,9 +94,9 @@ impl Shard {
         watched.push(place.hash());
     }
 
-    /// Returns whether a record may have been deleted or evicted here without a remaining trace.
-    pub(crate) fn may_have_removed(&self, slot: Slot, record: &RecordRef<'_>) -> bool {
-        record.version.clock <= self.header(slot).forgotten && self.find(slot, record.key).is_none()
+    /// Returns whether a version of a key may have been deleted or evicted here without a trace.
+    pub(crate) fn may_have_removed(&self, slot: Slot, key: &[u8], version: Version) -> bool {
+        version.clock <= self.header(slot).forgotten && self.find(slot, key).is_none()
     }
 
     /// Returns the number of tombstones removed since the store was created.

@@ -87,6 +87,12 @@ pub(crate) enum Feature {
     ScriptsByHash,
     /// An index of a stream's pending entries by consumer.
     ConsumerIndex,
+    /// The move of a value to another key of its slot, without the value.
+    Renames,
+    /// An index of the expiries of a large hash's fields.
+    ExpiryIndex,
+    /// Requests for the number of keys in all primary slots of a node.
+    KeyCounts,
 }
 
 impl Feature {
@@ -129,7 +135,10 @@ impl Feature {
             | Self::Overdraft
             | Self::TableChunks
             | Self::ScriptsByHash
-            | Self::ConsumerIndex => 4,
+            | Self::ConsumerIndex
+            | Self::Renames
+            | Self::ExpiryIndex
+            | Self::KeyCounts => 4,
         }
     }
 

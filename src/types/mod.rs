@@ -51,7 +51,7 @@ pub use member::{
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
 pub use receipt::{CallId, Receipt, WriteId};
-pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef};
+pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef, RenameRef};
 pub use slot::{SLOTS, Slot, SlotSet};
 pub use time::{Instant, WallMillis};
 pub use trailer::Trailer;

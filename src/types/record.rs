@@ -151,6 +151,19 @@ pub struct ChangeRef<'a> {
     pub part: &'a [u8],
 }
 
+/// The move of one version of a value, with its expiry, to another key of the same slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RenameRef<'a> {
+    /// The stored key that the value has.
+    pub from: &'a [u8],
+    /// The version of the value under that key.
+    pub base: Version,
+    /// The new stored key.
+    pub key: &'a [u8],
+    /// The resulting version.
+    pub version: Version,
+}
+
 /// A record: key, version, expiry and value or tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {

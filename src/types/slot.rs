@@ -93,6 +93,13 @@ impl SlotSet {
         set
     }
 
+    /// Creates a set from a bitmap in which slot 0 is the lowest bit of the first word.
+    pub(crate) fn from_words(words: impl Iterator<Item = u64>) -> Self {
+        let mut set = Self::new();
+        set.0.iter_mut().zip(words).for_each(|(own, word)| *own = word);
+        set
+    }
+
     /// Adds a slot. Returns `true` if it was not in the set.
     pub fn insert(&mut self, slot: Slot) -> bool {
         let (word, bit) = Self::word_and_bit(slot);

@@ -34,7 +34,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("keys scan dbsize", "May see a part of a transaction."),
     ("delmatch", "Not in Redis. See [deleting by pattern](#deleting-by-pattern)."),
     ("flushdb flushall", "Atomic only within each slot. `SYNC` and `ASYNC` are equivalent."),
-    ("rename renamenx copy move", "Copies the value, which blocks the node if it is large."),
+    ("copy", "Copies the value, which blocks the node if it is large."),
+    (
+        "rename renamenx move",
+        "Copies the value only if its slot changes, or in a \
+         [transaction under locks](transactions.md#large-collections).",
+    ),
     (
         "dump",
         "Writes the format of Redis 7.0, or of Redis 7.4 for a hash with expiring fields. Blocks the \
@@ -61,10 +66,9 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "cluster|countkeysinslot cluster|getkeysinslot",
         "Answers for any slot on both ports, in the selected database.",
     ),
-    ("hlen", "Scans all fields once any field has an expiry."),
     (
         "hrandfield",
-        "Scans all fields once any field has an expiry. A negative count is limited to 200,000.",
+        "Scans all fields while expired ones await removal. A negative count is limited to 200,000.",
     ),
     ("srandmember zrandmember", "A negative count is limited to 200,000."),
     ("spop", "Selects members by a hash of the key, the time and the size of the set."),

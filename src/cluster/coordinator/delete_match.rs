@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::cluster::call::plan::Port;
 use crate::cluster::call::standalone::run_standalone;
 use crate::cluster::call::{CommandCall, ReplyOptions, StartResult, error_reply};
-use crate::cluster::keyspace::scan::page::{Page, keys_page};
+use crate::cluster::keyspace::scan::page::Page;
 use crate::cluster::keyspace::scan::{KeyScan, MATCH_STEP, PAUSE, matches};
 use crate::command::key::delete_match::{DeleteMatch, DeletionStep};
 use crate::command::key::scan::Scan;
@@ -160,7 +160,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Page, String> {
         let clock = &self.context.clock;
-        let mut page = keys_page(&self.context.store, clock, request).await;
+        let mut page = self.keyspace.keys_page(request).await;
         page.count = 0;
         let Some(KeyNameFilter { pattern: Raw(pattern), .. }) = request.names else {
             return Ok(page);

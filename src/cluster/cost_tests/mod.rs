@@ -5,6 +5,7 @@
 
 mod drafts;
 mod keyspace;
+mod renames;
 mod scripts;
 mod streams;
 mod table;
@@ -119,6 +120,7 @@ impl Cluster {
                 store.lock(slot).header_mut(slot).copy = copy.under(Term { counter: 1, node: 0 });
             }
             for node in &nodes {
+                node.shared.roles.reports().changed();
                 node.shared.roles.hints().set(slot, set[0], 1);
             }
         }

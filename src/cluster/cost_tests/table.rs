@@ -1,4 +1,4 @@
-//! Every command on keys is listed in [`EXAMPLES`] or in [`LINEAR`]. Each example runs on small and
+//! Every command on keys is listed in [`EXAMPLES`], [`MOVES`] or [`LINEAR`]. Each example runs on small and
 //! on large values, directly and in a transaction over two slots.
 
 use std::collections::BTreeSet;
@@ -33,7 +33,7 @@ const EXAMPLES: &str = "
     hexpireat $hash 9999999999 fields 1 #13; hpexpireat $hash 9999999999000 fields 1 #13
     httl $hash fields 1 #14; hpttl $hash fields 1 #14; hexpiretime $hash fields 1 #13
     hpexpiretime $hash fields 1 #13; hpersist $hash fields 1 #13; hgetex $hash persist fields 1 #15
-    hsetex $hash pxat 9999999999000 fields 1 #16 1
+    hsetex $hash pxat 9999999999000 fields 1 #16 1; hlen $hash; hrandfield $hash
 
     sadd $set new; srem $set #7; sismember $set #300; smismember $set #1 #2; scard $set
     smove $set %set #8; smove %set $set #8; sscan $set 0 count 1; srandmember $set; spop $set
@@ -72,9 +72,15 @@ const EXAMPLES: &str = "
     xreadgroup group group idle streams $stream 0; xgroup delconsumer $stream group idle
 ";
 
+/// Like [`EXAMPLES`], but a transaction over several slots copies the value. See `renames`.
+pub(super) const MOVES: &str = "
+    rename $string $a-longer-name; renamenx $a-longer-name $string; rename $hash $other
+    renamenx $other $hash; rename $list $zset; move $string 1; move $set 1
+";
+
 /// The commands that read or write whole values.
 const LINEAR: &str = "
-    digest bitcount bitpos bitop lcs rename renamenx copy move sort sort_ro dump restore
+    digest bitcount bitpos bitop lcs copy sort sort_ro dump restore
     restore-asking hgetall hkeys hvals smembers sinter sinterstore sintercard sunion sunionstore
     sdiff sdiffstore zunion zinter zdiff zunionstore zinterstore zdiffstore zintercard
 ";
@@ -85,13 +91,17 @@ const REFUSED: &str = "object|idletime";
 /// The commands that choose at random. A transaction fetches the tables of their value.
 const RANDOM: [&str; 4] = ["hrandfield", "srandmember", "spop", "zrandmember"];
 
+pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split([';', '\n']).map(str::trim).filter(|line| !line.is_empty())
+}
+
 fn examples() -> impl Iterator<Item = &'static str> {
-    EXAMPLES.split([';', '\n']).map(str::trim).filter(|line| !line.is_empty())
+    lines(EXAMPLES)
 }
 
 impl Cluster {
     /// Stores a value of each type with `size` items. All entries of the stream are pending.
-    async fn fill(&self, size: usize) {
+    pub(super) async fn fill(&self, size: usize) {
         self.prepare(&format!("setrange $string {} x", size * 128)).await;
         for first in (0..size).step_by(100) {
             let items =
@@ -155,8 +165,12 @@ fn every_command_on_keys_has_an_example_or_is_linear() {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         resolve(&args).unwrap().name
     };
-    let listed: BTreeSet<_> =
-        examples().map(name_of).chain(LINEAR.split_whitespace()).chain([REFUSED]).collect();
+    let listed: BTreeSet<_> = examples()
+        .chain(lines(MOVES))
+        .map(name_of)
+        .chain(LINEAR.split_whitespace())
+        .chain([REFUSED])
+        .collect();
     let rows = ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let on_keys = rows.filter(|row| matches!(row.runs, Runs::Slot | Runs::FanOut(_)));
     let on_keys: BTreeSet<_> =

@@ -123,6 +123,13 @@ fn apply_change(
         Change::FieldsExpired => keyspace.note_fields_expired(name),
         Change::Writer(tag) => keyspace.tag_events(tag.map(WriterTag)),
         Change::Remove => drop(keyspace.remove(name)?),
+        Change::Rename { from: Raw(from) } => {
+            let db = keyspace.db();
+            let (old_db, old) = from.split_first().ok_or(DAMAGED)?;
+            let old_db = Db::new(*old_db).filter(|it| (*it, old) != (db, name)).ok_or(DAMAGED)?;
+            keyspace.select(old_db);
+            keyspace.rename(old, db, name).then_some(()).ok_or(DAMAGED)?;
+        }
     }
     Ok(())
 }

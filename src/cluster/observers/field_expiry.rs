@@ -59,6 +59,11 @@ impl FieldExpiryIndex {
         due.by_time.insert((at, key));
     }
 
+    /// Returns the time of the next check of a hash, if it is indexed.
+    pub(in crate::cluster) fn next_check(&self, key: &[u8]) -> Option<WallMillis> {
+        lock(&self.0).by_key.get(key).copied()
+    }
+
     /// Removes and returns a hash whose check is due.
     pub(in crate::cluster) fn pop_due(&self, now: WallMillis) -> Option<StoredKey> {
         let due = &mut *lock(&self.0);

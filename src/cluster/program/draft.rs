@@ -93,6 +93,8 @@ struct Entry {
     key: Key,
     /// The base value; `None` if the source could not supply it.
     base: Option<Arc<BaseValue>>,
+    /// The base value of the key from which `content` was renamed.
+    origin: Option<Arc<BaseValue>>,
     content: Content,
     /// Whether the program depends on the base value.
     is_read: bool,
@@ -185,13 +187,18 @@ impl SlotWrites {
 }
 
 impl Entry {
+    /// Returns the base value to which the content refers.
+    fn stored(&self) -> Option<&BaseValue> {
+        self.origin.as_deref().or(self.base.as_deref())
+    }
+
     /// Returns the value, which [`Draft::read_whole`] must have prepared if it is a string.
     fn view(&self) -> Option<EntryView<'_>> {
         match &self.content {
             Content::Unread | Content::Absent | Content::Chunked { .. } => None,
             Content::Own(held) => Some(held.view()),
             Content::Base { kind, layer, expires_at } => {
-                let base = self.base.as_deref()?;
+                let base = self.stored()?;
                 let value = match kind {
                     None => Value::String(base.block(0)),
                     Some(kind) => Value::Collection(*kind, BlocksRef::Over(layer, base)),
@@ -215,6 +222,7 @@ impl Entry {
     /// Replaces [`Content::Unread`] by the base value, if that has not expired.
     fn read_base(&mut self, now: WallMillis) {
         self.is_read = true;
+        self.origin = None;
         self.content = Content::Absent;
         let Some(base) = self.base.as_deref() else { return };
         if let Some(head) = base.head().filter(|head| head.expires_at.is_none_or(|at| at >= now)) {
@@ -313,7 +321,7 @@ impl<'d> Draft<'d> {
     pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
         for position in std::mem::take(&mut self.partial) {
             let entry = &mut self.entries[position];
-            if !entry.base.as_deref().is_some_and(BaseValue::take_miss) {
+            if !entry.stored().is_some_and(BaseValue::take_miss) {
                 continue;
             }
             self.misses += 1;
@@ -338,6 +346,9 @@ impl<'d> Draft<'d> {
                 missing.keys.push((key, is_read));
             } else if !traced.is_empty() {
                 missing.blocks.push((key, traced));
+            } else if base.is_some_and(|base| base.has_missing()) {
+                // The value was read under a new name.
+                missing.blocks.push((key, transaction::begin()));
             }
         }
         missing
@@ -366,6 +377,7 @@ impl<'d> Draft<'d> {
         self.entries.push(Entry {
             key,
             base,
+            origin: None,
             content: Content::Unread,
             is_read: false,
             is_watched: false,
@@ -395,7 +407,7 @@ impl<'d> Draft<'d> {
                 }
             }
         }
-        if let Some(base) = entry.base.as_deref().filter(|base| base.is_partial()) {
+        if let Some(base) = entry.stored().filter(|base| base.is_partial()) {
             let cluster_level = self.options.cluster_level;
             base.begin_reading(Reading { is_traceable: self.is_traceable, cluster_level });
             if !self.partial.contains(&position) {
@@ -411,8 +423,11 @@ impl<'d> Draft<'d> {
     /// Like [`Self::read`], for a command that needs all of a string.
     fn read_whole(&mut self, name: &[u8]) -> usize {
         let position = self.read(name);
-        let Entry { content, base, .. } = &mut self.entries[position];
-        if let (Content::Chunked { layer, expires_at }, Some(base)) = (&*content, base.as_deref()) {
+        let Entry { content, base, origin, .. } = &mut self.entries[position];
+        let base = origin.as_ref().or(base.as_ref());
+        if let (Content::Chunked { layer, expires_at }, Some(base)) =
+            (&*content, base.map(Arc::as_ref))
+        {
             let expires_at = *expires_at;
             self.bytes += layer.len() - layer.charged();
             *content = match layer.changed_value(expires_at) {
@@ -438,7 +453,10 @@ impl<'d> Draft<'d> {
                 base: entry.base.as_ref().map_or(Version::ZERO, |base| base.seen().version),
                 needs_base: !matches!(
                     change,
-                    Change::Set { .. } | Change::Put { .. } | Change::Remove
+                    Change::Set { .. }
+                        | Change::Put { .. }
+                        | Change::Rename { .. }
+                        | Change::Remove
                 ),
             });
             (slot, u32::try_from(writes.keys.len() - 1).unwrap_or(u32::MAX))
@@ -556,7 +574,7 @@ impl Keyspace for Draft<'_> {
             Content::Unread | Content::Absent => return None,
             Content::Own(held) => held.len(),
             Content::Chunked { layer, .. } => layer.len(),
-            Content::Base { .. } => entry.base.as_deref()?.bytes(),
+            Content::Base { .. } => entry.stored()?.bytes(),
         };
         Some(EntryStats { uses: 0, bytes: name.len() + bytes })
     }
@@ -584,7 +602,7 @@ impl Keyspace for Draft<'_> {
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<(), CommandError> {
         let position = self.read(name);
-        let Entry { content, base, .. } = &mut self.entries[position];
+        let Entry { content, base, origin, .. } = &mut self.entries[position];
         let mut splices = Vec::new();
         let mut has_expired = false;
         let mut change_recorded = |blocks: &mut dyn BlocksMut| {
@@ -593,7 +611,7 @@ impl Keyspace for Draft<'_> {
             has_expired = recorder.causes().expiry;
             collections::is_empty(blocks.view())
         };
-        let is_empty = match (&mut *content, base.as_deref()) {
+        let is_empty = match (&mut *content, origin.as_deref().or(base.as_deref())) {
             (Content::Own(held), _) if held.kind == Some(kind) => change_recorded(&mut held.blocks),
             (Content::Base { kind: own, layer, .. }, Some(kept)) if *own == Some(kind) => {
                 change_recorded(&mut LayerMut { layer, kept })
@@ -658,10 +676,9 @@ impl Keyspace for Draft<'_> {
         }
         let (mut held, exists) = match std::mem::replace(&mut entry.content, Content::Absent) {
             Content::Own(held) if held.kind.is_none() => (held, true),
-            Content::Base { kind: None, .. } => (
-                OwnedEntry::string(entry.base.as_deref().map_or(&[], |base| base.block(0)), None),
-                true,
-            ),
+            Content::Base { kind: None, .. } => {
+                (OwnedEntry::string(entry.stored().map_or(&[], |base| base.block(0)), None), true)
+            }
             Content::Unread | Content::Absent => (OwnedEntry::string(&[], None), false),
             collection => {
                 entry.content = collection;
@@ -692,6 +709,30 @@ impl Keyspace for Draft<'_> {
         }
         self.record(position, Change::Expire(expiry));
         Ok(true)
+    }
+
+    fn rename(&mut self, old: &[u8], db: Db, new: &[u8]) -> bool {
+        // An intent is applied key by key, so the effects on one key must not need another.
+        if self.options.spans_slots || !Feature::Renames.is_at(self.options.cluster_level) {
+            return false;
+        }
+        let source = self.read(old);
+        let own = std::mem::replace(&mut self.db, db);
+        let target = self.position(new, false);
+        self.db = own;
+        let entry = &mut self.entries[source];
+        let from = entry.key.clone();
+        let is_stored = entry.written.is_none();
+        let origin = entry.origin.take().or_else(|| entry.base.clone());
+        let content = std::mem::replace(&mut entry.content, Content::Absent);
+        self.entries[target].origin = origin;
+        self.entries[target].content = content;
+        self.record(target, Change::Rename { from: Raw(from.stored()) });
+        self.record(source, Change::Remove);
+        if let Some(written) = self.writes.values_mut().find_map(|it| it.keys.last_mut()) {
+            written.needs_base |= is_stored;
+        }
+        true
     }
 
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {

@@ -380,8 +380,8 @@ impl CopyTransfer {
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(wall, record.version.clock);
             // The key may have been deleted while the answer was in flight.
-            let is_removed =
-                shard.header(slot).copy.is_primary() && shard.may_have_removed(slot, &record);
+            let is_removed = shard.header(slot).copy.is_primary()
+                && shard.may_have_removed(slot, record.key, record.version);
             if !is_removed && shard.merge(slot, record) == MergeOutcome::Applied {
                 note_discontinuity(&self.context, &mut shard, slot);
                 if shard.header(slot).copy.is_primary() {

@@ -15,7 +15,9 @@ use crate::store::{
     Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, SlotCopy, Store,
 };
 use crate::types::level::Feature;
-use crate::types::{ChangeRef, NodeId, RecordRef, Slot, Version, WallMillis, ledger_slot};
+use crate::types::{
+    ChangeRef, NodeId, RecordRef, RenameRef, Slot, Version, WallMillis, ledger_slot,
+};
 
 use super::Replication;
 use super::receipts::note_discontinuity;
@@ -37,6 +39,7 @@ impl Delivery {
                 ReplicationOp::Evicted { .. } if number.is_none() => first.term == copy.term(),
                 ReplicationOp::Record(_)
                 | ReplicationOp::Changed(_)
+                | ReplicationOp::Renamed(_)
                 | ReplicationOp::Receipt(_) => {
                     number.is_some_and(|number| copy.expects(first.term, number))
                 }
@@ -93,7 +96,12 @@ impl Replication {
                         ApplyOutcome::InSync | ApplyOutcome::Gap | ApplyOutcome::OutOfSync
                     );
                     let is_record = items.next().is_some_and(|item| {
-                        matches!(item.op, ReplicationOp::Record(_) | ReplicationOp::Changed(_))
+                        matches!(
+                            item.op,
+                            ReplicationOp::Record(_)
+                                | ReplicationOp::Changed(_)
+                                | ReplicationOp::Renamed(_)
+                        )
                     });
                     records += u64::from(merged && is_record);
                     if outcome != ApplyOutcome::InSync || !outcomes.is_empty() {
@@ -277,6 +285,7 @@ impl Replication {
         slot: Slot,
         op: ReplicationOp<'_>,
     ) -> Option<ApplyOutcome> {
+        let metrics = &self.context.metrics;
         match op {
             ReplicationOp::Record(record @ RecordRef { key, version, .. }) => {
                 shard.clock_mut().observe(wall, version.clock);
@@ -285,17 +294,14 @@ impl Replication {
                 }
                 let is_ignored = Rule::HigherVersion.is_broken() && shard.find(slot, key).is_some();
                 if !is_ignored && shard.merge(slot, record) == MergeOutcome::Older {
-                    return Some(superseded(
-                        &self.context.metrics,
-                        shard,
-                        slot,
-                        key,
-                        version.origin,
-                    ));
+                    return Some(superseded(metrics, shard, slot, key, version.origin));
                 }
             }
             ReplicationOp::Changed(change) => {
-                return apply_change(&self.context.metrics, shard, wall, slot, change);
+                return apply_change(metrics, shard, wall, slot, change);
+            }
+            ReplicationOp::Renamed(rename) => {
+                return apply_rename(metrics, shard, wall, slot, &rename);
             }
             ReplicationOp::Part(part) => {
                 shard.clock_mut().observe(wall, part.record.version.clock);
@@ -304,7 +310,7 @@ impl Replication {
             ReplicationOp::Evicted { key, version } => {
                 shard.header_mut(slot).forget(version.clock);
                 if shard.remove(slot, key, version) {
-                    self.context.metrics.store.evicted_notice.increment(1);
+                    metrics.store.evicted_notice.increment(1);
                 }
             }
             ReplicationOp::Absent { hash, version } => drop_hash(shard, slot, hash, version),
@@ -340,13 +346,14 @@ impl Replication {
     }
 
     /// Drops entries of replica slots while the node is far over its budget, except those to which
-    /// `items` apply a partial change. The caller must hold no shard lock.
+    /// `items` apply a partial change or a rename. The caller must hold no shard lock.
     pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
         if !self.context.store.evicts() || !self.context.store.is_far_over() {
             return;
         }
         let bases = items.iter().filter_map(|item| match item.op {
             ReplicationOp::Changed(change) => Some(self.context.store.key_hash(change.key)),
+            ReplicationOp::Renamed(rename) => Some(self.context.store.key_hash(rename.from)),
             _ => None,
         });
         let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
@@ -366,7 +373,13 @@ fn prefetch<'i, 'b: 'i>(store: &Store, items: impl Iterator<Item = &'i Item<'b>>
 
 /// Returns whether a write that later ones have overtaken may bring back a key that they deleted.
 fn may_revive(shard: &Shard, slot: Slot, op: &ReplicationOp<'_>) -> bool {
-    matches!(op, ReplicationOp::Record(record) if shard.may_have_removed(slot, record))
+    match *op {
+        ReplicationOp::Record(RecordRef { key, version, .. })
+        | ReplicationOp::Renamed(RenameRef { key, version, .. }) => {
+            shard.may_have_removed(slot, key, version)
+        }
+        _ => false,
+    }
 }
 
 fn superseded(
@@ -410,10 +423,44 @@ fn apply_change(
     }
 }
 
-/// Returns whether a group has a change whose base version is neither stored nor produced earlier
-/// in the group.
+#[inline(never)]
+fn apply_rename(
+    metrics: &Metrics,
+    shard: &mut Shard,
+    wall: WallMillis,
+    slot: Slot,
+    rename: &RenameRef<'_>,
+) -> Option<ApplyOutcome> {
+    shard.clock_mut().observe(wall, rename.version.clock);
+    match shard.merge_rename(slot, rename) {
+        MergeOutcome::Applied | MergeOutcome::Equal => None,
+        MergeOutcome::Older => {
+            Some(superseded(metrics, shard, slot, rename.key, rename.version.origin))
+        }
+        MergeOutcome::Lacks => Some(ApplyOutcome::MissingBase),
+    }
+}
+
+/// Returns whether a rename will find its value, or is obsolete. `written` is the version that
+/// earlier items of the group give the old key. Such an item may lose to a newer version, or only
+/// change a value that is still arriving.
+fn can_rename(shard: &Shard, slot: Slot, rename: &RenameRef<'_>, written: Option<Version>) -> bool {
+    let will_be_stored = |written| {
+        written == rename.base
+            && !shard.has_arrival(rename.from)
+            && shard.find(slot, rename.from).is_none_or(|it| it.version() < written)
+    };
+    shard.has_result(slot, rename)
+        || shard.has_source(slot, rename)
+        || written.is_some_and(will_be_stored)
+}
+
+/// Returns whether a group has a change or a rename whose base version is neither stored nor
+/// produced earlier in the group.
 fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
-    let mut changes = group.iter().filter(|item| matches!(item.op, ReplicationOp::Changed(_)));
+    let mut changes = group
+        .iter()
+        .filter(|item| matches!(item.op, ReplicationOp::Changed(_) | ReplicationOp::Renamed(_)));
     let Some(last) = changes.next_back() else { return false };
     let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();
     group.iter().any(|item| {
@@ -425,6 +472,12 @@ fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
                     return true;
                 }
                 (change.key, change.version)
+            }
+            ReplicationOp::Renamed(rename) => {
+                if !can_rename(shard, slot, &rename, left.get(rename.from).copied()) {
+                    return true;
+                }
+                (rename.key, rename.version)
             }
             _ => return false,
         };

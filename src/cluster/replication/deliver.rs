@@ -211,12 +211,20 @@ impl Replicator {
 /// Returns the current values of the items' keys as one group. `sent` has the keys whose values
 /// were already resent. For such a key, the group has only an empty change that is based on the
 /// current version. So a replica that did not get the value reports a missing base again.
+///
+/// A renamed collection is sent whole, however large. Until its last part, the replica would
+/// otherwise have the value under neither key.
 fn full_values<'i>(
     shard: &Shard,
     slot: Slot,
     items: &[Item<'i>],
     sent: &mut BTreeSet<(Slot, &'i [u8])>,
 ) -> Group {
+    let renamed = items.iter().filter_map(|item| match item.op {
+        ReplicationOp::Renamed(rename) => Some(rename.key),
+        _ => None,
+    });
+    let renamed: BTreeSet<_> = renamed.collect();
     let mut group = Group::default();
     for item in items {
         let (key, version) = match item.op {
@@ -224,6 +232,7 @@ fn full_values<'i>(
                 (record.key, record.version)
             }
             ReplicationOp::Changed(change) => (change.key, change.version),
+            ReplicationOp::Renamed(rename) => (rename.key, rename.version),
             _ => continue,
         };
         let is_new = sent.insert((slot, key));
@@ -231,7 +240,9 @@ fn full_values<'i>(
             // The key has been evicted in the meantime.
             None => ReplicationOp::Evicted { key, version },
             // Only name the version. If the replica lacks it, the value is sent later, in parts.
-            Some(record) if is_large(record.body) => ReplicationOp::Part(PartRef::naming(record)),
+            Some(record) if is_large(record.body) && !renamed.contains(key) => {
+                ReplicationOp::Part(PartRef::naming(record))
+            }
             Some(RecordRef { version, expires_at, body, .. })
                 if !is_new && !body.is_tombstone() =>
             {

@@ -5,7 +5,7 @@
 use crate::collections::HashRef;
 use crate::command::call::{Call, CommandResult};
 use crate::command::error::CommandError;
-use crate::command::keyspace::{Keyspace, Value};
+use crate::command::keyspace::{Keyspace, NO_BYTES, Value};
 use crate::command::memory_keyspace::OwnedEntry;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
@@ -35,15 +35,35 @@ pub(super) fn store(keyspace: &mut dyn Keyspace, name: &[u8], owned: &OwnedEntry
     }
 }
 
+/// Moves a live value to a different key in the database `db`.
+fn relocate(keyspace: &mut dyn Keyspace, old: &[u8], db: Db, new: &[u8]) -> CommandResult {
+    if keyspace.rename(old, db, new) {
+        return Ok(());
+    }
+    let owned = keyspace.peek(old).map(OwnedEntry::from).ok_or(NO_SUCH_KEY)?;
+    let own = keyspace.db();
+    keyspace.select(db);
+    let stored = store(keyspace, new, &owned);
+    keyspace.select(own);
+    stored?;
+    keyspace.remove(old).map(drop)
+}
+
+fn exists(keyspace: &mut dyn Keyspace, name: &[u8]) -> bool {
+    keyspace.peek_part(name, NO_BYTES).is_some()
+}
+
 /// RENAME and RENAMENX.
 pub(in crate::command) fn rename(call: &mut Call<'_, '_>) -> CommandResult {
     let [old, new] = call.all()?;
-    let owned = call.keyspace.peek(old).map(OwnedEntry::from).ok_or(NO_SUCH_KEY)?;
+    if !exists(call.keyspace, old) {
+        return Err(NO_SUCH_KEY);
+    }
     let only_new = call.row.id == Id::RenameNx;
-    let renames = old != new && !(only_new && call.keyspace.peek(new).is_some());
+    let renames = old != new && !(only_new && exists(call.keyspace, new));
     if renames {
-        store(call.keyspace, new, &owned)?;
-        call.keyspace.remove(old)?;
+        let db = call.keyspace.db();
+        relocate(call.keyspace, old, db, new)?;
     }
     if only_new {
         call.reply.integer(i64::from(renames));
@@ -66,18 +86,12 @@ pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> CommandResult {
     if source == target {
         return Err(SAME_OBJECT);
     }
-    let owned = call.keyspace.peek(key).map(OwnedEntry::from);
+    let has_value = exists(call.keyspace, key);
     call.keyspace.select(target);
-    let stored = match owned {
-        Some(owned) if call.keyspace.peek(key).is_none() => {
-            store(call.keyspace, key, &owned).map(|()| true)
-        }
-        _ => Ok(false),
-    };
+    let is_moved = has_value && !exists(call.keyspace, key);
     call.keyspace.select(source);
-    let is_moved = stored?;
     if is_moved {
-        call.keyspace.remove(key)?;
+        relocate(call.keyspace, key, target, key)?;
     }
     call.reply.integer(i64::from(is_moved));
     Ok(())

@@ -14,6 +14,7 @@
 //! | `Handover` | next primary → primary | `HandedOver` |
 //! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
+//! | `CountKeys` | coordinator → every node | `KeyCount` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests` | primary → replica | `Digests` |
@@ -344,6 +345,8 @@ pub enum Request<'a> {
     Readmit(ExclusionNotice),
     /// Repeats provisional writes after a split. From cluster level 4.
     CarryOver(Vec<CarriedWrite>),
+    /// Counts the keys of a database in the receiver's primary slots. From cluster level 4.
+    CountKeys(Db),
 }
 
 /// The request for the receipts of a bundle.
@@ -734,6 +737,13 @@ pub enum Response<'a> {
     Excluded(ExclusionNotice),
     /// The outcome of each write of a `CarryOver`.
     CarriedOver(Vec<CarryOutcome>),
+    /// The answer to `CountKeys`.
+    KeyCount {
+        /// The number of keys.
+        keys: u64,
+        /// The wrapping sum of the hashes of the counted slots.
+        slots: u64,
+    },
 }
 
 impl Request<'_> {

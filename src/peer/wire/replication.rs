@@ -16,7 +16,8 @@ use smallvec::SmallVec;
 
 use crate::limits::CALL_PAYLOAD_MAX;
 use crate::types::{
-    BodyRef, CallId, ChangeRef, Db, PartRef, Receipt, RecordRef, Slot, Term, Version, WriteId,
+    BodyRef, CallId, ChangeRef, Db, PartRef, Receipt, RecordRef, RenameRef, Slot, Term, Version,
+    WriteId,
 };
 
 use super::snapshot::{DecodeError, Reader, put_bytes, put_record};
@@ -34,6 +35,7 @@ const DISMISSED: u8 = 11;
 const PART: u8 = 12;
 const RECEIPT: u8 = 13;
 const CANCELLED: u8 = 14;
+const RENAMED: u8 = 15;
 /// A flag in `kind`: the next item belongs to the same group.
 const CONTINUED: u8 = 0x80;
 /// A flag in `kind`: the group's number follows the item.
@@ -105,6 +107,9 @@ pub enum ReplicationOp<'a> {
     Receipt(Receipt<'a>),
     /// The operations of a call that have not run yet must never run. From cluster level 3.
     Cancelled(CallId),
+    /// A value was moved to another key. The tombstone of its old key follows in the same group.
+    /// From cluster level 4.
+    Renamed(RenameRef<'a>),
 }
 
 /// An item of a replication queue.
@@ -134,6 +139,7 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         ReplicationOp::Dismissed => DISMISSED,
         ReplicationOp::Receipt(_) => RECEIPT,
         ReplicationOp::Cancelled(_) => CANCELLED,
+        ReplicationOp::Renamed(_) => RENAMED,
     };
     out.put_u8(kind);
     out.put_u16_le(item.slot.get());
@@ -175,6 +181,28 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         | ReplicationOp::Dismissed => {}
         ReplicationOp::Receipt(receipt) => put_receipt(out, receipt),
         ReplicationOp::Cancelled(call) => put_call(out, call),
+        ReplicationOp::Renamed(rename) => put_rename(out, &rename),
+    }
+}
+
+#[cold]
+fn put_rename(out: &mut Vec<u8>, rename: &RenameRef<'_>) {
+    out.put_slice(&rename.base.to_bytes());
+    put_bytes(out, rename.from);
+    out.put_slice(&rename.version.to_bytes());
+    put_bytes(out, rename.key);
+}
+
+#[cold]
+fn read_rename<'a>(reader: &mut Reader<'a>) -> Result<RenameRef<'a>, DecodeError> {
+    let base = reader.version()?;
+    let from = reader.bytes()?;
+    let version = reader.version()?;
+    let key = reader.bytes()?;
+    if version > base {
+        Ok(RenameRef { from, base, key, version })
+    } else {
+        Err(DecodeError::Range)
     }
 }
 
@@ -314,6 +342,7 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, ItemSuffix), Deco
             ReplicationOp::Receipt(Receipt { id, reply: reader.bytes()? })
         }
         CANCELLED => ReplicationOp::Cancelled(read_call(reader)?),
+        RENAMED => ReplicationOp::Renamed(read_rename(reader)?),
         other => return Err(DecodeError::Kind(other)),
     };
     let after = match marks {

@@ -294,6 +294,8 @@ pub(crate) enum Change<'a> {
     FieldsExpired,
     /// Sets the `WriterTag` for the events of all later effects. From cluster level 3.
     Writer(Option<u64>),
+    /// Takes over the value of this stored key. Never part of an intent. From cluster level 4.
+    Rename { from: Raw<'a> },
 }
 
 /// The part of a slot's ledger that belongs to one transaction: an intent, a commit record, or

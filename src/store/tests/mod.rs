@@ -8,6 +8,7 @@ mod exemptions;
 mod memory;
 mod order;
 mod policy;
+mod renames;
 mod shifts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,6 +130,8 @@ fn dump(shard: &Shard, slot: Slot) -> Vec<Record> {
 fn check(store: &Store, of: Slot) {
     let mut shard = store.lock(of);
     let records = dump(&shard, of);
+    shard.note_if_vacant(of);
+    assert_eq!(store.occupied().contains(of), !records.is_empty());
     let header = shard.header(of);
     let is_value = |record: &&Record| record.body != Body::Tombstone;
     assert_eq!(header.keys() as usize, records.iter().filter(is_value).count());

@@ -12,6 +12,7 @@
 //! resume on another node. Every key that exists throughout the scan is found exactly once. On the
 //! cluster port a scan covers only the slots whose primary is this node.
 
+mod count;
 pub(in crate::cluster) mod page;
 #[cfg(test)]
 mod tests;
@@ -37,7 +38,7 @@ use crate::store::Cursor;
 use crate::types::{Db, Instant, NodeId, Slot, SlotSet};
 
 use super::KeyspaceCommands;
-use page::{Page, keys_page};
+use page::Page;
 
 /// The pause before retrying after no node has made progress.
 pub(in crate::cluster) const PAUSE: Duration = Duration::from_millis(20);
@@ -50,6 +51,8 @@ const RANDOM_KEYS: u32 = 16;
 const RANDOM_SLOTS: usize = 128;
 /// The maximum number of slots in the first round of a `SCAN` call.
 const SCAN_SLOTS_AT_FIRST: usize = 64;
+/// The number of slots in the second round, if the first has found no key.
+const SCAN_SLOTS_IF_SPARSE: usize = 512;
 /// The maximum number of rounds in a `SCAN` call.
 const SCAN_ROUNDS_MAX: usize = 3;
 /// The number of pattern-matching steps between yields: a tenth of a millisecond.
@@ -188,10 +191,6 @@ impl KeyspaceCommands {
         Ok(())
     }
 
-    async fn size(self: &Arc<Self>, db: Db, port: Port) -> Result<u64, String> {
-        KeyScan::new(self, db, port, SlotSet::full()).count().await
-    }
-
     /// Returns the names that match `pattern`. Fails if they exceed `reply_limit` bytes.
     async fn all_keys(
         self: &Arc<Self>,
@@ -267,7 +266,8 @@ impl KeyspaceCommands {
             } else {
                 let passed = from.slot.index() - start.slot.index();
                 let expected_in = (missing * passed * 5 / 4).checked_div(looked_at);
-                walk.keep_next(expected_in.map_or(usize::MAX, |slots| slots + 1))
+                let if_sparse = if look == 1 { SCAN_SLOTS_IF_SPARSE } else { usize::MAX };
+                walk.keep_next(expected_in.map_or(if_sparse, |slots| slots + 1))
             };
             let look_at = u32::try_from(missing).unwrap_or(u32::MAX);
             let pattern = Raw(pattern);
@@ -435,8 +435,7 @@ impl<'a> KeyScan<'a> {
         let mut progressed = false;
         // Build this node's pages while the calls to the peers are in flight.
         for asked in own {
-            let page =
-                keys_page(&self.keyspace.context.store, &self.keyspace.context.clock, &asked).await;
+            let page = self.keyspace.keys_page(&asked).await;
             progressed |= self.record_page(me, &asked.slots, Some(&page));
             pages.push(page);
         }

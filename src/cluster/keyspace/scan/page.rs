@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::context::NodeContext;
 use crate::cluster::keyspace::KeyspaceCommands;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::command::glob::GlobMatcher;
 use crate::limits::KEYS_PAGE_BYTES;
 use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
+use crate::peer::wire::message::{
+    KeyNameFilter, KeysPage, KeysRequest, Request, Response, SlotReport,
+};
 use crate::peer::wire::raw::{Args, Raw};
-use crate::runtime::clock::SharedClock;
 use crate::store::{Cursor, SlotHeader, Store};
 use crate::types::{Kind, Slot, SlotSet, WallMillis};
 
@@ -81,54 +83,71 @@ impl KeyspaceCommands {
             let Some(Request::Keys(keys_request)) = Request::decode(&request) else {
                 return Response::Unsupported.encode();
             };
-            let Page { names, count, next, refused, .. } =
-                keys_page(&keyspace.context.store, &keyspace.context.clock, &keys_request).await;
+            let Page { names, count, next, refused, .. } = keyspace.keys_page(&keys_request).await;
             let names = Args::Own(names.iter().map(Vec::as_slice).collect());
             Response::Keys(KeysPage { names, count, next, refused }).encode()
         }))
     }
-}
 
-/// Returns the next page of the requested keys.
-pub(in crate::cluster) async fn keys_page(
-    store: &Store,
-    clock: &SharedClock,
-    request: &KeysRequest<'_>,
-) -> Page {
-    let now = clock.wall();
-    let end = clock.now() + PAGE_TIME;
-    let (mut page, with_keys) = count_keys(store, request);
-    let Some(names) = request.names else { return page };
-    page.count = 0;
-    let lowest = Store::hashes_of(request.db).0;
-    let mut cost = 0;
-    for slot in with_keys.iter() {
-        let mut next = Some(request.resume_at.get(&slot).copied().unwrap_or(lowest));
-        while let Some(from) = next {
-            let has_enough = page.count >= u64::from(names.visit_limit.max(1));
-            let mut is_over = has_enough || page.is_full();
-            if cost >= STEP {
-                tokio::task::yield_now().await;
-                cost = 0;
-                is_over |= clock.now() >= end;
-            }
-            if is_over {
-                page.next = Some((slot, from));
-                return page;
-            }
-            next =
-                scan_slot(store, request, ScanPosition { slot, from }, now, &mut page, &mut cost);
+    /// Returns the next page of the requested keys.
+    pub(in crate::cluster) async fn keys_page(&self, request: &KeysRequest<'_>) -> Page {
+        let NodeContext { store, clock, .. } = &*self.context;
+        let now = clock.wall();
+        let end = clock.now() + PAGE_TIME;
+        let (primary, occupied) = self.slots_to_visit(&request.slots);
+        let mut slots = request.slots.clone();
+        slots.subtract(&primary);
+        if request.names.is_none() {
+            slots.union_with(&occupied);
+            return count_keys(store, request, &slots).0;
         }
+        let (mut page, mut with_keys) = count_keys(store, request, &slots);
+        with_keys.union_with(&occupied);
+        page.count = 0;
+        let visit_limit = request.names.map_or(1, |names| names.visit_limit.max(1));
+        let lowest = Store::hashes_of(request.db).0;
+        let mut cost = 0;
+        for slot in with_keys.iter() {
+            let mut next = Some(request.resume_at.get(&slot).copied().unwrap_or(lowest));
+            while let Some(from) = next {
+                let mut is_over = page.count >= u64::from(visit_limit) || page.is_full();
+                if cost >= STEP {
+                    tokio::task::yield_now().await;
+                    cost = 0;
+                    is_over |= clock.now() >= end;
+                }
+                if is_over {
+                    page.next = Some((slot, from));
+                    return page;
+                }
+                let position = ScanPosition { slot, from };
+                next = scan_slot(store, request, position, now, &mut page, &mut cost);
+            }
+        }
+        page
     }
-    page
+
+    /// Returns the slots of which this node is known to be the primary, and those of them that are
+    /// requested and may have keys.
+    fn slots_to_visit(&self, requested: &SlotSet) -> (SlotSet, SlotSet) {
+        let SlotReport { mut primary, revision, .. } = self.roles.own_report();
+        let mut occupied = self.context.store.occupied();
+        if self.roles.reports().revision() != revision {
+            // A slot may look empty because this node has just dropped it.
+            primary = SlotSet::new();
+        }
+        occupied.intersect_with(&primary);
+        occupied.intersect_with(requested);
+        (primary, occupied)
+    }
 }
 
-/// Counts the keys of the requested slots, and returns the slots that have any. Does not yield,
-/// because the cost does not depend on the number of keys.
-fn count_keys(store: &Store, request: &KeysRequest<'_>) -> (Page, SlotSet) {
+/// Counts the keys of `slots`, and returns the slots that have any. Does not yield, because the
+/// cost does not depend on the number of keys.
+fn count_keys(store: &Store, request: &KeysRequest<'_>, slots: &SlotSet) -> (Page, SlotSet) {
     let mut page = Page::default();
     let mut with_keys = SlotSet::new();
-    for slots in store.by_shard(&request.slots) {
+    for slots in store.by_shard(slots) {
         let Some(first) = slots.first() else { continue };
         let shard = store.lock(*first);
         for slot in slots {
@@ -165,6 +184,10 @@ fn scan_slot(
     let shard = store.lock(slot);
     if !serves(shard.header(slot), request) {
         page.refused.insert(slot);
+        return None;
+    }
+    if shard.header(slot).keys_in(request.db) == 0 {
+        shard.note_if_vacant(slot);
         return None;
     }
     let left = u64::from(look_at).saturating_sub(page.count);

@@ -22,7 +22,11 @@ struct KeysServer(ClusterHandle);
 
 impl Serve for KeysServer {
     fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
-        self.0.services.keyspace.serve_keys(request)
+        let keyspace = &self.0.services.keyspace;
+        let Some(Request::CountKeys(db)) = Request::decode(request) else {
+            return keyspace.serve_keys(request);
+        };
+        ServerAnswer::Later(Box::pin(std::future::ready(keyspace.answer_count(db).encode())))
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -76,6 +80,7 @@ impl World {
                 let header = shard.header_mut(slot);
                 let copy = if place == nth(slot) { SlotCopy::PRIMARY } else { SlotCopy::IN_SYNC };
                 header.copy = copy;
+                member.roles.reports().changed();
             }
         }
     }
@@ -225,14 +230,14 @@ async fn polled<T>(work: impl Future<Output = T>) -> (T, usize) {
 #[tokio::test(start_paused = true)]
 async fn scanning_and_matching_yield_to_other_tasks() {
     let world = World::new((0..4_000).map(|number| format!("{{tag}}:{number}")));
-    let member = world.members_of(slot_of(b"tag"))[0];
+    let primary = world.members_of(slot_of(b"tag"))[0].context.options.me;
+    let cache = &world.caches[usize::try_from(primary.0).unwrap()];
     let names = Some(KeyNameFilter { visit_limit: u32::MAX, pattern: Raw(b"none*"), kind: None });
     let db = Db::default();
     let slots = SlotSet::full();
     let begun = BTreeMap::new();
     let request = KeysRequest { db, slots, resume_at: begun, failover: false, names };
-    let (page, polls) =
-        polled(keys_page(&member.context.store, &member.context.clock, &request)).await;
+    let (page, polls) = polled(cache.services.keyspace.keys_page(&request)).await;
     assert!(page.count == 4_000 && page.names.is_empty() && page.next.is_none());
     assert!((4..=10).contains(&polls), "{polls}");
 

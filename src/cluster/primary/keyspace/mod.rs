@@ -3,12 +3,13 @@
 //! It stamps versions, reserves memory, and records writes for replication. An edit reports how
 //! much memory it needs. If that is not available and the operation has written nothing yet, the
 //! operation runs again after eviction, provided that `may_repeat` is set. The submodule `change`
-//! edits collections, and `event` names the keyspace events.
+//! edits collections, `rename` moves values, and `event` names the keyspace events.
 
 pub(in crate::cluster) mod change;
 mod event;
 mod provisional;
 mod receipt;
+mod rename;
 
 use std::borrow::Cow;
 
@@ -731,6 +732,10 @@ impl Keyspace for SlotKeyspace<'_> {
             self.notify(if expires_at.is_some() { Event::Expire } else { Event::Persist }, name);
         }
         Ok(is_live)
+    }
+
+    fn rename(&mut self, old: &[u8], db: Db, new: &[u8]) -> bool {
+        self.move_value(old, db, new)
     }
 
     fn remove(&mut self, name: &[u8]) -> Result<bool, CommandError> {

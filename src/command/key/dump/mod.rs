@@ -13,14 +13,15 @@ mod level_one;
 #[cfg(test)]
 mod tests;
 
+use crate::collections::HashMut;
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::key::transfer::store;
 use crate::command::memory_keyspace::OwnedEntry;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
-use crate::types::WallMillis;
 use crate::types::level::Feature;
+use crate::types::{Kind, WallMillis};
 
 const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name already exists.");
 
@@ -123,10 +124,17 @@ pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
     let seed = call.keyspace.seed();
     let now = call.keyspace.now();
     let expires_at = options.expiry(ttl, now)?;
-    let owned = match level_one::decode(payload, seed, now) {
+    let mut owned = match level_one::decode(payload, seed, now) {
         Some(owned) => owned,
         None => decode::decode(payload, seed, now, call.keyspace.max_value_size())?,
     };
+    if owned.kind == Some(Kind::Hash) {
+        let may_index = Feature::ExpiryIndex.is_at(call.keyspace.cluster_level());
+        let mut hash = HashMut::new(&mut owned.blocks, seed, now).indexing(may_index);
+        if hash.view().is_timed() {
+            hash.create_index();
+        }
+    }
     // The decoded value is empty if it is a hash whose fields have all expired.
     if expires_at.is_none_or(|at| at > now) && !owned.is_empty() {
         store(call.keyspace, key, &OwnedEntry { expires_at, ..owned })?;

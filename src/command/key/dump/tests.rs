@@ -119,7 +119,7 @@ fn a_payload_of_level_one_converts_to_the_same_value() {
 #[test]
 fn a_payload_of_level_one_with_a_nan_score_is_refused() {
     let with_score = |score: f64| {
-        let mut body = vec![1, crate::types::Kind::Sorted.number()];
+        let mut body = vec![1, Kind::Sorted.number()];
         crate::types::put_block(&mut body, b"a");
         crate::types::put_block(&mut body, &score.to_le_bytes());
         let sum = xxhash_rust::xxh3::xxh3_64(&body);

@@ -126,6 +126,12 @@ fn operations() -> Vec<ReplicationOp<'static>> {
         ReplicationOp::Dismissed,
         ReplicationOp::Receipt(Receipt { id: WRITE, reply: b":1\r\n" }),
         ReplicationOp::Cancelled(WRITE.call),
+        ReplicationOp::Renamed(crate::types::RenameRef {
+            from: b"\x03old",
+            base: Version { term: 1, ..change.base },
+            key: b"\x04new",
+            version: VERSION,
+        }),
     ]
 }
 

@@ -93,6 +93,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         }))),
         Request::Keys(keys(None)),
         Request::DeleteKeys(keys(None)),
+        Request::CountKeys(db(3)),
         Request::Flush { db: Some(db(7)), slots: slots(20) },
         Request::Flush { db: None, slots: SlotSet::full() },
         Request::Explain { slot: slot(304), key: Raw(b"\x02key") },
@@ -317,6 +318,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Unconfirmed,
         Response::Keys(page(Some((slot(364), 365)))),
         Response::Keys(page(None)),
+        Response::KeyCount { keys: 366, slots: u64::MAX - 3 },
         Response::Flushed(slots(80)),
         Response::Explained(CopyOfKey {
             present: true,

@@ -97,6 +97,7 @@ fn the_ledger_keeps_its_bytes() {
         Change::Announce,
         Change::FieldsExpired,
         Change::Writer(Some(418)),
+        Change::Rename { from: Raw(b"\x03old") },
     ];
     let pinned =
         changes.map(|it| golden.check(&names.next(&it), &postcard::to_stdvec(&it).unwrap()));
@@ -104,7 +105,7 @@ fn the_ledger_keeps_its_bytes() {
 
     // The pinned bytes of `Writes` must not change, and contain only the `Change` variants up to
     // `Remove`. So leave out the later ones.
-    let [changes @ .., _, _, _] = changes;
+    let [changes @ .., _, _, _, _] = changes;
     let effects = changes.map(|change| Effect { key: 0, command: 414, change });
     let mut encoded = vec![];
     for effect in &effects {

@@ -1,0 +1,87 @@
+//! Values that get another key in their slot.
+
+use crate::types::{Db, Key, Version};
+
+use super::table::{MOVES, lines};
+use super::*;
+
+impl Cluster {
+    /// Runs commands in one script on the first slot.
+    async fn run_script(&self, commands: &str) -> (Bytes, Cost) {
+        let call = |line| format!("redis.call('{}')", self.words(line, Way::Direct).join("','"));
+        let calls: Vec<_> = lines(commands).map(call).collect();
+        let script = format!("return {{{}}}", calls.join(","));
+        self.measure(&["eval", &script, "1", &self.tags[0]].map(str::to_owned)).await
+    }
+
+    fn assert_equal_copies(&self) {
+        let slot = slot_of(self.tags[0].as_bytes());
+        let [primary, replica] = [1, 2].map(|node| {
+            let mut records = Vec::new();
+            let shard = self.nodes[node].shared.context.store.lock(slot);
+            shard.scan(slot, 0, 99, &mut |_, entry| records.push(entry.record().to_record()));
+            (shard.header(slot).digest(), records)
+        });
+        assert!(primary == replica);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_value_moves_without_being_read_or_sent() {
+    for is_script in [false, true] {
+        let cluster = Cluster::at_level(4);
+        cluster.fill(SMALL).await;
+        cluster.prepare("hexpire $hash 9999 fields 1 #1").await;
+        for line in lines(MOVES) {
+            let (reply, cost) = if is_script {
+                cluster.run_script(line).await
+            } else {
+                cluster.run(line, Way::Direct).await
+            };
+            assert!(reply.ends_with(b"+OK\r\n") || reply.ends_with(b":1\r\n"), "{line}: {reply:?}");
+            assert!(cost.bytes < 600 && cost.blocks < 99, "{line}: {cost:?}");
+            cluster.assert_equal_copies();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_continues_with_the_renamed_value() {
+    let commands = "
+        append $string x; rename $string $a; append $a y; getrange $a -3 -1; rename $a $b
+        bitcount $b; set $a old; rename $b $a; strlen $a; exists $string $b
+        pexpireat $list 9999999999000; lpop $list; rename $list $set; rpush $set z; llen $set
+        lindex $set 300; pexpiretime $set; rpush $list new; renamenx $list $set; rename $list $c
+        rename $hash $list; hget $list #300; move $list 1; exists $list; rename $zset $d; del $d";
+    for level in [3, 4] {
+        let [direct, scripted] = [(); 2].map(|()| Cluster::at_level(level));
+        direct.fill(SMALL).await;
+        scripted.fill(SMALL).await;
+        let mut expected = format!("*{}\r\n", lines(commands).count()).into_bytes();
+        for line in lines(commands) {
+            expected.extend(direct.run(line, Way::Direct).await.0);
+        }
+        assert_eq!(scripted.run_script(commands).await.0, expected);
+        for line in ["get $a", "lrange $set 0 -1", "lrange $c 0 -1", "exists $b $d $list $hash"] {
+            assert!(
+                direct.run(line, Way::Direct).await.0 == scripted.run(line, Way::Direct).await.0
+            );
+        }
+        direct.assert_equal_copies();
+        scripted.assert_equal_copies();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_without_the_value_has_all_of_it_before_the_reply() {
+    let cluster = Cluster::at_level(4);
+    cluster.fill(SMALL).await;
+    for name in ["string", "list"] {
+        let key = Key::new(Db::default(), format!("{}{name}", cluster.tags[0]).as_bytes());
+        let slot = slot_of(key.name());
+        let store = &cluster.nodes[2].shared.context.store;
+        assert!(store.lock(slot).remove(slot, key.stored(), Version::MAX));
+        assert_eq!(cluster.run(&format!("rename ${name} $set"), Way::Direct).await.0, "+OK\r\n");
+        cluster.assert_equal_copies();
+    }
+}

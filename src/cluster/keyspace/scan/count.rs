@@ -1,0 +1,66 @@
+//! Counts the keys of the cluster without naming a slot.
+//!
+//! Each node counts the keys of its primary slots, and adds up a hash of each such slot. The sum
+//! over all nodes shows whether every slot was counted exactly once. During a handover or a
+//! failover it may not be, and the coordinator then asks for the slots by name.
+
+use std::sync::Arc;
+
+use crate::cluster::call::plan::Port;
+use crate::cluster::keyspace::KeyspaceCommands;
+use crate::peer::wire::message::{Request, Response};
+use crate::store::KeyCount;
+use crate::types::level::Feature;
+use crate::types::{Db, SlotSet};
+
+use super::KeyScan;
+
+impl KeyspaceCommands {
+    /// Returns the number of keys in a database.
+    pub(super) async fn size(self: &Arc<Self>, db: Db, port: Port) -> Result<u64, String> {
+        if port == Port::Cluster {
+            return Ok(self.own_count(db).keys);
+        }
+        match self.add_up_counts(db).await {
+            Some(total) => Ok(total),
+            None => KeyScan::new(self, db, port, SlotSet::full()).count().await,
+        }
+    }
+
+    /// Answers a peer's `CountKeys`.
+    pub(in crate::cluster) fn answer_count(&self, db: Db) -> Response<'static> {
+        let KeyCount { keys, slots } = self.own_count(db);
+        Response::KeyCount { keys, slots }
+    }
+
+    fn own_count(&self, db: Db) -> KeyCount {
+        self.context.store.count_primary_keys(db, self.roles.reports().revision())
+    }
+
+    /// Returns the sum of the ring members' counts, if they cover each slot once.
+    async fn add_up_counts(&self, db: Db) -> Option<u64> {
+        let mut count = self.own_count(db);
+        let view = self.context.view();
+        if count.total().is_some() || !Feature::KeyCounts.is_at(view.table.level.current) {
+            return count.total();
+        }
+        let request = Request::CountKeys(db).encode();
+        let budget = self.context.options.call_timeout;
+        let members = view.placement.members().iter().map(|member| member.node);
+        let asked =
+            members.filter(|node| *node != view.me && self.links.is_answering(&view, *node));
+        let calls: Vec<_> = asked
+            .map(|node| (node, self.calls.peers.call(node, request.clone(), budget)))
+            .collect();
+        for (node, call) in calls {
+            let answer = call.await;
+            self.roles.note_answer(node, &answer);
+            if let Ok(Some(Response::KeyCount { keys, slots })) =
+                answer.as_deref().map(Response::decode)
+            {
+                count.add(KeyCount { keys, slots });
+            }
+        }
+        count.total()
+    }
+}
