@@ -35,11 +35,8 @@ pub(super) fn count_expired(blocks: BlocksRef<'_>, now: WallMillis) -> usize {
 pub(super) fn build(blocks: &mut dyn BlocksMut, mut times: Vec<u64>) {
     times.push(0);
     times.sort_unstable();
-    let mut index = Leaves { blocks, shape: SHAPE };
-    for (leaf, times) in times.chunks(SHAPE.leaf_items()).enumerate() {
-        let items: Vec<u8> = times.iter().copied().flat_map(encoded).collect();
-        index.add_leaf(leaf, &items, times.len(), 0);
-    }
+    let items: Vec<u8> = times.into_iter().flat_map(encoded).collect();
+    Leaves { blocks, shape: SHAPE }.fill_leaves(&items);
 }
 
 /// Replaces the expiry of a field. The time 0 stands for no expiry.

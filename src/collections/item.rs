@@ -175,16 +175,21 @@ impl Layout {
     /// Encodes an item.
     pub(super) fn item(self, name: &[u8], payload: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(name.len() + payload.len() + 10);
+        self.put(&mut out, name, payload);
+        out
+    }
+
+    /// Appends an encoded item.
+    pub(super) fn put(self, out: &mut Vec<u8>, name: &[u8], payload: &[u8]) {
         if self == Self::Ranked {
             out.extend_from_slice(payload);
         }
-        put_text(&mut out, name);
+        put_text(out, name);
         match self {
             Self::Text | Self::Ranked => {}
-            Self::Pair => put_text(&mut out, payload),
+            Self::Pair => put_text(out, payload),
             Self::Scored => out.extend_from_slice(payload),
         }
-        out
     }
 }
 

@@ -32,6 +32,14 @@ struct Halves {
     key: u64,
 }
 
+/// Returns the lowest hash of a leaf, given the gap between its hashes and those of the previous
+/// leaf. Clients see the borders as scan cursors, and should learn as little as possible about the
+/// hashes. So a border keeps only the leading bits that separate the leaves.
+const fn border_between(gap: std::ops::Range<u64>) -> u64 {
+    let shift = (gap.start ^ gap.end).ilog2();
+    gap.end >> shift << shift
+}
+
 impl Leaves<'_> {
     #[inline]
     pub(super) fn view(&self) -> Sequence<'_> {
@@ -175,7 +183,7 @@ impl Leaves<'_> {
     }
 
     /// Inserts a new leaf before the one at `index`.
-    pub(super) fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
+    fn add_leaf(&mut self, index: usize, items: &[u8], count: usize, key: u64) {
         let block = self.allocate_block();
         self.splice(block, 0, 0, items);
         let tables = self.shape.tables;
@@ -281,12 +289,8 @@ impl Leaves<'_> {
         });
         let highest = keys.last().map(|(key, _)| *key).filter(|key| *key > lowest);
         let border = border.or(highest)?;
-        // Clients see the borders between leaves as scan cursors, and should learn as little as
-        // possible about the hashes. So keep only the leading bits of the border that are needed to
-        // separate the halves, and clear the others.
         let below = keys.iter().rev().find(|(key, _)| *key < border)?.0;
-        let shift = (below ^ border).ilog2();
-        let border = border >> shift << shift;
+        let border = border_between(below..border);
         let mut low = Vec::new();
         let mut high = Vec::new();
         let mut at = 0;
@@ -352,6 +356,50 @@ impl Leaves<'_> {
         self.add_leaf(0, items, count, 0);
         self.add_to_total(isize::try_from(count).unwrap_or(isize::MAX));
         self.split(0);
+    }
+
+    /// Stores encoded items, whose names differ, in an empty collection.
+    pub(super) fn fill(&mut self, items: &[u8]) {
+        if items.len() < SMALL_MAX {
+            return self.change(0, 0, 0, items);
+        }
+        self.outgrow();
+        self.fill_leaves(items);
+    }
+
+    /// Stores encoded items in a sequence of a large collection that has no leaf yet. Unlike
+    /// [`Leaves::spread`], it visits each item only once.
+    pub(super) fn fill_leaves(&mut self, mut items: &[u8]) {
+        let shape = self.shape;
+        let mut keyed = Vec::new();
+        while let Some(item) = shape.layout.first(items) {
+            let (bytes, rest) = items.split_at(item.len);
+            keyed.push((shape.key_of(item.name), bytes));
+            items = rest;
+        }
+        if shape.is_hashed() {
+            keyed.sort_unstable();
+        }
+        let mut leaf = Vec::with_capacity(LEAF_MAX);
+        let mut leaves = 0;
+        let mut count = 0;
+        let mut border = 0;
+        let mut last = 0;
+        for &(key, bytes) in &keyed {
+            let is_full = count >= shape.leaf_items() || leaf.len() + bytes.len() > LEAF_MAX;
+            if is_full && count > 0 && (key > last || !shape.is_hashed()) {
+                self.add_leaf(leaves, &leaf, count, border);
+                leaf.clear();
+                leaves += 1;
+                count = 0;
+                border = if key > last { border_between(last..key) } else { 0 };
+            }
+            leaf.extend_from_slice(bytes);
+            count += 1;
+            last = key;
+        }
+        self.add_leaf(leaves, &leaf, count, border);
+        self.set_total(keyed.len());
     }
 
     /// Marks a small collection as large and empty, and returns its former items.

@@ -74,6 +74,13 @@ impl<'b> SetMut<'b> {
         is_new
     }
 
+    /// Stores distinct members in an empty set, faster than one by one.
+    pub(crate) fn fill<'m>(&mut self, members: impl Iterator<Item = &'m [u8]>) {
+        let mut items = Vec::new();
+        members.for_each(|member| Layout::Text.put(&mut items, member, &[]));
+        self.0.fill(&items);
+    }
+
     /// Removes a member. Returns `false` if it is absent.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let was_there = self.0.take(member);

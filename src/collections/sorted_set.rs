@@ -71,6 +71,13 @@ fn scored(item: Item<'_>) -> (&[u8], f64) {
     (item.name, score::from_bytes(item.payload))
 }
 
+/// Encodes items of the sequence by score for the index by name.
+fn as_scored(ranked: &[u8]) -> Vec<u8> {
+    let mut items = Vec::with_capacity(ranked.len());
+    Layout::Ranked.items(ranked).for_each(|it| Layout::Scored.put(&mut items, it.name, it.payload));
+    items
+}
+
 impl<'a> SortedRef<'a> {
     /// Interprets `blocks` as a sorted set. `seed` is the cluster's hash seed.
     pub const fn new(blocks: BlocksRef<'a>, seed: u64) -> Self {
@@ -224,11 +231,23 @@ impl<'b> SortedMut<'b> {
 
     fn outgrow(&mut self) {
         let items = self.by_score().outgrow();
-        let named = Layout::Ranked.items(&items);
-        let named: Vec<u8> =
-            named.flat_map(|item| Layout::Scored.item(item.name, item.payload)).collect();
         self.by_score().spread(&items);
-        self.by_name().spread(&named);
+        self.by_name().spread(&as_scored(&items));
+    }
+
+    /// Stores distinct members in an empty sorted set, faster than one by one.
+    pub(crate) fn fill<'m>(&mut self, members: impl Iterator<Item = (&'m [u8], f64)>) {
+        let ranked = |(member, score)| (u64::from_be_bytes(score::to_bytes(score)), member);
+        let mut members: Vec<(u64, &[u8])> = members.map(ranked).collect();
+        members.sort_unstable();
+        let mut items = Vec::new();
+        for (score, member) in members {
+            Layout::Ranked.put(&mut items, member, &score.to_be_bytes());
+        }
+        self.by_score().fill(&items);
+        if !self.view().by_score().is_small() {
+            self.by_name().fill_leaves(&as_scored(&items));
+        }
     }
 
     /// Removes `count` members starting at a position.

@@ -210,6 +210,28 @@ proptest! {
     }
 
     #[test]
+    fn a_filled_collection_has_valid_leaves(
+        scores in proptest::collection::btree_map(0u32..5_000, -9i8..9, 1..900),
+        count in prop_oneof![1..90usize, Just(900)],
+    ) {
+        let members: Vec<_> =
+            scores.iter().take(count).map(|(it, score)| (text(*it), f64::from(*score))).collect();
+        let [mut set, mut sorted, mut expected] = [(); 3].map(|()| ReplicatedBlocks::default());
+        SetMut::new(&mut set, SEED).fill(members.iter().map(|(name, _)| &name[..]));
+        SortedMut::new(&mut sorted, SEED).fill(members.iter().map(|(name, it)| (&name[..], *it)));
+        set.check(&[hashed(Layout::Text, 1)]);
+        sorted.check(&[placed(Layout::Ranked), hashed(Layout::Scored, 4)]);
+        let set = SetRef::new(set.view(), SEED);
+        let sorted = SortedRef::new(sorted.view(), SEED);
+        for (name, score) in &members {
+            SortedMut::new(&mut expected, SEED).put(name, *score);
+            prop_assert!(set.has(name) && sorted.score(name) == Some(*score));
+        }
+        prop_assert_eq!(set.len(), members.len());
+        prop_assert!(sorted.from(0).eq(SortedRef::new(expected.view(), SEED).from(0)));
+    }
+
+    #[test]
     fn a_list_behaves_like_a_vector(
         steps in proptest::collection::vec((0u8..10, any::<u32>(), 0u32..2_000), 1..2_500),
     ) {

@@ -2,6 +2,9 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use hashbrown::HashTable;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::collections::SetMut;
 use crate::command::call::{Args, Call, CommandResult};
 use crate::command::error::CommandError;
@@ -164,15 +167,7 @@ fn combined(
     let owned =
         |set: crate::collections::SetRef<'_>| set.iter().map(<[u8]>::to_vec).collect::<Vec<_>>();
     if operation == SetOperation::Union {
-        let mut all = OwnBlocks::default();
-        for key in keys {
-            let members = owned(call.keyspace.members(key)?);
-            let mut set = SetMut::new(&mut all, call.keyspace.seed());
-            for member in members {
-                set.add(&member);
-            }
-        }
-        return Ok(owned(crate::collections::SetRef::new(all.view(), call.keyspace.seed())));
+        return union(call, keys);
     }
     // An intersection starts from the smallest set, which bounds the size of the result.
     let shortest = (0..keys.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);
@@ -189,6 +184,25 @@ fn combined(
         }
     }
     Ok(left)
+}
+
+/// Returns the members of several sets, in the order of their first occurrence.
+fn union(call: &mut Call<'_, '_>, keys: Args<'_>) -> Result<Vec<Vec<u8>>, CommandError> {
+    let seed = call.keyspace.seed();
+    let mut all: Vec<Vec<u8>> = Vec::new();
+    // The hash of each member, and its position in `all`.
+    let mut known = HashTable::<(u64, usize)>::new();
+    for key in keys {
+        for member in call.keyspace.members(key)?.iter() {
+            let hash = xxh3_64_with_seed(member, seed);
+            let is_same = |(_, at): &(u64, usize)| all.get(*at).is_some_and(|it| it == member);
+            if known.find(hash, is_same).is_none() {
+                known.insert_unique(hash, (hash, all.len()), |(hash, _)| *hash);
+                all.push(member.to_vec());
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Runs `SINTER`, `SUNION` and `SDIFF`.
@@ -212,10 +226,7 @@ pub(super) fn combine_store(call: &mut Call<'_, '_>) -> CommandResult {
         }
     } else {
         let mut blocks = OwnBlocks::default();
-        let mut set = SetMut::new(&mut blocks, call.keyspace.seed());
-        for member in &members {
-            set.add(member);
-        }
+        SetMut::new(&mut blocks, call.keyspace.seed()).fill(members.iter().map(Vec::as_slice));
         call.keyspace.put(target, (Kind::Set, blocks.view()), None)?;
     }
     call.reply.count(members.len());

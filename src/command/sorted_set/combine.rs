@@ -153,7 +153,7 @@ impl<'a> Operand<'a> {
     }
 
     /// Copies all members, with their scores passed through `weighted`.
-    fn scores(self, weighted: impl Fn(f64) -> f64) -> BTreeMap<Vec<u8>, f64> {
+    fn scores<C: FromIterator<(Vec<u8>, f64)>>(self, weighted: impl Fn(f64) -> f64) -> C {
         match self {
             Self::Sorted(set) => {
                 set.from(0).map(|(member, score)| (member.to_vec(), weighted(score))).collect()
@@ -205,9 +205,9 @@ fn combined(
                 true
             }),
             SetOperation::Union => {
-                for (member, score) in operand.scores(weighted) {
-                    let joined = all.get(&member).map_or(score, |old| aggregate.join(*old, score));
-                    all.insert(member, joined);
+                for (member, score) in operand.scores::<Vec<_>>(weighted) {
+                    let join = |old: &mut f64| *old = aggregate.join(*old, score);
+                    all.entry(member).and_modify(join).or_insert(score);
                 }
             }
         }

@@ -163,9 +163,7 @@ pub(in crate::command) fn store<'m>(
 ) -> Result<usize, CommandError> {
     let mut blocks = OwnBlocks::default();
     let mut sorted = SortedMut::new(&mut blocks, call.keyspace.seed());
-    for (member, score) in members {
-        sorted.put(member, score);
-    }
+    sorted.fill(members);
     let count = sorted.view().len();
     if count > 0 {
         call.keyspace.put(target, (Kind::Sorted, blocks.view()), None)?;
