@@ -91,6 +91,23 @@ fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {
     [a & 63, (a >> 6 | b << 2) & 63, (b >> 4 | c << 4) & 63, c >> 2]
 }
 
+/// Like [`unpack`], for eight registers.
+fn unpack_eight([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
+    let bits = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let bits = bits & 0x00ff_ffff | bits << 8 & 0x00ff_ffff_0000_0000;
+    let bits = bits & 0x0000_0fff_0000_0fff | bits << 4 & 0x0fff_0000_0fff_0000;
+    (bits & 0x003f_003f_003f_003f | bits << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+}
+
+/// Reverses [`unpack_eight`].
+fn pack_eight(ranks: [u8; 8]) -> [u8; 6] {
+    let bits = u64::from_le_bytes(ranks);
+    let bits = bits & 0x003f_003f_003f_003f | bits >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
+    let bits = bits & 0x0000_0fff_0000_0fff | bits >> 4 & 0x00ff_f000_00ff_f000;
+    let [packed @ .., _, _] = (bits & 0x00ff_ffff | bits >> 8 & 0xffff_ff00_0000).to_le_bytes();
+    packed
+}
+
 /// Calls `visit` with the rank and the length of each run of sparse registers.
 fn visit_runs(mut body: &[u8], mut visit: impl FnMut(u8, usize)) -> Result<(), CommandError> {
     let mut left = REGISTERS;
@@ -119,7 +136,10 @@ impl Registers {
         let mut all = Vec::with_capacity(REGISTERS);
         match Encoding::of(value)? {
             Encoding::Dense(body) => {
-                all.extend(body.as_chunks().0.iter().flat_map(|it| unpack(*it)));
+                all.resize(REGISTERS, 0);
+                for (ranks, packed) in all.as_chunks_mut().0.iter_mut().zip(body.as_chunks().0) {
+                    *ranks = unpack_eight(*packed);
+                }
             }
             Encoding::Sparse(body) => {
                 visit_runs(body, |rank, length| all.extend(repeat_n(rank, length)))?;
@@ -146,6 +166,11 @@ impl Registers {
 
     /// Returns the sparse encoding, or `None` if the registers exceed its limits.
     fn runs(&self) -> Option<Vec<u8>> {
+        // Each run takes at least a byte, and counting them is much faster than encoding them.
+        let changes = self.0.iter().zip(self.0.get(1..)?).map(|(one, next)| u16::from(one != next));
+        if usize::from(changes.fold(0, u16::wrapping_add)) > SPARSE_MAX {
+            return None;
+        }
         let mut out = Vec::new();
         let mut rest = &*self.0;
         while let Some(&value) = rest.first() {
@@ -188,9 +213,10 @@ impl Registers {
             out.extend(runs);
             return out;
         }
-        for group in self.0.as_chunks::<4>().0 {
-            let bits = group.iter().rev().fold(0, |bits, value| bits << 6 | u32::from(*value));
-            out.extend(bits.to_le_bytes().iter().take(3));
+        out.resize(DENSE, 0);
+        let body = out.get_mut(HEADER_LEN..).unwrap_or_default();
+        for (packed, ranks) in body.as_chunks_mut().0.iter_mut().zip(self.0.as_chunks().0) {
+            *packed = pack_eight(*ranks);
         }
         out
     }
@@ -230,7 +256,6 @@ impl Histogram {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "there are 16,384 registers")]
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
     fn estimate(&self) -> u64 {
         let all = REGISTERS as f64;
         let max_rank = RANK_BITS as usize;
@@ -239,9 +264,60 @@ impl Histogram {
         for rank in (1..=max_rank).rev() {
             sum = (sum + of(rank)) * 0.5;
         }
-        sum += all * sigma(of(0) / all);
-        (ALPHA * all * all / sum).round() as u64
+        estimate_from(sum, of(0))
     }
+}
+
+/// Returns the estimate, given the sum of 2^-rank over the used registers, and the number of the
+/// others.
+#[expect(clippy::cast_precision_loss, reason = "there are 16,384 registers")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is a count")]
+fn estimate_from(sum: f64, unused: f64) -> u64 {
+    let all = REGISTERS as f64;
+    (ALPHA * all * all / (sum + all * sigma(unused / all))).round() as u64
+}
+
+/// The highest rank that [`PAIR_WEIGHTS`] covers. Only one element in four billion exceeds it.
+const WEIGHED_RANK_MAX: usize = 32;
+/// The weight of an unused register, above any sum of the weights of used ones.
+const UNUSED_WEIGHT: u64 = 1 << 46;
+/// A bit in the weight of a pair with a higher rank.
+const UNWEIGHED: u64 = 1 << 63;
+
+/// The weight of each pair of dense registers. A used register weighs 2^(32 - rank).
+#[expect(clippy::indexing_slicing, clippy::arithmetic_side_effects, reason = "it is a constant")]
+static PAIR_WEIGHTS: [u64; 1 << 12] = {
+    const fn weight(rank: usize) -> u64 {
+        if rank == 0 { UNUSED_WEIGHT } else { 1 << (WEIGHED_RANK_MAX - rank) }
+    }
+    let mut weights = [UNWEIGHED; 1 << 12];
+    let mut pair = 0;
+    while pair < weights.len() {
+        if pair % 64 <= WEIGHED_RANK_MAX && pair / 64 <= WEIGHED_RANK_MAX {
+            weights[pair] = weight(pair % 64) + weight(pair / 64);
+        }
+        pair += 1;
+    }
+    weights
+};
+
+/// Returns the same estimate as a [`Histogram`], from a sum of weights. Returns `None` for a sparse
+/// value, or if a rank is too high.
+#[expect(clippy::cast_precision_loss, reason = "both numbers have at most 46 bits")]
+fn estimate_by_weights(value: &[u8]) -> Option<u64> {
+    let Ok(Encoding::Dense(body)) = Encoding::of(value) else { return None };
+    let mut total = 0_u64;
+    let mut flags = 0;
+    for &[a, b, c] in body.as_chunks().0 {
+        let [a, b, c] = [a, b, c].map(usize::from);
+        for pair in [a | (b & 15) << 8, b >> 4 | c << 4] {
+            let weight = *PAIR_WEIGHTS.get(pair)?;
+            total = total.wrapping_add(weight);
+            flags |= weight;
+        }
+    }
+    let sum = (total % UNUSED_WEIGHT) as f64 / (1_u64 << WEIGHED_RANK_MAX) as f64;
+    (flags & UNWEIGHED == 0).then(|| estimate_from(sum, (total / UNUSED_WEIGHT) as f64))
 }
 
 fn tau(mut x: f64) -> f64 {
@@ -353,7 +429,10 @@ pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     refuse_repeats(keys)?;
     let estimate = if let [key] = keys {
         match call.keyspace.string(key)? {
-            Some(string) => Histogram::read(string.value)?.estimate(),
+            Some(string) => match estimate_by_weights(string.value) {
+                Some(estimate) => estimate,
+                None => Histogram::read(string.value)?.estimate(),
+            },
             None => 0,
         }
     } else {
@@ -382,4 +461,23 @@ pub(in crate::command) fn merge(call: &mut Call<'_, '_>) -> CommandResult {
     call.keyspace.set(target, &all.value(), expires_at);
     call.reply.ok();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dense_registers_round_trip_and_weigh_as_their_histogram() {
+        for ranks in [2, 9, 33, 52] {
+            let rank = |index: usize| hash(&index.to_le_bytes()).to_le_bytes()[0] % ranks;
+            let registers = Registers((0..REGISTERS).map(rank).collect());
+            let value = registers.value();
+            let Ok(Encoding::Dense(body)) = Encoding::of(&value) else { panic!("it is sparse") };
+            assert!(body.as_chunks().0.iter().flat_map(|it| unpack(*it)).eq(registers.0.clone()));
+            assert_eq!(Registers::read(&value).unwrap().0, registers.0);
+            let expected = Histogram::read(&value).unwrap().estimate();
+            assert_eq!(estimate_by_weights(&value), (ranks <= 33).then_some(expected));
+        }
+    }
 }
