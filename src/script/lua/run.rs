@@ -80,6 +80,8 @@ impl Vm<'_> {
                 Op::Add(operands) => self.compute(site, operands, Add, f64::add)?,
                 Op::Subtract(operands) => self.compute(site, operands, Subtract, f64::sub)?,
                 Op::Multiply(operands) => self.compute(site, operands, Multiply, f64::mul)?,
+                Op::Divide(operands) => self.compute(site, operands, Divide, f64::div)?,
+                Op::Modulo(operands) => self.compute(site, operands, Modulo, modulo)?,
                 Op::Jump(by) => next = self.take_jump(next, by)?,
                 Op::JumpIf(from, when, by) => {
                     if self.at(base + usize::from(from)).is_true() == when {
@@ -176,8 +178,8 @@ impl Vm<'_> {
         let step = *step;
         let continues = if step > 0.0 { number <= limit } else { limit <= number };
         if continues {
-            self.put(at, Value::Number(number));
-            self.put(at + 3, Value::Number(number));
+            self.put_number(at, number);
+            self.put_number(at + 3, number);
         }
         continues
     }
@@ -277,17 +279,27 @@ impl Vm<'_> {
         let Site { code, base, next } = site;
         let BinaryOperands { to, left, right } = operands;
         let stack = &self.calls.stack;
-        let value = match (read(stack, code, base, left), read(stack, code, base, right)) {
-            (Value::Number(one), Value::Number(other)) => Value::Number(result(*one, *other)),
+        let to = base + usize::from(to);
+        match (read(stack, code, base, left), read(stack, code, base, right)) {
+            (Value::Number(one), Value::Number(other)) => self.put_number(to, result(*one, *other)),
             (one, other) => {
                 let one = one.clone();
                 let other = other.clone();
                 self.save_position(next);
-                self.arithmetic(event, &one, &other)?
+                let value = self.arithmetic(event, &one, &other)?;
+                self.put(to, value);
             }
-        };
-        self.put(base + usize::from(to), value);
+        }
         Ok(())
+    }
+
+    /// Like `put`. A register that holds a number has nothing to drop, and keeps its type.
+    #[inline]
+    fn put_number(&mut self, place: usize, number: f64) {
+        match self.calls.stack.get_mut(place) {
+            Some(Value::Number(there)) => *there = number,
+            _ => self.put(place, Value::Number(number)),
+        }
     }
 
     /// Returns the value of a global variable.
@@ -388,8 +400,6 @@ impl Vm<'_> {
         let site = Site { code: &function.code, base, next };
         let register = |number: Register| base + usize::from(number);
         match op {
-            Op::Divide(operands) => self.compute(site, operands, Divide, f64::div)?,
-            Op::Modulo(operands) => self.compute(site, operands, Modulo, modulo)?,
             Op::Power(operands) => self.compute(site, operands, Power, f64::powf)?,
             Op::GetCaptured(to, number) => {
                 let value = function.captured.get(usize::from(number)).map(|it| it.get());
@@ -533,6 +543,10 @@ fn with_upvalue(value: &Value, access: impl FnOnce(&Upvalue) -> Value) -> Value 
 }
 
 /// Returns the remainder of a floored division.
+#[expect(clippy::cast_possible_truncation, clippy::cast_precision_loss, reason = "it is in range")]
 pub(super) fn modulo(one: f64, other: f64) -> f64 {
-    one - (one / other).floor() * other
+    let quotient = one / other;
+    // On most targets `floor` is a call, and truncation an instruction.
+    let is_truncated = quotient > 0.0 && quotient < 1e15;
+    one - if is_truncated { quotient as i64 as f64 } else { quotient.floor() } * other
 }
