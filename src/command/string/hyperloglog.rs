@@ -92,8 +92,10 @@ fn unpack([a, b, c]: [u8; 3]) -> [u8; 4] {
 }
 
 /// Like [`unpack`], for eight registers.
-fn unpack_eight([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
-    let bits = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+fn unpack_eight(packed: [u8; 6]) -> [u8; 8] {
+    let mut bytes = [0; 8];
+    bytes[..6].copy_from_slice(&packed);
+    let bits = u64::from_le_bytes(bytes);
     let bits = bits & 0x00ff_ffff | bits << 8 & 0x00ff_ffff_0000_0000;
     let bits = bits & 0x0000_0fff_0000_0fff | bits << 4 & 0x0fff_0000_0fff_0000;
     (bits & 0x003f_003f_003f_003f | bits << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
@@ -285,7 +287,7 @@ const UNUSED_WEIGHT: u64 = 1 << 46;
 const UNWEIGHED: u64 = 1 << 63;
 
 /// The weight of each pair of dense registers. A used register weighs 2^(32 - rank).
-#[expect(clippy::indexing_slicing, clippy::arithmetic_side_effects, reason = "it is a constant")]
+#[expect(clippy::indexing_slicing, reason = "it is a constant")]
 static PAIR_WEIGHTS: [u64; 1 << 12] = {
     const fn weight(rank: usize) -> u64 {
         if rank == 0 { UNUSED_WEIGHT } else { 1 << (WEIGHED_RANK_MAX - rank) }
@@ -470,7 +472,7 @@ mod tests {
     #[test]
     fn dense_registers_round_trip_and_weigh_as_their_histogram() {
         for ranks in [2, 9, 33, 52] {
-            let rank = |index: usize| hash(&index.to_le_bytes()).to_le_bytes()[0] % ranks;
+            let rank = |index: usize| hash(&index.to_le_bytes()).to_le_bytes()[0].rem_euclid(ranks);
             let registers = Registers((0..REGISTERS).map(rank).collect());
             let value = registers.value();
             let Ok(Encoding::Dense(body)) = Encoding::of(&value) else { panic!("it is sparse") };
