@@ -1,5 +1,5 @@
-//! Every command on keys is listed in [`EXAMPLES`], [`MOVES`] or [`LINEAR`]. Each example runs on small and
-//! on large values, directly and in a transaction over two slots.
+//! Every command on keys is listed in [`EXAMPLES`], [`MOVES`] or [`LINEAR`]. Each example runs on
+//! small and on large values, directly and in a transaction over two slots.
 
 use std::collections::BTreeSet;
 

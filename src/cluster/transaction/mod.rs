@@ -34,6 +34,7 @@ mod commit;
 mod consent;
 mod contention;
 mod driver;
+mod entry;
 mod forward;
 pub(super) mod group;
 pub(super) mod inquiry;

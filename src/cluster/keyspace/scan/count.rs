@@ -4,29 +4,14 @@
 //! over all nodes shows whether every slot was counted exactly once. During a handover or a
 //! failover it may not be, and the coordinator then asks for the slots by name.
 
-use std::sync::Arc;
-
 use crate::cluster::call::plan::Port;
 use crate::cluster::keyspace::KeyspaceCommands;
 use crate::peer::wire::message::{Request, Response};
 use crate::store::KeyCount;
+use crate::types::Db;
 use crate::types::level::Feature;
-use crate::types::{Db, SlotSet};
-
-use super::KeyScan;
 
 impl KeyspaceCommands {
-    /// Returns the number of keys in a database.
-    pub(super) async fn size(self: &Arc<Self>, db: Db, port: Port) -> Result<u64, String> {
-        if port == Port::Cluster {
-            return Ok(self.own_count(db).keys);
-        }
-        match self.add_up_counts(db).await {
-            Some(total) => Ok(total),
-            None => KeyScan::new(self, db, port, SlotSet::full()).count().await,
-        }
-    }
-
     /// Answers a peer's `CountKeys`.
     pub(in crate::cluster) fn answer_count(&self, db: Db) -> Response<'static> {
         let KeyCount { keys, slots } = self.own_count(db);
@@ -37,9 +22,13 @@ impl KeyspaceCommands {
         self.context.store.count_primary_keys(db, self.roles.reports().revision())
     }
 
-    /// Returns the sum of the ring members' counts, if they cover each slot once.
-    async fn add_up_counts(&self, db: Db) -> Option<u64> {
+    /// Returns the sum of the ring members' counts, if they cover each slot once. On the cluster
+    /// port, only this node counts.
+    pub(super) async fn add_up_counts(&self, db: Db, port: Port) -> Option<u64> {
         let mut count = self.own_count(db);
+        if port == Port::Cluster {
+            return Some(count.keys);
+        }
         let view = self.context.view();
         if count.total().is_some() || !Feature::KeyCounts.is_at(view.table.level.current) {
             return count.total();

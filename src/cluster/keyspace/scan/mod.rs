@@ -144,7 +144,10 @@ impl KeyspaceCommands {
                 keys_reply(&self.all_keys(db, pattern, port, reply.room()).await?, reply);
             }
             KeyspaceCommand::DbSize => {
-                let count = self.size(db, port).await?;
+                let count = match self.add_up_counts(db, port).await {
+                    Some(total) => total,
+                    None => KeyScan::new(self, db, port, SlotSet::full()).count().await?,
+                };
                 reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
             }
             KeyspaceCommand::RandomKey => {
