@@ -5,6 +5,7 @@
 //!   atomically or not at all otherwise.
 //! - Every element is in exactly one queue.
 //! - While all running nodes are connected, every read observes both of these invariants.
+//! - A journal that is renamed within its slot keeps its entries, under exactly one name.
 //!
 //! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run concurrently
 //! with the transactions.
@@ -37,6 +38,13 @@ redis.call('DECRBY', KEYS[1], 1) redis.call('RPUSH', KEYS[2], '-' .. ARGV[3])
 redis.call('INCRBY', 'balance:' .. to, 1) redis.call('RPUSH', 'journal:' .. to, '+' .. ARGV[3])
 redis.call('INCR', 'rate:' .. from) redis.call('PEXPIRE', 'rate:' .. from, 40)
 return 1";
+
+/// The two names of a journal that is renamed back and forth.
+const ARCHIVE: [&str; 2] = ["{archive}:a", "{archive}:b"];
+/// A script that appends to that journal, and then renames it.
+const APPEND_AND_RENAME: &str = "local from = 1 + redis.call('EXISTS', KEYS[2])
+redis.call('RPUSH', KEYS[from], ARGV[1])
+return redis.call('RENAME', KEYS[from], KEYS[3 - from])";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -137,7 +145,7 @@ impl Teller<'_> {
         while !over() {
             let from = self.rng.random_range(0..ACCOUNTS);
             let to = (from + self.rng.random_range(1..ACCOUNTS)) % ACCOUNTS;
-            match self.rng.random_range(0..24) {
+            match self.rng.random_range(0..27) {
                 _ if !self.ledger.borrow().has_elements => self.fill_queue().await,
                 0..4 => self.transfer_by_script(from, to).await,
                 4..7 => self.transfer_by_multi(from, to).await,
@@ -146,6 +154,7 @@ impl Teller<'_> {
                 12..15 => self.move_element().await,
                 15..22 => self.read().await,
                 22 => self.pipeline().await,
+                23..26 => self.rename_archive().await,
                 _ => self.flush().await,
             }
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(1..80))).await;
@@ -234,6 +243,22 @@ impl Teller<'_> {
         self.record(entry, &reply, 1);
     }
 
+    /// Renames the archive, by a script that also appends to it, or by a plain command.
+    async fn rename_archive(&mut self) {
+        let from = self.rng.random_range(0..4);
+        if let Some(name) = ARCHIVE.get(from) {
+            let reply = self.client.run_within(TIMEOUT, &["RENAME", name, ARCHIVE[1 - from]]).await;
+            if !matches!(&reply, Ok(Reply::Error(text)) if text.ends_with(b"no such key")) {
+                outcome(&reply);
+            }
+            return;
+        }
+        let entry = self.next_entry();
+        let args = ["EVAL", APPEND_AND_RENAME, "2", ARCHIVE[0], ARCHIVE[1], &entry];
+        let reply = self.client.run_within(TIMEOUT, &args).await;
+        self.record(entry, &reply, 1);
+    }
+
     async fn move_element(&mut self) {
         let [from, to] = [(); 2].map(|()| QUEUES[self.rng.random_range(0..QUEUES.len())]);
         let mut args = vec!["LMOVE", from, to, "LEFT", "RIGHT"];
@@ -305,6 +330,15 @@ impl Ledger {
             let balance = number(&read(&["GET", &balance(account)]).await);
             assert_eq!(balance, sum, "the balance of account {account} is not that of its journal");
         }
+        let mut names = 0;
+        for name in ARCHIVE {
+            let entries = read(&["LRANGE", name, "0", "-1"]).await;
+            names += usize::from(!elements(&entries).is_empty());
+            for entry in elements(&entries) {
+                *found.entry(text(entry)).or_default() += 1;
+            }
+        }
+        assert!(names <= 1, "the archive has both names");
         for (entry, (outcome, journals)) in &self.entries {
             let count = found.remove(entry).unwrap_or(0);
             let is_right = match outcome {

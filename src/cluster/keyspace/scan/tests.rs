@@ -10,12 +10,22 @@ use crate::cluster::tests::{cache_beside, node, put, table_of};
 use crate::command::key::scan::Scan;
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
+use crate::resp::Proto;
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
 use crate::store::SlotCopy;
 use crate::types::{Key, Phase, Version};
 
 use super::*;
+
+/// Returns the reply to `DBSIZE`.
+async fn dbsize(cache: &ClusterHandle, db: Db, port: Port) -> String {
+    let mut out = Vec::new();
+    let mut reply = Encoder::new(&mut out, Proto::Resp2);
+    let keyspace = &cache.services.keyspace;
+    keyspace.run_keyspace_command(&KeyspaceCommand::DbSize, db, port, &mut reply).await.unwrap();
+    String::from_utf8(out).unwrap()
+}
 
 /// A peer that serves only requests for keys.
 struct KeysServer(ClusterHandle);
@@ -89,7 +99,7 @@ impl World {
     async fn assert_found_at(&self, cache: &ClusterHandle) {
         let db = Db::default();
         let port = Port::Client;
-        assert_eq!(cache.services.keyspace.size(db, port).await, Ok(self.names.len() as u64));
+        assert_eq!(dbsize(cache, db, port).await, format!(":{}\r\n", self.names.len()));
         let mut found = cache.services.keyspace.all_keys(db, b"*", port, usize::MAX).await.unwrap();
         found.sort_unstable();
         assert!(found.iter().eq(&self.names), "{} of {}", found.len(), self.names.len());
@@ -169,11 +179,8 @@ async fn a_replica_answers_while_a_slot_has_no_primary_or_a_dead_one() {
     world.network.cut(NodeId(0), NodeId(1));
     world.assert_found_at(cache).await;
     // The dead node is not asked any more.
-    let found = within(
-        Duration::from_millis(20),
-        cache.services.keyspace.size(Db::default(), Port::Client),
-    );
-    assert_eq!(found.await, Some(Ok(600)));
+    let found = within(Duration::from_millis(20), dbsize(cache, Db::default(), Port::Client));
+    assert_eq!(found.await, Some(":600\r\n".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
