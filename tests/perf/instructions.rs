@@ -19,7 +19,7 @@ use harness::load::{GET, Request, SET, fill};
 use harness::options::{self, Options};
 use harness::pipelines::Routes;
 use harness::table::Table;
-use support::resp::{Client, Reply};
+use support::resp::Client;
 
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/perf/instructions.txt");
 /// Read leases are off, because the share of reads that they cover depends on timing.
@@ -67,8 +67,7 @@ fn take_profile(folder: &Path, pid: u32) -> u32 {
 }
 
 /// Returns the instructions of all nodes for one command. A round counts only if it has proxied
-/// the expected share: after a failover, commands would seem cheaper than they are. Valgrind can
-/// stall a node until it fences itself, so `TRYAGAIN` also only voids the round.
+/// the expected share: after a failover, commands would seem cheaper than they are.
 fn count(side: &Deployment, folder: &Path, keys: &[u32], template: &str, pipeline: u32) -> u32 {
     let request = Request::new(template);
     let mut client = Client::connect(side.address);
@@ -77,22 +76,18 @@ fn count(side: &Deployment, folder: &Path, keys: &[u32], template: &str, pipelin
     let proxied = || side.nodes()[0].metric("chickadee_proxied_requests_total", "");
     let round = |_| {
         let expected = proxied() + f64::from(commands - local);
-        let mut is_served = true;
         control(side, &["zero"]);
         for keys in keys[..commands as usize].chunks(pipeline as usize) {
             let requests: String = keys.iter().map(|key| request.encode(*key)).collect();
             client.send_raw(requests.as_bytes()).expect("the node reads");
             for _ in keys {
                 let reply = client.receive().expect("the node answers");
-                if let Reply::Error(text) = reply {
-                    assert!(text.starts_with("TRYAGAIN"), "{template}: {text}");
-                    is_served = false;
-                }
+                assert!(!reply.is_error(), "{template}: {reply:?}");
             }
         }
         control(side, &["dump"]);
         let total: u32 = side.nodes().iter().map(|node| take_profile(folder, node.pid())).sum();
-        (is_served && (proxied() - expected).abs() < 1.0).then_some(total)
+        ((proxied() - expected).abs() < 1.0).then_some(total)
     };
     let rounds = (0..ATTEMPTS).filter_map(round).take(ROUNDS);
     rounds.min().expect("the slots keep their primaries in some round") / commands
