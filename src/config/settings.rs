@@ -433,9 +433,8 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "250ms",
         doc: "The timeout of a proxied operation at one peer.",
-        more: "From cluster level 3, it applies only to a peer without signs of life. After this \
-               timeout, a read tries the next replica. Must be shorter than \
-               `client.op_timeout`.",
+        more: "It applies only to a peer without signs of life. After this timeout, a read tries \
+               the next replica. Must be shorter than `client.op_timeout`.",
         put: |c, v| c.peer.call_timeout = v.span(),
         get: |c| Value::Span(c.peer.call_timeout),
         ..BLANK
@@ -489,8 +488,8 @@ pub const SETTINGS: &[Setting] = &[
         doc: "Compresses the syncs, repairs and replicated writes that this node sends.",
         more: "`auto` compresses if both nodes have a `node.zone` and the zones differ, or if \
                `gossip.profile` is `wan`. `lz4` compresses for all peers. Messages below 1 KiB or \
-               above 16 MiB, and data that does not shrink, are sent as they are. It needs cluster \
-               level 2. Nodes may have different values.",
+               above 16 MiB, and data that does not shrink, are sent as they are. Nodes may have \
+               different values.",
         put: |c, v| c.peer.compression = chosen(&COMPRESSION, v),
         get: |c| word(&COMPRESSION, c.peer.compression),
         ..BLANK
@@ -500,7 +499,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Addresses,
         default: "127.0.0.1:6379",
         doc: "The addresses for clients (RESP over TCP); port 0 selects a free port.",
-        more: "Every command works on every node: a node proxies it to the slot's primary.",
+        more: "Every command works on every node, which proxies it if necessary.",
         put: |c, v| c.client.listen = v.addresses(),
         get: |c| Value::Addresses(c.client.listen.clone()),
         ..BLANK
@@ -626,8 +625,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "nearest",
         doc: "The copy that answers a read.",
         more: "`nearest` is this node's copy, else one in its zone, else the primary. A replica \
-               answers only under a lease, so it misses no acknowledged write. That needs cluster \
-               level 3, and a `cluster.acks` that covers all copies.",
+               answers only under a lease, so it misses no acknowledged write. That needs a \
+               `cluster.acks` that covers all copies.",
         put: |c, v| c.client.reads = chosen(&READS, v),
         get: |c| word(&READS, c.client.reads),
         ..BLANK
@@ -806,9 +805,9 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Addresses,
         fallback: "off",
         doc: "The addresses at which the node is only a Redis Sentinel, usually with port 26379.",
-        more: "The client port answers `SENTINEL` too, but StackExchange.Redis needs a separate \
-               port. Clients are sent to the client port. Both ports have the same passwords and \
-               users.",
+        more: "The client port answers `SENTINEL` too, so only libraries that expect a separate \
+               port need this one. Clients are sent to the client port. Both ports have the same \
+               passwords and users.",
         put: |c, v| c.sentinel.listen = v.addresses(),
         get: |c| Value::Addresses(c.sentinel.listen.clone()),
         ..BLANK
@@ -928,9 +927,8 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "5s",
         doc: "How long a script or a slow `MULTI` may run before it is stopped.",
-        more: "The writes of a stopped script are discarded, with two exceptions. A script commits \
-               its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a flush. At \
-               cluster level 1, a script over several slots keeps the writes that it has made. \
+        more: "The writes of a stopped script are discarded, with one exception. A script commits \
+               its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a flush. \
                Long scripts run on two separate threads, so they do not block the shard threads.",
         put: |c, v| c.script.time_limit = v.span(),
         get: |c| Value::Span(c.script.time_limit),

@@ -2,7 +2,7 @@
 //!
 //! | to | read |
 //! |---|---|
-//! | write an application | [`clients`], [`commands`], [`guarantees`] |
+//! | write an application | [`clients`], [`commands`], [`guarantees`], [`embedding`] |
 //! | run a cluster | [`operations`], [`migrating`], [`upgrading`], [`monitoring`], [`security`], [`performance`] |
 //! | look up a name | [`verbs`], [`settings`], [`metrics`], [`glossary`] |
 //! | change the code | [`architecture`], [`membership`], [`protocol`], [`routing`], [`transactions`], [`decisions`], [`testing`] |
@@ -23,7 +23,7 @@ macro_rules! pages {
 mod readme {}
 
 pages! {
-    clients commands guarantees
+    clients commands guarantees embedding
     operations migrating upgrading monitoring security performance
     verbs settings metrics glossary
     architecture membership protocol routing transactions decisions testing

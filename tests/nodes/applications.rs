@@ -13,9 +13,9 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use crate::support::resp::{Client, bulk, ok};
 use crate::support::skip::skip;
-use crate::support::{Cluster, free_port, wait_for};
+use crate::support::{Cluster, free_port, manual_page, wait_for};
 
-const PAGE: &str = include_str!("../../src/manual/clients.md");
+const PAGE: &str = "clients.md";
 const HAPROXY: &str = include_str!("../../deploy/haproxy/haproxy.cfg");
 const PASSWORD: &str = "a-password";
 const NODES: usize = 3;
@@ -99,7 +99,7 @@ impl Language {
 
 /// Returns the first code block with this label that follows `heading` in `PAGE`.
 fn block(heading: &str, label: &str) -> &'static str {
-    let (_, section) = PAGE.split_once(&format!("# {heading}")).unwrap();
+    let (_, section) = manual_page(PAGE).split_once(&format!("# {heading}")).unwrap();
     let (_, rest) = section.split_once(&format!("```{label}\n")).unwrap();
     rest.split_once("```").unwrap().0
 }

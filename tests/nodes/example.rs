@@ -1,4 +1,4 @@
-//! Runs the example programs of the manual's clients page, and kills a node meanwhile.
+//! Runs the example services in Python and JavaScript, and kills a node meanwhile.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -10,16 +10,9 @@ use std::time::Duration;
 use crate::support::skip::skip;
 use crate::support::{Cluster, free_port, now, wait_for};
 
-const PAGE: &str = include_str!("../../src/manual/clients.md");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/examples");
 /// The folder of Debian's Node.js packages.
 const NODE_PACKAGES: &str = "/usr/share/nodejs";
-
-/// Returns the example's first code block in `language`.
-fn program(language: &str) -> &'static str {
-    let (_, example) = PAGE.split_once("\n## Example").unwrap();
-    let (_, rest) = example.split_once(&format!("```{language}\n")).unwrap();
-    rest.split_once("```").unwrap().0
-}
 
 /// Requests a user from the service. Returns the response body and the latency.
 fn request_user(port: u16) -> Option<(String, Duration)> {
@@ -77,13 +70,13 @@ fn assert_survives_node_death(mut command: Command, probe: &[&str]) {
 #[test]
 fn the_python_service_survives_the_death_of_a_node() {
     let mut command = Command::new("/usr/bin/python3");
-    command.args(["-c", program("python")]).stderr(Stdio::null());
+    command.arg(format!("{EXAMPLES}/web.py")).stderr(Stdio::null());
     assert_survives_node_death(command, &["/usr/bin/python3", "-c", "import redis"]);
 }
 
 #[test]
 fn the_javascript_service_survives_the_death_of_a_node() {
     let mut command = Command::new("node");
-    command.args(["-e", program("javascript")]);
+    command.arg(format!("{EXAMPLES}/web.js"));
     assert_survives_node_death(command, &["node", "-e", "require('redis')"]);
 }

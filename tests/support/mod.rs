@@ -40,6 +40,12 @@ use resp::Client;
 /// The timeout for conditions that a cluster normally reaches within a second or two.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// Reads a page of the manual. A page that was compiled in would rebuild the tests with each edit.
+pub(crate) fn manual_page(name: &str) -> &'static str {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual").join(name);
+    fs::read_to_string(path).expect("the manual has this page").leak()
+}
+
 /// Returns the real time, which the processes under test also use.
 #[expect(clippy::disallowed_methods, reason = "real processes live in real time")]
 pub(crate) fn now() -> Instant {

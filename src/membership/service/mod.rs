@@ -1,6 +1,6 @@
 //! The membership service: drives SWIM, joins or forms a cluster, and publishes the member table.
 //!
-//! The manual's `membership.md` explains each request to other members.
+//! `peer::wire::member` explains each request to other members.
 //!
 //! ```text
 //!            Datagrams (UDP)          Peers (QUIC)

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | `Run` | coordinator → primary or replica | `Reply`, `ReplyUnder`, `NotPrimary`, `MemoryBusy`, `Long`, `Parked` |
 //! | `Execute` | coordinator → primary or replica | `Executed`, `NotPrimary`, `MemoryBusy`, `Long`, `Parked` |
-//! | `RunAll` | coordinator → primary | `All` |
+//! | `RunAll`, `RunAllOnce` | coordinator → primary | `All` |
 //! | `Replicate`, `ReplicateCompressed` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `Handover` | next primary → primary | `HandedOver` |
@@ -46,7 +46,7 @@
 //! | `Nominate` | replica → primary | `Evicted` |
 //! | `UseCounts` | next primary → primary | `UseCounts` |
 //! | `ReadLease`, `Reads` | replica → primary | `ReadLease`, `Present` |
-//! | `Present` | any → any | `Present` |
+//! | `Present`, `Mapped` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
 //! | `Exclude`, `Readmit` | any → any | `Present` |
 //! | `CarryOver` | a node that served provisionally → primary | `CarriedOver` |
@@ -243,7 +243,7 @@ pub enum Request<'a> {
     Await(WaitRequest<'a>),
     /// Removes the blocked command with this ticket from the slot's wait queues.
     Leave(Slot, Ticket),
-    /// Executes requests of a transaction. This and all later variants need cluster level 2.
+    /// Executes requests of a transaction. Cluster level 2 begins with this variant.
     Round(Round),
     /// Acquires locks, waiting until they are free.
     WaitForLock {

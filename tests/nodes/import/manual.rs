@@ -6,13 +6,12 @@ use super::real_server::{RealServer, run};
 use super::workload::fill;
 use super::{Import, assert_copied};
 use crate::support::servers::Server;
-use crate::support::{Cluster, program};
-
-const PAGE: &str = include_str!("../../../src/manual/migrating.md");
+use crate::support::{Cluster, manual_page, program};
 
 /// Returns the lines of the page's shell blocks.
 fn commands() -> impl Iterator<Item = &'static str> {
-    let blocks = PAGE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let page = manual_page("migrating.md");
+    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     blocks.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty())
 }
 

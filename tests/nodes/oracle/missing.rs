@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use chickadee::resp::Reply;
 
 use super::{Pair, Side, request, words};
+use crate::support::manual_page;
 use crate::support::servers::Server;
-
-const PAGE: &str = include_str!("../../../src/manual/commands.md");
 
 /// Each missing option, and a command that uses it.
 const OPTIONS: [(&str, &str); 8] = [
@@ -23,7 +22,8 @@ const OPTIONS: [(&str, &str); 8] = [
 
 /// Returns the names in the second column of the table with this header.
 fn listed(header: &str) -> BTreeSet<String> {
-    let rows = PAGE.lines().skip_while(|line| *line != header).take_while(|line| !line.is_empty());
+    let page = manual_page("commands.md");
+    let rows = page.lines().skip_while(|line| *line != header).take_while(|line| !line.is_empty());
     let names = rows.filter_map(|row| row.split('|').nth(2));
     names.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
 }

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::{env, thread};
 
 use crate::support::resp::{Client, Reply};
-use crate::support::{Cluster, PROGRAM, free_port};
+use crate::support::{Cluster, PROGRAM, free_port, manual_page};
 use application::{Application, Jobs, Mode};
 
 /// Adds a node that keeps its ports when it restarts.
@@ -115,7 +115,7 @@ fn rueidis_stays_right_while_nodes_change() {
 
 #[test]
 fn the_snippets_of_the_manual_are_parts_of_the_applications() {
-    let page = include_str!("../../../src/manual/clients.md");
+    let page = manual_page("clients.md");
     let java = [include_str!("spring/SpringShop.java"), include_str!("redisson/RedissonShop.java")];
     let compact = |text: &str| text.split_whitespace().collect::<String>();
     for (label, source) in [
