@@ -40,7 +40,8 @@ impl Seeds {
     }
 
     /// Returns a record's contribution to the *sums* of its slot: the counts and the digest.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     pub(super) fn share(self, key_hash: u64, record: &RecordRef<'_>) -> EntryShare {
         let value = match record.body {
             BodyRef::String(value) => Some((None, value.len())),
@@ -51,14 +52,16 @@ impl Seeds {
     }
 
     /// Like [`Seeds::share`], for a stored entry.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     pub(super) fn share_of(self, key_hash: u64, entry: EntryRef<'_>) -> EntryShare {
         let value = (!entry.is_tombstone()).then(|| (entry.kind(), entry.value_len()));
         self.share_with(key_hash, entry.version(), entry.expires_at(), value)
     }
 
     /// Computes the contribution from a value's type and length; `value` is `None` for a tombstone.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     pub(super) fn share_with(
         self,
         key_hash: u64,

@@ -95,7 +95,8 @@ pub(super) struct SideNumbers {
 impl Shape {
     /// Computes the shape of a record, given that an entry in a page may have at most `inside_max`
     /// bytes. `numbered` is whether its stamp has a number.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     pub(super) fn of(record: &RecordRef<'_>, inside_max: usize, numbered: bool) -> Self {
         let mut flags = match record.body {
             BodyRef::String(_) | BodyRef::Collection(..) => expiry_flags(record.expires_at),

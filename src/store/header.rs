@@ -289,11 +289,16 @@ impl SlotHeader {
     #[inline]
     fn sums_mut(&mut self, db: Db) -> &mut Sums {
         let known = self.sums.iter().position(|(of, _)| *of == db);
-        let index = known.unwrap_or_else(|| {
-            self.sums.reserve_exact(1);
-            self.sums.push((db, Sums::default()));
-            self.sums.len() - 1
-        });
+        let index = known.unwrap_or_else(|| self.add_db(db));
         &mut self.sums[index].1
+    }
+
+    /// Adds empty sums for a database, and returns their index.
+    #[cold]
+    #[inline(never)]
+    fn add_db(&mut self, db: Db) -> usize {
+        self.sums.reserve_exact(1);
+        self.sums.push((db, Sums::default()));
+        self.sums.len() - 1
     }
 }

@@ -24,7 +24,8 @@ enum StoredKey {
 }
 
 impl KeyPlace {
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     pub(super) fn new(seeds: Seeds, slot: Slot, db: Db, name: &[u8]) -> Self {
         let (hash, stored) = match u8::try_from(name.len() + 1) {
             Ok(length) if name.len() < SHORT_MAX => {

@@ -36,7 +36,8 @@ enum WriteMode {
 
 impl Shard {
     /// Plans the write of a record whose key has the entry `old`.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     pub(super) fn plan(
         &self,
         slot: Slot,

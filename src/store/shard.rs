@@ -199,7 +199,8 @@ impl Shard {
 
     /// Returns the live value of a key. Counts a use for eviction, and a hit or miss for the
     /// metrics.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the caller decodes the same entry")]
     pub fn get(&mut self, place: &KeyPlace, now: WallMillis) -> Option<EntryRef<'_>> {
         let found = self.find_at(place);
         let Some(handle) = found.filter(|handle| self.log.entry(*handle).is_live(now)) else {

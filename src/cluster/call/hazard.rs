@@ -63,7 +63,8 @@ pub(in crate::cluster) fn enter(row: &CommandSpec, args: &[&[u8]]) -> Option<Com
 }
 
 /// Like [`enter`]. The slot stands for the key of a plain command.
-#[inline]
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
 pub(in crate::cluster) fn enter_operation(
     row: &CommandSpec,
     run: &SlotOperation<'_>,

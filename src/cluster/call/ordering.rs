@@ -315,10 +315,13 @@ impl CommandOrder {
     }
 
     /// Returns the in-flight commands that a new command on `slot` would follow.
+    #[inline]
     pub(in crate::cluster) fn predecessors(&self, slot: Slot) -> Predecessors {
-        if self.is_empty() {
-            return Predecessors::Nothing;
-        }
+        if self.is_empty() { Predecessors::Nothing } else { self.find_predecessors(slot) }
+    }
+
+    #[inline(never)]
+    fn find_predecessors(&self, slot: Slot) -> Predecessors {
         let places = lock(&self.entries);
         let Some(last) = places.last_of(slot) else { return Predecessors::Nothing };
         match places.at(last) {

@@ -52,10 +52,11 @@ impl Dispatcher {
     }
 
     /// Checks that a command may start now. The error is the text of its reply.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn admit(&self, call: &CommandCall<'_>) -> Result<(), String> {
         call.row.check_level(|| self.context.level())?;
-        if !self.context.transient_memory.has_capacity(args_len(call.args)) {
+        if self.is_busy() && !self.context.transient_memory.has_capacity(args_len(call.args)) {
             return Err(errors::try_again(MEMORY_BUSY));
         }
         let may_join_bundle = matches!(call.row.runs, Runs::Slot | Runs::FanOut(_));
@@ -112,6 +113,8 @@ impl Dispatcher {
     }
 
     /// Starts a command on keys that does not fan out. One with a single key needs no plan.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn resolve_slot(
         self: &Arc<Self>,
         call: &CommandCall<'_>,

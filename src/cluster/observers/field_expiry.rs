@@ -30,13 +30,15 @@ struct Schedule {
 }
 
 /// Returns whether clients can see an entry. A hash is invisible once all its fields have expired.
-#[inline]
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
 pub(in crate::cluster) fn is_visible(entry: EntryRef<'_>, now: WallMillis) -> bool {
-    let has_ended = || match entry.body() {
-        BodyRef::Collection(Kind::Hash, blocks) => has_ended(blocks, now),
-        _ => false,
-    };
-    entry.is_live(now) && !(entry.kind() == Some(Kind::Hash) && has_ended())
+    entry.is_live(now) && !(entry.kind() == Some(Kind::Hash) && is_expired_hash(entry, now))
+}
+
+#[inline(never)]
+fn is_expired_hash(entry: EntryRef<'_>, now: WallMillis) -> bool {
+    matches!(entry.body(), BodyRef::Collection(Kind::Hash, blocks) if has_ended(blocks, now))
 }
 
 impl FieldExpiryIndex {

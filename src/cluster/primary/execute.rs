@@ -210,7 +210,8 @@ impl Primary {
     }
 
     /// Returns why this node cannot execute an operation now, if it cannot.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn obstacle(
         &self,
         shard: &mut Shard,
@@ -228,7 +229,8 @@ impl Primary {
     }
 
     /// Like [`Self::obstacle`], for an operation that accesses the given keys.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     pub(in crate::cluster) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
         &self,
         shard: &mut Shard,
@@ -270,7 +272,8 @@ impl Primary {
     /// `failover` flag and this copy is in sync and not doubtful. A primary also refuses if the
     /// coordinator names a term (not 0) other than its own. In that case, this node may have
     /// refused an earlier command of the same connection, which this command must not overtake.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn check_role(
         &self,
         header: &SlotHeader,

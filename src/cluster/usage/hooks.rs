@@ -3,6 +3,7 @@
 //! is sampled, or if its key is *tracked*: in the subset of keys with which the hit ratio at other
 //! memory sizes is simulated.
 
+use crate::cluster::call::args_len;
 use crate::cluster::call::operation::Operation;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::command::table::parse;
@@ -84,32 +85,32 @@ impl Usage {
         draw: u64,
     ) {
         let Operation { row, run, now, .. } = *operation;
+        let weight = self.recorder.operation_sampler().offer(draw, now);
+        let mut bytes = weight.map_or(0, |_| args_len(&run.args) + reply_len);
+        let observe = |row: &CommandSpec, db, name: &[u8], weight, bytes| {
+            let is_read = row.flags.has(Flags::READONLY) || row.id == Id::GetEx;
+            let access = KeyAccess { slot: run.slot, db, name, is_read, now, weight, bytes };
+            self.observe_access(shard, access);
+        };
+        if let Some(name) = parse::only_key(row, &run.args).filter(|_| !is_introspection(row)) {
+            return observe(row, run.db, name, weight, Some(bytes));
+        }
         let keys = || {
             let steps = transaction::steps(row, run.db, &run.args);
             let steps = steps.filter(|step| !is_introspection(step.row));
             steps.flat_map(|step| parse::keys(step.row, step.args).map(move |name| (step, name)))
         };
-        let weight = self.recorder.operation_sampler().offer(draw, now);
         let mut stride = 1;
-        let mut bytes = 0;
         if weight.is_some() {
             let count = keys().count().max(1);
             stride = count.div_ceil(KEYS_SAMPLED_MAX);
-            bytes = (run.args.iter().map(|arg| arg.len()).sum::<usize>() + reply_len) / count;
+            bytes /= count;
         }
         let first = (Draws::new(draw).draw() >> 48) as usize % stride;
+        let weight = weight.map(|weight| weight.saturating_mul(saturating_u32(stride)));
         for (position, (step, name)) in keys().enumerate() {
             let weight = weight.filter(|_| position % stride == first);
-            let access = KeyAccess {
-                slot: run.slot,
-                db: step.db,
-                name,
-                is_read: step.row.flags.has(Flags::READONLY) || step.row.id == Id::GetEx,
-                now,
-                weight: weight.map(|weight| weight.saturating_mul(saturating_u32(stride))),
-                bytes: Some(bytes),
-            };
-            self.observe_access(shard, access);
+            observe(step.row, step.db, name, weight, Some(bytes));
         }
     }
 

@@ -46,7 +46,10 @@ enum Condition<'a> {
 impl<'a> SetOptions<'a> {
     /// Parses the options of a whole `SET` request.
     pub(super) fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
-        Self::parse_options(args.get(3..).unwrap_or_default())
+        match args.get(3..) {
+            None | Some([]) => Ok(Self::default()),
+            Some(options) => Self::parse_options(options),
+        }
     }
 
     fn parse_options(args: &[&'a [u8]]) -> Result<Self, CommandError> {

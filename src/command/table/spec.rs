@@ -408,6 +408,7 @@ impl Keys {
 
 /// The route of a command: where it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)] // A tag of its own is cheaper to match than one that shares a byte with `Merge`.
 pub enum Runs {
     /// On the connection, whose state it reads or changes.
     Connection,

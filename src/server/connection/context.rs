@@ -87,9 +87,15 @@ impl<B: Backend> RequestContext<'_, B> {
     #[inline]
     pub(super) fn show_to_monitors(&self, row: &CommandSpec, args: &[&[u8]]) {
         if self.server.monitors.any() {
-            let from = self.client.endpoints().monitored();
-            self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
+            self.send_to_monitors(row, args);
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn send_to_monitors(&self, row: &CommandSpec, args: &[&[u8]]) {
+        let from = self.client.endpoints().monitored();
+        self.server.monitors.show(row, args, self.readings.now, self.session.db, &from);
     }
 
     /// Holds back the replies to the current batch of a tracking client, until this node receives

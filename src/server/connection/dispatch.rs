@@ -79,6 +79,8 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "it has one caller")]
     fn dispatch(
         &mut self,
         row: &'static CommandSpec,

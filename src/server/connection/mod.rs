@@ -680,7 +680,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns the request's row of the command table if this connection may run the request now.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
     fn admit(
         &self,
         request: &ParsedRequest,

@@ -216,7 +216,8 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Returns the writes for replication, or `None` if nothing was written.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the keyspace")]
     pub(in crate::cluster) fn end(mut self) -> Option<Group> {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
