@@ -9,9 +9,9 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 # Static, so that the image needs no C library. The target is named because the flag would else reach
-# procedural macros, which cannot be static. The second flag spares each reading of the clock a system call.
+# procedural macros, which cannot be static.
 RUN target=$(rustc -vV | sed -n 's/^host: //p') \
-    && RUSTFLAGS="-C target-feature=+crt-static --cfg rustix_use_libc" \
+    && RUSTFLAGS="-C target-feature=+crt-static" \
         cargo build --release --locked --target "$target" \
     && install -D --strip "target/$target/release/chickadee" /image/usr/bin/chickadee \
     && mkdir /data
