@@ -3,14 +3,15 @@
 //!
 //! One client sends a pipeline and waits for its replies, so the batches are the same in each run.
 //! Only the busiest thread of each node counts. Periodic work can only add instructions, so each
-//! figure is the lowest of several rounds.
+//! figure is the lowest of several rounds. `slow_clock.c` keeps the nodes from taking valgrind's
+//! pauses for stalls.
 
 mod harness;
 #[path = "../support/mod.rs"]
 mod support;
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -22,6 +23,7 @@ use harness::table::Table;
 use support::resp::Client;
 
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/perf/instructions.txt");
+const SLOW_CLOCK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/perf/slow_clock.c");
 /// Read leases are off, because the share of reads that they cover depends on timing.
 const SETTINGS: [&str; 3] = ["node.threads=1", "memory.limit=1GiB", "client.reads=primary"];
 const ROUNDS: usize = 3;
@@ -32,11 +34,22 @@ const PIPELINES_PER_ROUND: u32 = 1_000;
 /// timers do.
 const CLUSTERS: [(usize, f64); 2] = [(1, 1.03), (2, 1.05)];
 
+/// Compiles the library with the slow clock into `folder`, which was just created.
+fn build_slow_clock(folder: &Path) -> Result<(), String> {
+    let created = fs::metadata(folder).map_err(|error| error.to_string())?.mtime();
+    let mut cc = Command::new("cc");
+    cc.args(["-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", SLOW_CLOCK]);
+    cc.arg(format!("-DORIGIN={created}")).arg("-o").arg(folder.join("clock.so"));
+    let status = cc.status().map_err(|error| format!("cc: {error}"))?;
+    status.success().then_some(()).ok_or_else(|| format!("cc: {status}"))
+}
+
 /// Writes a program that runs nodes under callgrind, with the profiles in `folder`.
 fn write_launcher(program: &Path, folder: &Path) -> std::io::Result<PathBuf> {
     std::os::unix::fs::symlink(program.canonicalize()?, folder.join("chickadee"))?;
     let launcher = folder.join("launcher");
-    let script = "#!/bin/sh\nexec valgrind --quiet --tool=callgrind --instr-atstart=no \
+    let script = "#!/bin/sh\nexport LD_PRELOAD=\"${0%/*}/clock.so\"\n\
+        exec valgrind --quiet --tool=callgrind --instr-atstart=no \
         --fair-sched=yes --separate-threads=yes --callgrind-out-file=\"${0%/*}/%p\" \
         \"${0%/*}/chickadee\" \"$@\"\n";
     fs::write(&launcher, script)?;
@@ -98,6 +111,7 @@ fn compare(options: &Options) -> Result<(), String> {
     Command::new("valgrind").arg("--version").output().map_err(|it| format!("valgrind: {it}"))?;
     let baseline = fs::read_to_string(BASELINE).map_err(|it| format!("{BASELINE}: {it}"))?;
     let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
+    build_slow_clock(folder.path())?;
     let launcher = write_launcher(&options.program, folder.path()).map_err(|it| it.to_string())?;
 
     let table = Table::begin(&["command", "instructions", "of the baseline"]);
