@@ -50,10 +50,14 @@ impl MembershipTask {
     }
 
     fn update_lineage(&mut self, now: Instant) {
-        if self.is_formed() {
+        let is_formed = self.is_formed();
+        if is_formed {
             self.lineage.follow_level(self.level.current(), &self.facts);
         }
-        self.lineage.expire(now, |node| self.core.member(node).is_some_and(|it| !it.is_gone()));
+        // If the answer that admits a starter is lost, gossip still tells it of the members. It
+        // must keep its contacts with them, because it needs its choice to ask again.
+        let is_fellow = |node| is_formed && self.core.member(node).is_some_and(|it| !it.is_gone());
+        self.lineage.expire(now, is_fellow);
     }
 
     /// Returns the refusal of a `Join` whose sender neither has nor has chosen this cluster's id.

@@ -4,6 +4,7 @@ mod strangers;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use crate::membership::swim::{GossipKey, KeyRing, KeyRingError};
@@ -81,14 +82,23 @@ impl Datagrams for EtherSocket {
 }
 
 /// A server that forwards calls to a service created later.
-#[derive(Default)]
-struct Front(OnceLock<Members>);
+struct Front {
+    members: OnceLock<Members>,
+    loses_admissions: Arc<AtomicBool>,
+}
 
 impl Serve for Front {
     fn serve(&self, from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
         let request = postcard::from_bytes(request).unwrap();
-        let answer = self.0.get().unwrap().serve(from, request);
-        ServerAnswer::Later(Box::pin(async { postcard::to_stdvec(&answer.await).unwrap().into() }))
+        let answer = self.members.get().unwrap().serve(from, request);
+        let loses_admissions = self.loses_admissions.load(Ordering::Relaxed);
+        ServerAnswer::Later(Box::pin(async move {
+            let answer = answer.await;
+            if loses_admissions && matches!(answer, MemberAnswer::Joined(_)) {
+                std::future::pending::<()>().await;
+            }
+            postcard::to_stdvec(&answer).unwrap().into()
+        }))
     }
 
     fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
@@ -168,6 +178,8 @@ struct World {
     peers: MemoryNetwork,
     ether: Ether,
     randomness: Randomness,
+    /// Whether the answers that admit a node never arrive.
+    loses_admissions: Arc<AtomicBool>,
 }
 
 const UPGRADE_GRACE: Duration = Duration::from_mins(2);
@@ -193,13 +205,15 @@ impl World {
             peers: MemoryNetwork::new(),
             ether: Ether::default(),
             randomness: Randomness::from_seed(7),
+            loses_admissions: Arc::default(),
         }
     }
 
     #[expect(clippy::too_many_lines, reason = "one line for each option")]
     fn start(&self, setup: Setup) -> Node {
         let id = NodeId(setup.id);
-        let front = Arc::new(Front::default());
+        let loses_admissions = Arc::clone(&self.loses_admissions);
+        let front = Arc::new(Front { members: OnceLock::new(), loses_admissions });
         let peers = self.peers.join(id, Arc::<Front>::clone(&front));
         let peer = self.peers.address(id).unwrap();
         let gossip = SocketAddr::from(([127, 0, 0, 1], peer.port() + 1000));
@@ -248,7 +262,7 @@ impl World {
         };
         let tasks = TaskGroup::new();
         let (members, service) = Members::prepare(options);
-        front.0.set(members.clone()).unwrap();
+        front.members.set(members.clone()).unwrap();
         let parts = MembersParts {
             vitals: Vitals::new(Arc::clone(&self.clock), &[]),
             clock: Arc::clone(&self.clock),

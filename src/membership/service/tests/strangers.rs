@@ -203,3 +203,17 @@ async fn members_refuse_a_copy_that_does_not_know_its_former_name() {
     let waits = &copy.members.table().waiting_for;
     assert!(waits.contains("copy of its data folder"), "{waits}");
 }
+
+/// A busy seed may admit a node and answer too late. That node then hears the cluster's gossip.
+#[tokio::test(start_paused = true)]
+async fn a_starter_whose_admission_is_lost_is_admitted_again() {
+    let world = World::new();
+    let [a, b, c] = world.three().await;
+    world.loses_admissions.store(true, Ordering::Relaxed);
+    let starter = world.start(Setup::new(4, &SEEDS));
+    let knows_seeds = || [&a, &b, &c].iter().all(|seed| state(&starter, seed).is_some());
+    world.until(30, "the starter knows its seeds from gossip", knows_seeds).await;
+    assert_eq!(id(&starter), None);
+    world.loses_admissions.store(false, Ordering::Relaxed);
+    world.until_one(&[a, b, c, starter]).await;
+}
