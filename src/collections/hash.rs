@@ -10,6 +10,7 @@ use super::expiries;
 use super::item::{Item, Layout};
 use super::leaves::Leaves;
 use super::members::Scanned;
+use super::sample::Draw;
 use super::sequence::{INDEXED, ItemOrder, MAIN, Sequence, SequenceShape, TIMED};
 
 const fn shape(seed: u64) -> SequenceShape {
@@ -136,6 +137,12 @@ impl<'a> HashRef<'a> {
         }
         let items = self.items.all_at(positions).into_iter();
         items.filter_map(|item| self.pair(item)).collect()
+    }
+
+    /// Draws a few fields at random. Returns `None` if drawing positions is cheaper.
+    pub(crate) fn sample(self, draw: Draw<'_>) -> Option<Vec<(&'a [u8], &'a [u8])>> {
+        let items = self.items.sample(draw, |item| self.is_live(item))?;
+        Some(items.into_iter().map(|item| (item.name, item.payload)).collect())
     }
 
     /// Takes one step of a scan over the fields.

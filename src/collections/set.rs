@@ -5,6 +5,7 @@ use crate::types::{BlocksMut, BlocksRef};
 use super::item::Layout;
 use super::leaves::Leaves;
 use super::members::Scanned;
+use super::sample::Draw;
 use super::sequence::{ItemOrder, MAIN, Sequence, SequenceShape};
 
 const fn shape(seed: u64) -> SequenceShape {
@@ -47,6 +48,11 @@ impl<'a> SetRef<'a> {
     /// Returns the members at `positions`, in that order. A position is an index into `iter`.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<&'a [u8]> {
         self.0.all_at(positions).into_iter().map(|item| item.name).collect()
+    }
+
+    /// Draws a few members at random. Returns `None` if drawing positions is cheaper.
+    pub(crate) fn sample(self, draw: Draw<'_>) -> Option<Vec<&'a [u8]>> {
+        Some(self.0.sample(draw, |_| true)?.into_iter().map(|item| item.name).collect())
     }
 
     /// Takes one step of a scan over the members.

@@ -5,6 +5,7 @@ use crate::types::{BlocksMut, BlocksRef};
 use super::item::{Item, Layout, SCORE};
 use super::leaves::Leaves;
 use super::members::Scanned;
+use super::sample::Draw;
 use super::score;
 use super::sequence::{ItemOrder, Location, MAIN, Sequence, SequenceShape};
 
@@ -142,6 +143,11 @@ impl<'a> SortedRef<'a> {
     /// Returns the members at `positions` with their scores, in that order.
     pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], f64)> {
         self.by_score().all_at(positions).into_iter().map(scored).collect()
+    }
+
+    /// Draws a few members at random. Returns `None` if drawing positions is cheaper.
+    pub(crate) fn sample(self, draw: Draw<'_>) -> Option<Vec<(&'a [u8], f64)>> {
+        Some(self.by_name().sample(draw, |_| true)?.into_iter().map(scored).collect())
     }
 
     /// Iterates backwards over the members and their scores before a position.

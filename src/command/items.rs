@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use crate::collections::{HashRef, Scanned, SetRef, SortedRef};
+use crate::collections::{Draw, HashRef, Scanned, SetRef, SortedRef};
 use crate::command::call::{Args, CommandResult};
 use crate::command::error::CommandError;
 use crate::command::glob;
@@ -28,6 +28,9 @@ pub(super) trait Items<'a>: Copy {
 
     /// Returns the items at `positions`, in that order.
     fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], Self::Payload)>;
+
+    /// Draws a few items at random. Returns `None` if drawing positions is cheaper.
+    fn draw(self, draw: Draw<'_>) -> Option<Vec<(&'a [u8], Self::Payload)>>;
 
     /// Returns one page of a scan, starting at `cursor`.
     fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], Self::Payload)>;
@@ -55,6 +58,10 @@ impl<'a> Items<'a> for HashRef<'a> {
         self.all_at(positions.into_iter())
     }
 
+    fn draw(self, draw: Draw<'_>) -> Option<Vec<(&'a [u8], &'a [u8])>> {
+        self.sample(draw)
+    }
+
     fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
         self.scan(cursor, count)
     }
@@ -79,6 +86,10 @@ impl<'a> Items<'a> for SetRef<'a> {
         self.all_at(positions.into_iter()).into_iter().map(|member| (member, ())).collect()
     }
 
+    fn draw(self, draw: Draw<'_>) -> Option<Vec<(&'a [u8], ())>> {
+        Some(self.sample(draw)?.into_iter().map(|member| (member, ())).collect())
+    }
+
     fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], ())> {
         let Scanned { cursor, items } = self.scan(cursor, count);
         Scanned { cursor, items: items.into_iter().map(|member| (member, ())).collect() }
@@ -100,6 +111,10 @@ impl<'a> Items<'a> for SortedRef<'a> {
 
     fn at_positions(self, positions: Vec<usize>) -> Vec<(&'a [u8], f64)> {
         self.all_at(positions.into_iter())
+    }
+
+    fn draw(self, draw: Draw<'_>) -> Option<Vec<(&'a [u8], f64)>> {
+        self.sample(draw)
     }
 
     fn scan_page(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
@@ -153,28 +168,14 @@ impl RandomSelection {
         reply: &mut Encoder<'_>,
     ) -> CommandResult {
         let mut sampler = Sampler::new(random);
-        let length = items.count();
-        let (count, distinct) = match self.size {
-            None => {
-                let drawn = items.at_positions(vec![sampler.below(length)]);
-                reply.optional(drawn.first().map(|(name, _)| *name));
-                return Ok(());
-            }
-            Some(SampleSize::Distinct(count)) => {
-                let positions = sampler.distinct(length, count);
-                (positions.len(), positions)
-            }
-            Some(SampleSize::Repeating(_)) if length == 0 => (0, Vec::new()),
-            Some(SampleSize::Repeating(count @ ..=REPEATING_MAX)) => (count, Vec::new()),
-            Some(SampleSize::Repeating(_)) => return Err(CommandError::ReplyTooLong),
+        let Some(size) = self.size else {
+            reply.optional(draw_distinct(items, &mut sampler, 1).first().map(|(name, _)| *name));
+            return Ok(());
         };
         let nests = self.with_payloads && reply.proto() == Proto::Resp3;
-        reply.array(count.saturating_mul(if self.with_payloads && !nests { 2 } else { 1 }));
-        let mut distinct = distinct.into_iter();
-        // Work in batches, to stop early if the reply exceeds its limit.
-        for batch in batches(count) {
-            let position = |_| distinct.next().unwrap_or_else(|| sampler.below(length));
-            for (name, payload) in items.at_positions((0..batch).map(position).collect()) {
+        let width = if self.with_payloads && !nests { 2 } else { 1 };
+        let write = |drawn: Vec<(&[u8], I::Payload)>, reply: &mut Encoder<'_>| {
+            for (name, payload) in drawn {
                 if nests {
                     reply.array(2);
                 }
@@ -183,12 +184,44 @@ impl RandomSelection {
                     I::write_payload(payload, reply);
                 }
             }
+        };
+        let (SampleSize::Distinct(count) | SampleSize::Repeating(count)) = size;
+        let is_distinct = matches!(size, SampleSize::Distinct(_));
+        let below = &mut |bound| sampler.below(bound);
+        if let Some(drawn) = items.draw(Draw { count, is_distinct, below }) {
+            reply.array(drawn.len().saturating_mul(width));
+            write(drawn, reply);
+            return Ok(());
+        }
+        let length = items.count();
+        let (count, distinct) = match size {
+            SampleSize::Distinct(_) => (count.min(length), sampler.distinct(length, count)),
+            SampleSize::Repeating(_) if length == 0 => (0, Vec::new()),
+            SampleSize::Repeating(..=REPEATING_MAX) => (count, Vec::new()),
+            SampleSize::Repeating(_) => return Err(CommandError::ReplyTooLong),
+        };
+        reply.array(count.saturating_mul(width));
+        let mut distinct = distinct.into_iter();
+        // Work in batches, to stop early if the reply exceeds its limit.
+        for batch in batches(count) {
+            let position = |_| distinct.next().unwrap_or_else(|| sampler.below(length));
+            write(items.at_positions((0..batch).map(position).collect()), reply);
             if reply.is_over() {
                 break;
             }
         }
         Ok(())
     }
+}
+
+/// Returns `count` distinct items at random, or all if there are fewer.
+pub(super) fn draw_distinct<'a, I: Items<'a>>(
+    items: I,
+    sampler: &mut Sampler,
+    count: usize,
+) -> Vec<(&'a [u8], I::Payload)> {
+    let drawn = items.draw(Draw { count, is_distinct: true, below: &mut |it| sampler.below(it) });
+    drawn.unwrap_or_else(|| items.at_positions(sampler.distinct(items.count(), count)))
 }
 
 /// Returns the options of a scan other than `NOVALUES`, and whether `NOVALUES` was among them.

@@ -138,6 +138,11 @@ pub trait Keyspace {
     /// Records that a field of this hash expires at the given time.
     fn ends_in_part(&mut self, _name: &[u8], _at: WallMillis) {}
 
+    /// Announces that the current command will read the same items of this key as `command` does,
+    /// with `args` after the key. A transaction can then fetch them in one round trip.
+    fn expect_reads(&mut self, _name: &[u8], _command: Id, _args: &mut dyn Iterator<Item = &[u8]>) {
+    }
+
     /// Returns the cluster-wide seed for hashing the items of large collections.
     fn seed(&self) -> u64;
 

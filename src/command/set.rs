@@ -62,9 +62,9 @@ pub(super) fn members(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-/// Runs `SPOP`. The choice of members depends only on the key, the set and the command's time. A
-/// script can be interrupted and run again from its beginning, for example to lock another key, and
-/// must then pop the same members as in its earlier run.
+/// Runs `SPOP`. A script can be interrupted and run again from its beginning, for example to lock
+/// another key, and must then pop the same members. A transaction over several slots repeats its
+/// random numbers. Elsewhere the choice depends only on the key, the set and the command's time.
 pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let count = match options {
@@ -73,14 +73,16 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
         _ => return Err(CommandError::Syntax),
     };
     let now = call.keyspace.now().0.to_le_bytes();
+    let repeated = call.keyspace.spans_slots().then(|| Sampler::new(call.keyspace.random()));
     let set = call.keyspace.members(key)?;
     let length = set.len();
-    let mut sampler = Sampler::of(&[key, &now, &length.to_le_bytes()]);
-    let positions = sampler.distinct(length, count.unwrap_or(1));
-    let removed: Vec<Vec<u8>> = if positions.len() == length {
+    let mut sampler = repeated.unwrap_or_else(|| Sampler::of(&[key, &now, &length.to_le_bytes()]));
+    let wanted = count.unwrap_or(1);
+    let removed: Vec<Vec<u8>> = if wanted >= length {
         set.iter().map(<[u8]>::to_vec).collect()
     } else {
-        set.all_at(positions.into_iter()).into_iter().map(<[u8]>::to_vec).collect()
+        let drawn = items::draw_distinct(set, &mut sampler, wanted);
+        drawn.into_iter().map(|(member, ())| member.to_vec()).collect()
     };
     match count {
         Some(_) => {
@@ -172,13 +174,16 @@ fn combined(
     // An intersection starts from the smallest set, which bounds the size of the result.
     let shortest = (0..keys.len()).min_by_key(|at| lengths.get(*at).copied()).unwrap_or(0);
     let first = if operation == SetOperation::Inter { shortest } else { 0 };
-    let Some(key) = keys.get(first) else { return Ok(Vec::new()) };
+    let is_filled = |at: usize| lengths.get(at).is_some_and(|length| *length > 0);
+    let Some(key) = keys.get(first).filter(|_| is_filled(first)) else { return Ok(Vec::new()) };
+    call.keyspace.expect_reads(key, Id::SMembers, &mut std::iter::empty());
     let mut left = owned(call.keyspace.members(key)?);
     for (at, key) in keys.iter().enumerate().filter(|(at, _)| *at != first) {
         if left.is_empty() {
             break;
         }
-        if operation == SetOperation::Inter || lengths.get(at).is_some_and(|length| *length > 0) {
+        if is_filled(at) {
+            call.keyspace.expect_reads(key, Id::SMIsMember, &mut left.iter().map(Vec::as_slice));
             let set = call.keyspace.members(key)?;
             left.retain(|member| set.has(member) == (operation == SetOperation::Inter));
         }

@@ -35,9 +35,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("delmatch", "Not in Redis. See [deleting by pattern](#deleting-by-pattern)."),
     ("flushdb flushall", "Atomic only within each slot. `SYNC` and `ASYNC` are equivalent."),
     ("copy", "Copies the value, which blocks the node if it is large."),
+    ("rename renamenx", "Copies a large value only if its slot changes."),
     (
-        "rename renamenx move",
-        "Copies the value only if its slot changes, or in a \
+        "move",
+        "Copies the value only in a \
          [transaction under locks](transactions.md#large-collections).",
     ),
     (

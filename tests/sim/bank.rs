@@ -41,9 +41,9 @@ return 1";
 
 /// The two names of a journal that is renamed back and forth.
 const ARCHIVE: [&str; 2] = ["{archive}:a", "{archive}:b"];
-/// A script that appends to that journal, and then renames it.
+/// A script that appends to that journal, and then renames it. It counts in a third key.
 const APPEND_AND_RENAME: &str = "local from = 1 + redis.call('EXISTS', KEYS[2])
-redis.call('RPUSH', KEYS[from], ARGV[1])
+redis.call('RPUSH', KEYS[from], ARGV[1]) redis.call('INCR', KEYS[3])
 return redis.call('RENAME', KEYS[from], KEYS[3 - from])";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,8 +253,10 @@ impl Teller<'_> {
             }
             return;
         }
-        let entry = self.next_entry();
-        let args = ["EVAL", APPEND_AND_RENAME, "2", ARCHIVE[0], ARCHIVE[1], &entry];
+        let entry = self.next_entry().repeat(6);
+        // With a counter in another slot, the rename of a large journal is part of an intent.
+        let counter = if from == 2 { "{archive}:renames" } else { "renames" };
+        let args = ["EVAL", APPEND_AND_RENAME, "3", ARCHIVE[0], ARCHIVE[1], counter, &entry];
         let reply = self.client.run_within(TIMEOUT, &args).await;
         self.record(entry, &reply, 1);
     }

@@ -32,3 +32,21 @@ async fn a_move_fetches_few_leaves_and_few_chunks_of_tables() {
         assert!(cost.bytes < 10 * BLOCK && cost.blocks < 200, "{cost:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_operands_combine_in_a_transaction_as_they_do_directly() {
+    for level in [3, 4] {
+        let cluster = Cluster::at_level(level);
+        cluster.fill(SMALL).await;
+        cluster.prepare("zrangestore $some $zset 100 130").await;
+        cluster.prepare("sunionstore $most $set").await;
+        cluster.prepare("spop $most 20").await;
+        let commands = "
+            sinter $set $most; sdiff $set $most; sdiff $most $most; zinter 3 $set $some $zset
+            zdiff 2 $zset $most; zunion 2 $some $most; zintercard 2 $zset $zset; sinter $set $none";
+        for line in table::lines(commands) {
+            let expected = cluster.run(line, Way::Direct).await.0;
+            assert!(cluster.run(line, Way::TwoSlots).await.0 == expected, "{line} at {level}");
+        }
+    }
+}

@@ -6,12 +6,13 @@ use super::table::{MOVES, lines};
 use super::*;
 
 impl Cluster {
-    /// Runs commands in one script on the first slot.
-    async fn run_script(&self, commands: &str) -> (Bytes, Cost) {
+    /// Runs commands in one script on the first slot, which may also write to another slot.
+    pub(super) async fn run_script(&self, commands: &str, way: Way) -> (Bytes, Cost) {
         let call = |line| format!("redis.call('{}')", self.words(line, Way::Direct).join("','"));
         let calls: Vec<_> = lines(commands).map(call).collect();
-        let script = format!("return {{{}}}", calls.join(","));
-        self.measure(&["eval", &script, "1", &self.tags[0]].map(str::to_owned)).await
+        let script = format!("redis.call('incr', KEYS[2]) return {{{}}}", calls.join(","));
+        let other = &self.tags[usize::from(way == Way::TwoSlots)];
+        self.measure(&["eval", &script, "2", &self.tags[0], other].map(str::to_owned)).await
     }
 
     fn assert_equal_copies(&self) {
@@ -34,7 +35,7 @@ async fn a_large_value_moves_without_being_read_or_sent() {
         cluster.prepare("hexpire $hash 9999 fields 1 #1").await;
         for line in lines(MOVES) {
             let (reply, cost) = if is_script {
-                cluster.run_script(line).await
+                cluster.run_script(line, Way::Direct).await
             } else {
                 cluster.run(line, Way::Direct).await
             };
@@ -53,7 +54,8 @@ async fn a_script_continues_with_the_renamed_value() {
         pexpireat $list 9999999999000; lpop $list; rename $list $set; rpush $set z; llen $set
         lindex $set 300; pexpiretime $set; rpush $list new; renamenx $list $set; rename $list $c
         rename $hash $list; hget $list #300; move $list 1; exists $list; rename $zset $d; del $d";
-    for level in [3, 4] {
+    for (level, way) in [(3, Way::Direct), (4, Way::Direct), (3, Way::TwoSlots), (4, Way::TwoSlots)]
+    {
         let [direct, scripted] = [(); 2].map(|()| Cluster::at_level(level));
         direct.fill(SMALL).await;
         scripted.fill(SMALL).await;
@@ -61,7 +63,7 @@ async fn a_script_continues_with_the_renamed_value() {
         for line in lines(commands) {
             expected.extend(direct.run(line, Way::Direct).await.0);
         }
-        assert_eq!(scripted.run_script(commands).await.0, expected);
+        assert_eq!(scripted.run_script(commands, way).await.0, expected);
         for line in ["get $a", "lrange $set 0 -1", "lrange $c 0 -1", "exists $b $d $list $hash"] {
             assert!(
                 direct.run(line, Way::Direct).await.0 == scripted.run(line, Way::Direct).await.0
@@ -84,4 +86,16 @@ async fn a_replica_without_the_value_has_all_of_it_before_the_reply() {
         assert_eq!(cluster.run(&format!("rename ${name} $set"), Way::Direct).await.0, "+OK\r\n");
         cluster.assert_equal_copies();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_fetches_few_blocks_of_a_value_that_it_has_renamed() {
+    let cluster = Cluster::at_level(4);
+    cluster.fill(SMALL).await;
+    let commands = "rpush $list a; rename $list $b; rename $b $set; lpop $set; rpush $list c";
+    let (reply, cost) = cluster.run_script(commands, Way::TwoSlots).await;
+    assert!(reply.ends_with(format!("{}\r\n:1\r\n", item(0)).as_bytes()), "{reply:?}");
+    assert!(cost.bytes < 16 * BLOCK, "{cost:?}");
+    assert_eq!(cluster.run("llen $set", Way::Direct).await.0, format!(":{SMALL}\r\n"));
+    cluster.assert_equal_copies();
 }

@@ -70,9 +70,15 @@ const EXAMPLES: &str = "
     xgroup createconsumer $stream group new; xinfo stream $stream; xinfo groups $stream
     xinfo consumers $stream group; xpending $stream group; xpending $stream group - + 9 idle
     xreadgroup group group idle streams $stream 0; xgroup delconsumer $stream group idle
+
+    sadd %few #300 absent; sinter $set %few; sinterstore %out %few $set; sintercard 2 $set %few
+    sdiff %few $set; sdiffstore %out %few $set; zinter 2 $zset %few; zintercard 2 %few $zset
+    zinterstore %out 3 $set $zset %few; zdiff 2 %few $zset; zdiffstore %out 2 %few $set
+    srandmember $set -3; spop $set 3; hrandfield $hash 3 withvalues; zrandmember $zset 3
+    rename $hash $renamed; renamenx $renamed $hash; rename $string $renamed
 ";
 
-/// Like [`EXAMPLES`], but a transaction over several slots copies the value. See `renames`.
+/// The examples of `renames`. In a transaction over several slots, `MOVE` copies the value.
 pub(super) const MOVES: &str = "
     rename $string $a-longer-name; renamenx $a-longer-name $string; rename $hash $other
     renamenx $other $hash; rename $list $zset; move $string 1; move $set 1
@@ -81,14 +87,13 @@ pub(super) const MOVES: &str = "
 /// The commands that read or write whole values.
 const LINEAR: &str = "
     digest bitcount bitpos bitop lcs copy sort sort_ro dump restore
-    restore-asking hgetall hkeys hvals smembers sinter sinterstore sintercard sunion sunionstore
-    sdiff sdiffstore zunion zinter zdiff zunionstore zinterstore zdiffstore zintercard
+    restore-asking hgetall hkeys hvals smembers sunion sunionstore zunion zunionstore
 ";
 
 /// The command that always fails, because the store keeps no times of access.
 const REFUSED: &str = "object|idletime";
 
-/// The commands that choose at random. A transaction fetches the tables of their value.
+/// The commands that choose at random.
 const RANDOM: [&str; 4] = ["hrandfield", "srandmember", "spop", "zrandmember"];
 
 pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
@@ -149,10 +154,8 @@ async fn assert_no_growth(way: Way) {
     let both = costs(SMALL, way).await.into_iter().zip(costs(LARGE, way).await);
     let mut growing = Vec::new();
     for (line, (small, large)) in examples().zip(both) {
-        let has_tables = way == Way::TwoSlots && RANDOM.iter().any(|name| line.starts_with(name));
         // At one size only, a command may happen to split or join leaves.
-        let spare_bytes = if has_tables { LARGE * ITEM / 50 } else { 2 * BLOCK };
-        if large.bytes > 2 * small.bytes + spare_bytes || large.blocks > 2 * small.blocks + 64 {
+        if large.bytes > 2 * small.bytes + 2 * BLOCK || large.blocks > 2 * small.blocks + 64 {
             growing.push(format!("{line}: {small:?}, then {large:?}"));
         }
     }

@@ -43,14 +43,14 @@ pub(super) enum GroupEnd<'a> {
 }
 
 /// Returns the bytes that writes add to the store, roughly.
-fn room_for(writes: &Writes<'_>) -> usize {
+pub(super) fn room_for(writes: &Writes<'_>) -> usize {
     let keys = writes.keys.iter().map(|written| written.key.0.len() + ENTRY_OVERHEAD);
     writes.effects.0.len() + keys.sum::<usize>()
 }
 
 /// Returns the zero bytes by which writes beyond the ends of strings extend them, at most. The
 /// effects do not contain these bytes.
-fn padding_of(store: &Store, slot: Slot, writes: &Writes<'_>) -> usize {
+pub(super) fn padding_of(store: &Store, slot: Slot, writes: &Writes<'_>) -> usize {
     let mut offsets = BTreeMap::<u32, u32>::new();
     for Effect { key, change, .. } in writes.effects() {
         if let Change::Overwrite { at, .. } = change {
@@ -74,6 +74,30 @@ pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> 
         entry.is_some_and(|entry| entry.version() == written.base && !entry.is_tombstone())
     } else {
         entry.is_none_or(|entry| entry.version() <= written.base)
+    }
+}
+
+/// Also excludes each key that takes over the value of an excluded key, because its effects do not
+/// fit the value that it would get.
+pub(super) fn exclude_dependants(slot: Slot, writes: &Writes<'_>, is_included: &mut [bool]) {
+    let keys = writes.keys.iter().zip(&*is_included);
+    let mut excluded: Vec<&[u8]> = keys.filter(|(_, it)| !**it).map(|(it, _)| it.key.0).collect();
+    if excluded.is_empty() {
+        return;
+    }
+    let mut targets = BTreeMap::<&[u8], Vec<usize>>::new();
+    for Effect { key, change, .. } in writes.effects() {
+        if let Change::Rename { from: Raw(from) } = change {
+            targets.entry(from).or_default().push(key as usize);
+        }
+    }
+    while let Some(source) = excluded.pop() {
+        for target in targets.remove(source).unwrap_or_default() {
+            if is_included.get_mut(target).is_some_and(std::mem::take) {
+                tracing::warn!(%slot, "a committed rename was dropped: its source has changed");
+                excluded.extend(writes.keys.get(target).map(|written| written.key.0));
+            }
+        }
     }
 }
 

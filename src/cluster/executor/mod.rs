@@ -4,6 +4,7 @@
 //! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
 //! - `estimate`: tells whether a `MULTI` needs a draft too.
 //! - `participant`, `grant`: the primary's half of a transaction.
+//! - `joint_commit`: the commit without intents in a cluster of one node.
 //! - `inquiry`: tells whether an unanswered write has run.
 //! - `carry_over`: repeats the writes of a side that has lost a split.
 //! - `queue`: the requests that wait for key locks.
@@ -14,6 +15,7 @@ mod carry_over;
 mod estimate;
 mod grant;
 mod inquiry;
+mod joint_commit;
 mod local;
 pub(super) mod participant;
 mod proxied;

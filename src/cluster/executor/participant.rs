@@ -32,7 +32,7 @@ use crate::store::{EntryRef, Shard};
 use crate::types::{Db, Receipt, Slot};
 
 use super::SlotExecutor;
-use super::apply::{GroupEnd, is_intact};
+use super::apply::{GroupEnd, exclude_dependants, is_intact};
 
 /// The responses to a round. Some are valid only once the replicas have acknowledged their writes.
 #[derive(Default)]
@@ -352,7 +352,8 @@ impl<'p> Participant<'p> {
         match intent.and_then(|(Raw(intent), clock)| Some((Writes::decode(intent)?, clock))) {
             Some((writes, clock)) => {
                 let is_included = |written: &WrittenKey<'_>| is_due(shard, slot, written, clock);
-                let included: Vec<bool> = writes.keys.iter().map(is_included).collect();
+                let mut included: Vec<bool> = writes.keys.iter().map(is_included).collect();
+                exclude_dependants(slot, &writes, &mut included);
                 self.write_ledger(shard, ledger.as_deref(), Some((&writes, &included)));
             }
             None => self.write_ledger(shard, ledger.as_deref(), None),

@@ -33,7 +33,7 @@ use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMil
 use super::patch::Patch;
 
 /// The size in bytes up to which a value is *small*: copied whole, except with `Prefetch::Nothing`.
-const SMALL_MAX: usize = 4 * 1024;
+pub(super) const SMALL_MAX: usize = 4 * 1024;
 /// The maximum bytes of a larger value that are sent in the response that grants its lock.
 const PREFIX_MAX: usize = 12 * 1024;
 /// The blocks at the start of a large collection that hold its tables, which index the other

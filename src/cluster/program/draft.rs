@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
 use crate::cluster::primary::watch::is_silent;
@@ -22,8 +23,7 @@ use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
 use crate::command::keyspace::EntryPart;
 use crate::command::{
-    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value,
-    WatchedState, transaction,
+    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value, WatchedState,
 };
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
@@ -34,10 +34,10 @@ use crate::types::{
     WriterTag, put_block,
 };
 
-use super::base::{BaseValue, FETCH_COST, Reading};
+use super::base::{BaseValue, FETCH_COST, Reading, SMALL_MAX};
 use super::overdraft::Overdraft;
 use super::string_layer::StringLayer;
-use super::trace::{TRACED_MAX, is_traceable, traced_args, traced_len};
+use super::trace::{Trace, is_traceable, substitute_args};
 
 /// Bytes that a key takes in a draft, apart from its name and value.
 const KEY_OVERHEAD: usize = 256;
@@ -78,14 +78,30 @@ pub(super) struct Draft<'d> {
     /// The stored form of the key that is being looked up.
     scratch: Vec<u8>,
     writes: BTreeMap<Slot, SlotWrites>,
-    /// The entries that the current command has read and whose base value is only partly loaded.
-    partial: SmallVec<[usize; 2]>,
+    /// The current command's reads of values that are only partly loaded.
+    partial: SmallVec<[PartialRead; 2]>,
     /// The number of keys that the source could not supply, plus the number of times that a command
     /// needed a block that was not loaded.
     misses: usize,
     changes: usize,
     draws: u64,
+    /// The last random number.
+    random: u64,
+    /// The next random number, if a trace prescribes it.
+    pub(super) next_random: Option<u64>,
     bytes: usize,
+}
+
+/// A command's read of a value that is only partly loaded.
+struct PartialRead {
+    /// The entry that the command has read.
+    position: usize,
+    /// The entry whose base value that is. It differs after a rename.
+    owner: usize,
+    /// See [`Reading::is_traceable`].
+    is_traceable: bool,
+    /// The commands to trace instead of the current one.
+    substitutes: Vec<(Id, Vec<Vec<u8>>)>,
 }
 
 /// One key of a draft.
@@ -95,6 +111,8 @@ struct Entry {
     base: Option<Arc<BaseValue>>,
     /// The base value of the key from which `content` was renamed.
     origin: Option<Arc<BaseValue>>,
+    /// The position of the entry whose base value `origin` is.
+    origin_position: usize,
     content: Content,
     /// Whether the program depends on the base value.
     is_read: bool,
@@ -104,9 +122,7 @@ struct Entry {
     is_changed: bool,
     /// If the key was written: its slot, and its position among that slot's written keys.
     written: Option<(Slot, u32)>,
-    /// The commands that needed a block of the base value that was not loaded.
-    traced: Vec<Bytes>,
-    traced_bytes: usize,
+    trace: Trace,
 }
 
 enum Content {
@@ -192,6 +208,11 @@ impl Entry {
         self.origin.as_deref().or(self.base.as_deref())
     }
 
+    /// Returns the position of the entry that [`Self::stored`] belongs to, given this entry's.
+    const fn owner(&self, position: usize) -> usize {
+        if self.origin.is_some() { self.origin_position } else { position }
+    }
+
     /// Returns the value, which [`Draft::read_whole`] must have prepared if it is a string.
     fn view(&self) -> Option<EntryView<'_>> {
         match &self.content {
@@ -251,6 +272,8 @@ impl<'d> Draft<'d> {
             misses: 0,
             changes: 0,
             draws: 0,
+            random: 0,
+            next_random: None,
             bytes: 0,
         }
     }
@@ -312,43 +335,40 @@ impl<'d> Draft<'d> {
 
     /// Must be called before each command.
     pub(super) fn begin_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
-        self.is_traceable = is_traceable(row, args);
+        self.is_traceable = is_traceable(row, args, self.options.cluster_level);
     }
 
     /// Must be called after each command. For each value in which the command needed a block that
-    /// was not loaded, counts a miss, and records the command (up to `TRACED_MAX`) so that the
-    /// primary can work out which blocks to send.
+    /// was not loaded, counts a miss, and records the command so that the primary can work out
+    /// which blocks to send.
     pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
-        for position in std::mem::take(&mut self.partial) {
-            let entry = &mut self.entries[position];
-            if !entry.stored().is_some_and(BaseValue::take_miss) {
+        for PartialRead { position, owner, substitutes, .. } in std::mem::take(&mut self.partial) {
+            if !self.entries[owner].base.as_deref().is_some_and(BaseValue::take_miss) {
                 continue;
             }
             self.misses += 1;
-            if entry.traced.is_empty() {
-                entry.traced = transaction::begin();
+            let used = self.entries[position].key.clone();
+            let Entry { key, trace, .. } = &mut self.entries[owner];
+            if substitutes.is_empty() {
+                trace.add((row, args), used.name(), key, self.random);
             }
-            entry.traced_bytes += traced_len(args);
-            if entry.traced_bytes <= TRACED_MAX {
-                let args = traced_args(row, args, entry.key.name());
-                transaction::put(&mut entry.traced, row, self.db, args.into_iter());
+            for (command, args) in substitutes {
+                let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                trace.add((command.row(), &args), used.name(), key, self.random);
             }
             // Changes that were made without the missing block are invalid, so discard them.
-            entry.content = Content::Unread;
+            self.entries[position].content = Content::Unread;
         }
     }
 
     /// Returns the keys and blocks that an incomplete draft lacks.
     pub(super) fn into_missing(self) -> Missing {
         let mut missing = Missing::default();
-        for Entry { key, base, is_read, traced, .. } in self.entries {
+        for Entry { key, base, is_read, trace, .. } in self.entries {
             if base.is_none() {
                 missing.keys.push((key, is_read));
-            } else if !traced.is_empty() {
-                missing.blocks.push((key, traced));
-            } else if base.is_some_and(|base| base.has_missing()) {
-                // The value was read under a new name.
-                missing.blocks.push((key, transaction::begin()));
+            } else if !trace.commands.is_empty() {
+                missing.blocks.push((key, trace.commands));
             }
         }
         missing
@@ -378,13 +398,13 @@ impl<'d> Draft<'d> {
             key,
             base,
             origin: None,
+            origin_position: 0,
             content: Content::Unread,
             is_read: false,
             is_watched: false,
             is_changed: false,
             written: None,
-            traced: Vec::new(),
-            traced_bytes: 0,
+            trace: Trace::default(),
         });
         self.entries.len() - 1
     }
@@ -409,10 +429,15 @@ impl<'d> Draft<'d> {
         }
         if let Some(base) = entry.stored().filter(|base| base.is_partial()) {
             let cluster_level = self.options.cluster_level;
-            base.begin_reading(Reading { is_traceable: self.is_traceable, cluster_level });
-            if !self.partial.contains(&position) {
-                self.partial.push(position);
+            let owner = entry.owner(position);
+            let earlier =
+                self.partial.iter().find(|it| (it.position, it.owner) == (position, owner));
+            let is_traceable = earlier.map_or(self.is_traceable, |read| read.is_traceable);
+            if earlier.is_none() {
+                let substitutes = Vec::new();
+                self.partial.push(PartialRead { position, owner, is_traceable, substitutes });
             }
+            base.begin_reading(Reading { is_traceable, cluster_level });
         }
         if entry.has_only_expired_fields(now) {
             entry.content = Content::Absent;
@@ -653,7 +678,19 @@ impl Keyspace for Draft<'_> {
 
     fn random(&mut self) -> u64 {
         self.draws += 1;
-        xxhash_rust::xxh3::xxh3_64_with_seed(&self.draws.to_le_bytes(), self.options.random_seed)
+        let drawn = xxh3_64_with_seed(&self.draws.to_le_bytes(), self.options.random_seed);
+        self.random = self.next_random.take().unwrap_or(drawn);
+        self.random
+    }
+
+    fn expect_reads(&mut self, name: &[u8], command: Id, args: &mut dyn Iterator<Item = &[u8]>) {
+        let position = self.read(name);
+        if let Some(read) = self.partial.iter_mut().rfind(|read| read.position == position) {
+            match substitute_args(command, name, args) {
+                Some(args) => read.substitutes.push((command, args)),
+                None => read.is_traceable = false,
+            }
+        }
     }
 
     fn overwrite(
@@ -712,24 +749,35 @@ impl Keyspace for Draft<'_> {
     }
 
     fn rename(&mut self, old: &[u8], db: Db, new: &[u8]) -> bool {
-        // An intent is applied key by key, so the effects on one key must not need another.
-        if self.options.spans_slots || !Feature::Renames.is_at(self.options.cluster_level) {
+        if !Feature::Renames.is_at(self.options.cluster_level) {
             return false;
         }
         let source = self.read(old);
+        if self.options.spans_slots {
+            let entry = &self.entries[source];
+            let is_large = !matches!(entry.content, Content::Own(_))
+                && entry.stored().is_some_and(|base| base.bytes() > SMALL_MAX);
+            // An intent must hold the value of a `MOVE`, because its old database may be flushed.
+            if !is_large || db != self.db || slot_of(old) != slot_of(new) {
+                return false;
+            }
+        }
         let own = std::mem::replace(&mut self.db, db);
         let target = self.position(new, false);
         self.db = own;
         let entry = &mut self.entries[source];
         let from = entry.key.clone();
         let is_stored = entry.written.is_none();
+        let owner = entry.owner(source);
         let origin = entry.origin.take().or_else(|| entry.base.clone());
         let content = std::mem::replace(&mut entry.content, Content::Absent);
         self.entries[target].origin = origin;
+        self.entries[target].origin_position = owner;
         self.entries[target].content = content;
         self.record(target, Change::Rename { from: Raw(from.stored()) });
         self.record(source, Change::Remove);
-        if let Some(written) = self.writes.values_mut().find_map(|it| it.keys.last_mut()) {
+        if let Some(written) = self.writes.get_mut(&slot_of(old)).and_then(|it| it.keys.last_mut())
+        {
             written.needs_base |= is_stored;
         }
         true

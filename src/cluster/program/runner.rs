@@ -346,6 +346,7 @@ impl Programs {
             draft.select(step.db);
             reply.clear();
             let mut encoder = Encoder::within(&mut reply, Proto::Resp2, SLOT_REPLY_MAX);
+            draft.next_random = super::trace::random_of(step);
             draft.begin_command(step.row, step.args);
             command::execute(step.row, step.args, &mut draft, &mut encoder);
         }

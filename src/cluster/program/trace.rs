@@ -3,53 +3,98 @@
 //! The primary *traces* them: it runs them on the one value, without its other keys, and returns
 //! every block that they read. A search thus takes one fetch, however many steps it has. The trace
 //! is only a guess. If it reads the wrong blocks, the transaction needs more fetches.
+//!
+//! A command that chooses at random carries its random number in place of its name. A command whose
+//! reads depend on another key names a substitute, through `Keyspace::expect_reads`.
 
 use bytes::Bytes;
 
 use crate::command::table::parse;
+use crate::command::transaction::{self, Step};
 use crate::command::{CommandSpec, Id};
+use crate::types::Key;
+use crate::types::level::Feature;
 
 /// The limit on the traced commands of one key, in bytes.
-pub(super) const TRACED_MAX: usize = 64 * 1024;
+const TRACED_MAX: usize = 64 * 1024;
 
-/// Returns the size of a traced command, roughly.
-pub(super) fn traced_len(args: &[&[u8]]) -> usize {
-    args.iter().map(|arg| arg.len() + 8).sum()
+/// The commands that needed a block of one stored value that was not loaded.
+#[derive(Default)]
+pub(super) struct Trace {
+    /// The encoded commands; empty if no block was missing.
+    pub(super) commands: Vec<Bytes>,
+    bytes: usize,
 }
 
-/// Returns whether a trace reads the same blocks as the command. It does not if they depend on
-/// chance, or on the items of another key.
-pub(super) fn is_traceable(row: &CommandSpec, args: &[&[u8]]) -> bool {
-    let is_random = matches!(row.id, Id::SPop | Id::SRandMember | Id::HRandField | Id::ZRandMember);
-    let compares = matches!(
-        row.id,
-        Id::SInter
-            | Id::SInterCard
-            | Id::SInterStore
-            | Id::SDiff
-            | Id::SDiffStore
-            | Id::ZInter
-            | Id::ZInterCard
-            | Id::ZInterStore
-            | Id::ZDiff
-            | Id::ZDiffStore
-    );
-    !is_random && !compares && traced_len(args) <= TRACED_MAX
+/// Returns the size of a traced argument, roughly.
+const fn traced_len(arg: &[u8]) -> usize {
+    arg.len() + 8
 }
 
-/// Returns the arguments with which a command is traced on the key `name`. If the command would end
-/// early without its other keys, `name` takes their place.
-pub(super) fn traced_args(row: &CommandSpec, args: &[&[u8]], name: &[u8]) -> Vec<Bytes> {
-    let needs_other_keys = match row.id {
-        Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush | Id::SMove => {
-            args.get(1) != Some(&name)
-        }
-        id => id == Id::XReadGroup,
+const fn is_random(command: Id) -> bool {
+    matches!(command, Id::SPop | Id::SRandMember | Id::HRandField | Id::ZRandMember)
+}
+
+/// Returns whether a trace reads the same blocks as the command.
+pub(super) fn is_traceable(row: &CommandSpec, args: &[&[u8]], level: u16) -> bool {
+    (!is_random(row.id) || Feature::TableChunks.is_at(level))
+        && args.iter().copied().map(traced_len).sum::<usize>() <= TRACED_MAX
+}
+
+/// Copies the arguments of a substitute. Returns `None` if they are too long for a trace.
+pub(super) fn substitute_args(
+    command: Id,
+    key: &[u8],
+    rest: &mut dyn Iterator<Item = &[u8]>,
+) -> Option<Vec<Vec<u8>>> {
+    let mut room = TRACED_MAX;
+    let start = [command.row().name.as_bytes().to_vec(), key.to_vec()];
+    let fit = |arg: Vec<u8>| {
+        room = room.checked_sub(traced_len(&arg))?;
+        Some(arg)
     };
-    let mut replaced = parse::keys(row, args).filter(|_| needs_other_keys).peekable();
-    let traced = args.iter().map(|arg| match replaced.next_if(|key| std::ptr::eq(*key, *arg)) {
-        Some(_) => Bytes::copy_from_slice(name),
-        None => Bytes::copy_from_slice(arg),
-    });
-    traced.collect()
+    start.into_iter().chain(rest.map(<[u8]>::to_vec)).map(fit).collect()
+}
+
+/// Returns the random number that a traced command carries.
+pub(super) fn random_of(step: Step<'_, '_>) -> Option<u64> {
+    let name = step.args.first().filter(|_| is_random(step.row.id))?;
+    (*name).try_into().ok().map(u64::from_le_bytes)
+}
+
+impl Trace {
+    /// Records a command that has read the value of `stored` under the name `name`, up to
+    /// [`TRACED_MAX`]. If it would end early without its other keys, `stored` takes their place.
+    pub(super) fn add(
+        &mut self,
+        (row, args): (&CommandSpec, &[&[u8]]),
+        name: &[u8],
+        stored: &Key,
+        random: u64,
+    ) {
+        if self.commands.is_empty() {
+            self.commands = transaction::begin();
+        }
+        self.bytes += args.iter().copied().map(traced_len).sum::<usize>();
+        if self.bytes > TRACED_MAX {
+            return;
+        }
+        let needs_other_keys = match row.id {
+            Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush | Id::SMove => {
+                args.get(1) != Some(&name)
+            }
+            // The value must stay under its key for the commands that follow.
+            id => matches!(id, Id::XReadGroup | Id::Rename | Id::RenameNx),
+        };
+        let mut replaced =
+            parse::keys(row, args).filter(|key| needs_other_keys || *key == name).peekable();
+        let traced = args.iter().enumerate().map(|(position, arg)| {
+            if position == 0 && is_random(row.id) {
+                return Bytes::copy_from_slice(&random.to_le_bytes());
+            }
+            let is_replaced = replaced.next_if(|key| std::ptr::eq(*key, *arg)).is_some();
+            Bytes::copy_from_slice(if is_replaced { stored.name() } else { arg })
+        });
+        transaction::put(&mut self.commands, row, stored.db(), traced);
+    }
 }

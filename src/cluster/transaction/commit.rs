@@ -28,7 +28,7 @@ use crate::resp::errors;
 use crate::types::level::Feature;
 use crate::types::{Db, Key, NodeId, Slot, WallMillis, WriteId};
 
-use super::attempt::{Attempt, Interruption, NO_PRIMARY};
+use super::attempt::{Attempt, Interruption, NO_PRIMARY, SLOTS_PER_YIELD};
 use super::consent::Voter;
 use super::inquiry::WriteFate;
 use super::rounds::{Envelope, RETRY_PAUSE};
@@ -72,6 +72,10 @@ impl Attempt<'_, '_> {
         let leases = self.leases().snapshot();
         let bytes: usize = writes.values().map(SlotWrites::len).sum();
         let _room = self.transactor.context.transient_memory.charge(2 * bytes);
+        let is_plain = messages.is_empty() && receipt.is_none() && voters.is_empty();
+        if is_plain && self.commit_jointly(&leases, &writes, &mut locks, now).await? {
+            return Ok(());
+        }
         // Choose the home. Prefer the slot with the largest writes, because the home stores its
         // intent last, so its writes wait in the ledger for the shortest time. Among similar sizes
         // prefer a slot on this node, which saves a round trip.
@@ -128,6 +132,33 @@ impl Attempt<'_, '_> {
         self.transactor.executor.publisher.publish_all(&messages).await;
         self.finish((home, home_node), participants, transfer_time(bytes)).await;
         Ok(())
+    }
+
+    /// Commits in one step if this node is the whole cluster. Returns whether it has committed.
+    async fn commit_jointly(
+        &mut self,
+        leases: &BTreeMap<Slot, NodeId>,
+        writes: &BTreeMap<Slot, SlotWrites>,
+        locks: &mut BTreeMap<Slot, LockRequest>,
+        now: WallMillis,
+    ) -> Result<bool, Interruption> {
+        let executor = &self.transactor.executor;
+        let node = self.transactor.context.options.me;
+        if writes.len() < 2
+            || leases.len() > SLOTS_PER_YIELD
+            || !executor.is_alone()
+            || leases.values().any(|it| *it != node)
+        {
+            return Ok(false);
+        }
+        if !locks.is_empty() {
+            let envelope = |(slot, it)| Envelope { slot, node, request: SlotRequest::Lock(it) };
+            self.confirm(std::mem::take(locks).into_iter().map(envelope).collect()).await?;
+        }
+        let locked: Vec<Slot> = leases.keys().copied().collect();
+        let writes = writes.iter().map(|(slot, writes)| (*slot, writes.view(now))).collect();
+        let committed = executor.commit_jointly(self.id, &locked, &writes);
+        committed.map_err(|error| Interruption::Refused(error.to_owned()))
     }
 
     /// Returns the request of the prepare step for a written slot other than the home.

@@ -145,13 +145,6 @@ impl<'a> Operand<'a> {
         }
     }
 
-    fn read_all(self) {
-        match self {
-            Self::Sorted(set) => set.from(0).for_each(drop),
-            Self::Plain(set) => set.iter().for_each(drop),
-        }
-    }
-
     /// Copies all members, with their scores passed through `weighted`.
     fn scores<C: FromIterator<(Vec<u8>, f64)>>(self, weighted: impl Fn(f64) -> f64) -> C {
         match self {
@@ -172,25 +165,27 @@ fn combined(
     let seed = call.keyspace.seed();
     // This pass checks the types, and counts one access for each key.
     let mut lengths = Vec::with_capacity(query.keys.len());
-    let spans_slots = call.keyspace.spans_slots();
     for key in query.keys {
         let operand = Operand::new(call.keyspace.get(key), seed)?;
-        if spans_slots {
-            // A transaction fetches the blocks of a value that the command reads. Reading all of
-            // them here takes one round trip, where lookups would take several under key locks.
-            operand.read_all();
-        }
-        lengths.push(operand.cardinality());
+        lengths.push((operand.cardinality(), matches!(operand, Operand::Sorted(_))));
     }
     // As in Redis, the smallest operand comes first. The rounding of a sum depends on the order,
     // and an intersection copies only its first operand.
     let mut operands: Vec<_> = query.keys.iter().zip(&query.weights).zip(lengths).collect();
     if operation != SetOperation::Diff {
-        operands.sort_by_key(|(_, length)| *length);
+        operands.sort_by_key(|(_, (length, _))| *length);
     }
-    let mut all = BTreeMap::new();
+    let mut all = BTreeMap::<Vec<u8>, f64>::new();
     let aggregate = query.aggregate;
-    for (at, ((key, weight), _)) in operands.into_iter().enumerate() {
+    for (at, ((key, weight), (length, is_sorted))) in operands.into_iter().enumerate() {
+        if length > 0 && (at == 0 || operation == SetOperation::Union) {
+            let (command, range): (_, &[&[u8]]) =
+                if is_sorted { (Id::ZRange, &[b"0", b"-1"]) } else { (Id::SMembers, &[]) };
+            call.keyspace.expect_reads(key, command, &mut range.iter().copied());
+        } else if length > 0 && !all.is_empty() {
+            let command = if is_sorted { Id::ZMScore } else { Id::SMIsMember };
+            call.keyspace.expect_reads(key, command, &mut all.keys().map(Vec::as_slice));
+        }
         let operand = Operand::new(call.keyspace.peek(key), seed)?;
         let weighted =
             |score: f64| if score == 0.0 || *weight == 0.0 { 0.0 } else { score * weight };

@@ -147,7 +147,7 @@ pub struct FetchRequest {
     /// The numbers of the blocks that the coordinator has.
     pub known: Vec<u32>,
     /// Commands in the encoding of `command::transaction`. The blocks that they read are also
-    /// requested.
+    /// requested. From level 4, a random choice has its random number in place of its name.
     pub commands: Vec<Bytes>,
 }
 
@@ -294,7 +294,7 @@ pub(crate) enum Change<'a> {
     FieldsExpired,
     /// Sets the `WriterTag` for the events of all later effects. From cluster level 3.
     Writer(Option<u64>),
-    /// Takes over the value of this stored key. Never part of an intent. From cluster level 4.
+    /// Takes over the value of this stored key. From cluster level 4.
     Rename { from: Raw<'a> },
 }
 

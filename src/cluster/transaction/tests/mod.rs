@@ -390,9 +390,11 @@ macro_rules! scenarios {
 // Declared after the macro that it uses.
 mod forwarding;
 mod groups;
+mod one_node;
 mod outages;
 mod reads;
 mod receipts;
+mod renames;
 mod strings;
 mod unchanged;
 mod watches;

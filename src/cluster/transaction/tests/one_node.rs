@@ -1,0 +1,47 @@
+//! The joint commit of a cluster of one node.
+
+use crate::cluster::locks::snapshot_read::ledger_age;
+
+use super::*;
+
+fn one_node() -> Cluster {
+    let mut table = table_of(NodeId(0), &[(0, Phase::Active)]);
+    table.level.current = 4;
+    let table = Arc::new(table);
+    let shared = node_with(clock(), Arc::clone(&table), |_| {});
+    shared.publish(table);
+    let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));
+    let wire = Arc::new(Wire { to: 0, service: Mutex::default(), filter: Arc::clone(&filter) });
+    let nodes = vec![ClusterHandle::new(shared, MemoryNetwork::new().join(NodeId(0), wire))];
+    let cluster = Cluster { nodes, filter, keys: ["a", "b"].map(str::to_owned) };
+    for of in [HOME, PARTICIPANT] {
+        cluster.set_primary(0, of, 1);
+    }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_slot_is_written_once_and_tells_a_concurrent_read() {
+    let cluster = one_node();
+    assert_eq!(cluster.increment().await, ":1\r\n");
+    let context = &cluster.nodes[0].shared.context;
+    for slot in [HOME, PARTICIPANT].map(|of| cluster.slot(of)) {
+        let shard = context.store.lock(slot);
+        assert_eq!(shard.header(slot).copy.writes(), 1);
+        assert!(!shard.header(slot).is_guarded());
+        assert_eq!(ledger_age(&context.options, &shard, slot, context.wall()), Some(0));
+    }
+    assert_eq!(cluster.run(0, &["mget", "A", "B"]).await, "*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_for_lack_of_memory_changes_no_slot() {
+    let cluster = one_node();
+    assert_eq!(cluster.increment().await, ":1\r\n");
+    let store = &cluster.nodes[0].shared.context.store;
+    store.set_limit(crate::types::ByteSize(1));
+    let reply = cluster.increment().await;
+    store.set_limit(crate::types::ByteSize(1 << 20));
+    assert!(reply.starts_with(b"-OOM"), "{reply:?}");
+    assert_eq!(cluster.increment().await, ":2\r\n");
+}
