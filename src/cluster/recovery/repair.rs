@@ -72,6 +72,20 @@ pub(in crate::cluster) struct Difference {
     pub(in crate::cluster) absent: Vec<(u64, Version)>,
 }
 
+impl Difference {
+    /// Splits off the removals. They follow the values, so that the replica has a renamed value
+    /// under its new key before it drops the old one.
+    fn take_removals(&mut self, ours: &[ListedEntry]) -> Self {
+        let deleted: BTreeSet<u64> =
+            ours.iter().filter_map(|(hash, _, tombstone)| tombstone.then_some(*hash)).collect();
+        Self {
+            send: self.send.extract_if(.., |hash| deleted.contains(hash)).collect(),
+            fetch: Vec::new(),
+            absent: std::mem::take(&mut self.absent),
+        }
+    }
+}
+
 /// Runs repairs until the task group stops. Also sends the large collections that a replica needs
 /// before it can acknowledge a waiting write.
 pub(in crate::cluster) async fn run(transfer: Arc<CopyTransfer>, stop: Stop) {
@@ -291,11 +305,17 @@ impl CopyTransfer {
             // removed, it must have that intent's writes.
             let ledger = difference.send.extract_if(.., |hash| *hash == LEDGER_HASH).collect();
             let ledger = Difference { send: ledger, ..Difference::default() };
-            let mut large = vec![];
-            let is_whole = self.send_to(link, slot, &difference, &mut large)
-                && self.send_large(link, slot, large, TransferPurpose::Repair).await
-                && (ledger.send.is_empty() || self.send_to(link, slot, &ledger, &mut Vec::new()));
-            Ok((has_sent, is_whole))
+            let removals = difference.take_removals(&ours);
+            let later = [removals, ledger].into_iter().filter(|it| *it != Difference::default());
+            for stage in std::iter::once(difference).chain(later) {
+                let mut large = vec![];
+                if !self.send_to(link, slot, &stage, &mut large)
+                    || !self.send_large(link, slot, large, TransferPurpose::Repair).await
+                {
+                    return Ok((has_sent, false));
+                }
+            }
+            Ok((has_sent, true))
         };
         let result = result.await;
         let mut missed = link.dirty_slots();
@@ -581,6 +601,15 @@ mod tests {
         let theirs = [(4, at(40), false), (5, at(60), false), (6, at(30), true)];
         let found = differ(&[], &theirs, 50, 100);
         assert_eq!(found, Difference { send: vec![], fetch: vec![5], absent: vec![(4, at(40))] });
+    }
+
+    #[test]
+    fn the_old_key_of_a_renamed_value_is_removed_after_the_new_one_is_sent() {
+        let ours = [(1, at(21), true), (2, at(20), false)];
+        let mut values = differ(&ours, &[(1, at(10), false), (3, at(4), false)], 5, 100);
+        let removals = values.take_removals(&ours);
+        assert_eq!(values, Difference { send: vec![2], ..Difference::default() });
+        assert_eq!(removals, Difference { send: vec![1], fetch: vec![], absent: vec![(3, at(4))] });
     }
 
     #[test]
