@@ -37,11 +37,6 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("copy", "Copies the value, which blocks the node if it is large."),
     ("rename renamenx", "Copies a large value only if its slot changes."),
     (
-        "move",
-        "Copies the value only in a \
-         [transaction under locks](transactions.md#large-collections).",
-    ),
-    (
         "dump",
         "Writes the format of Redis 7.0, or of Redis 7.4 for a hash with expiring fields. Blocks the \
          node if the value is large. Does not count as an access.",
@@ -71,7 +66,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "hrandfield",
         "Scans all fields while expired ones await removal. A negative count is limited to 200,000.",
     ),
-    ("srandmember zrandmember", "A negative count is limited to 200,000."),
+    (
+        "srandmember zrandmember",
+        "A negative count is limited to 200,000. Like `HRANDFIELD` and `SPOP`, may choose the \
+         small items of a large collection less often, if most others are far larger.",
+    ),
     ("spop", "Selects members by a hash of the key, the time and the size of the set."),
     (
         "blpop brpop blmpop bzpopmin bzpopmax bzmpop xread",

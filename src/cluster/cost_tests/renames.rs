@@ -99,3 +99,15 @@ async fn a_transaction_fetches_few_blocks_of_a_value_that_it_has_renamed() {
     assert_eq!(cluster.run("llen $set", Way::Direct).await.0, format!(":{SMALL}\r\n"));
     cluster.assert_equal_copies();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_fetches_few_blocks_of_a_value_that_it_has_moved() {
+    let cluster = Cluster::at_level(4);
+    cluster.fill(SMALL).await;
+    cluster.prepare("hexpire $hash 9999 fields 1 #1").await;
+    let commands = "move $hash 1; select 1; hget $hash #300";
+    let (reply, cost) = cluster.run_script(commands, Way::TwoSlots).await;
+    assert_eq!(reply, "*3\r\n:1\r\n+OK\r\n$3\r\n300\r\n");
+    assert!(cost.bytes < 16 * BLOCK, "{cost:?}");
+    cluster.assert_equal_copies();
+}

@@ -75,10 +75,10 @@ const EXAMPLES: &str = "
     sdiff %few $set; sdiffstore %out %few $set; zinter 2 $zset %few; zintercard 2 %few $zset
     zinterstore %out 3 $set $zset %few; zdiff 2 %few $zset; zdiffstore %out 2 %few $set
     srandmember $set -3; spop $set 3; hrandfield $hash 3 withvalues; zrandmember $zset 3
-    rename $hash $renamed; renamenx $renamed $hash; rename $string $renamed
+    rename $hash $renamed; renamenx $renamed $hash; rename $string $renamed; move $renamed 1
 ";
 
-/// The examples of `renames`. In a transaction over several slots, `MOVE` copies the value.
+/// The examples of `renames`.
 pub(super) const MOVES: &str = "
     rename $string $a-longer-name; renamenx $a-longer-name $string; rename $hash $other
     renamenx $other $hash; rename $list $zset; move $string 1; move $set 1
@@ -168,12 +168,8 @@ fn every_command_on_keys_has_an_example_or_is_linear() {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         resolve(&args).unwrap().name
     };
-    let listed: BTreeSet<_> = examples()
-        .chain(lines(MOVES))
-        .map(name_of)
-        .chain(LINEAR.split_whitespace())
-        .chain([REFUSED])
-        .collect();
+    let listed: BTreeSet<_> =
+        examples().map(name_of).chain(LINEAR.split_whitespace()).chain([REFUSED]).collect();
     let rows = ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
     let on_keys = rows.filter(|row| matches!(row.runs, Runs::Slot | Runs::FanOut(_)));
     let on_keys: BTreeSet<_> =

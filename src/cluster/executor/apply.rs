@@ -69,35 +69,10 @@ pub(super) fn padding_of(store: &Store, slot: Slot, writes: &Writes<'_>) -> usiz
 /// value. Effects that modify the value need exactly the version that the transaction read
 /// (`base`). Effects that replace it only need the key to have no newer version.
 pub(super) fn is_intact(shard: &Shard, slot: Slot, written: &WrittenKey<'_>) -> bool {
-    let entry = shard.find(slot, written.key.0);
     if written.needs_base {
-        entry.is_some_and(|entry| entry.version() == written.base && !entry.is_tombstone())
+        ledger::base_value(shard, slot, written).is_some()
     } else {
-        entry.is_none_or(|entry| entry.version() <= written.base)
-    }
-}
-
-/// Also excludes each key that takes over the value of an excluded key, because its effects do not
-/// fit the value that it would get.
-pub(super) fn exclude_dependants(slot: Slot, writes: &Writes<'_>, is_included: &mut [bool]) {
-    let keys = writes.keys.iter().zip(&*is_included);
-    let mut excluded: Vec<&[u8]> = keys.filter(|(_, it)| !**it).map(|(it, _)| it.key.0).collect();
-    if excluded.is_empty() {
-        return;
-    }
-    let mut targets = BTreeMap::<&[u8], Vec<usize>>::new();
-    for Effect { key, change, .. } in writes.effects() {
-        if let Change::Rename { from: Raw(from) } = change {
-            targets.entry(from).or_default().push(key as usize);
-        }
-    }
-    while let Some(source) = excluded.pop() {
-        for target in targets.remove(source).unwrap_or_default() {
-            if is_included.get_mut(target).is_some_and(std::mem::take) {
-                tracing::warn!(%slot, "a committed rename was dropped: its source has changed");
-                excluded.extend(writes.keys.get(target).map(|written| written.key.0));
-            }
-        }
+        shard.find(slot, written.key.0).is_none_or(|entry| entry.version() <= written.base)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::cluster::call::outcome::outcome_of;
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::{PendingWrite, Verdict, acknowledgements};
-use crate::cluster::locks::ledger;
+use crate::cluster::locks::{ledger, renames};
 use crate::cluster::program::base::BaseValue;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::Response;
@@ -32,7 +32,7 @@ use crate::store::{EntryRef, Shard};
 use crate::types::{Db, Receipt, Slot};
 
 use super::SlotExecutor;
-use super::apply::{GroupEnd, exclude_dependants, is_intact};
+use super::apply::{GroupEnd, is_intact};
 
 /// The responses to a round. Some are valid only once the replicas have acknowledged their writes.
 #[derive(Default)]
@@ -350,12 +350,7 @@ impl<'p> Participant<'p> {
         records.retain(|record| record.intent.is_some() || record.is_commit());
         let ledger = (!records.is_empty()).then(|| encode_ledger(&records));
         match intent.and_then(|(Raw(intent), clock)| Some((Writes::decode(intent)?, clock))) {
-            Some((writes, clock)) => {
-                let is_included = |written: &WrittenKey<'_>| is_due(shard, slot, written, clock);
-                let mut included: Vec<bool> = writes.keys.iter().map(is_included).collect();
-                exclude_dependants(slot, &writes, &mut included);
-                self.write_ledger(shard, ledger.as_deref(), Some((&writes, &included)));
-            }
+            Some((writes, clock)) => self.apply_intent(shard, writes, clock, ledger.as_deref()),
             None => self.write_ledger(shard, ledger.as_deref(), None),
         }
         if Rule::FinishIsAcknowledged.is_broken() {
@@ -372,6 +367,27 @@ impl<'p> Participant<'p> {
             self.end_lease(shard);
         }
         Ok(SlotResponse::Done)
+    }
+
+    /// Applies an intent that was stored at `clock`, and replaces the ledger.
+    fn apply_intent(
+        &mut self,
+        shard: &mut Shard,
+        writes: Writes<'_>,
+        clock: u64,
+        ledger: Option<&[u8]>,
+    ) {
+        let slot = self.slot;
+        let included: Vec<_> =
+            writes.keys.iter().map(|it| is_due(shard, slot, it, clock)).collect();
+        // A value cannot pass through a key that is left out.
+        let inlined = included.contains(&false).then(|| renames::inline(shard, slot, &writes));
+        let inlined = inlined.flatten();
+        if inlined.iter().flat_map(|it| &it.lost).any(|key| included[*key]) {
+            tracing::warn!(%slot, "a committed rename was dropped: its source is gone");
+        }
+        let effects = inlined.as_ref().map_or(writes.effects, |it| Raw(&it.encoded));
+        self.write_ledger(shard, ledger, Some((&Writes { effects, ..writes }, &included)));
     }
 
     fn abort(&mut self, shard: &mut Shard) -> Result<SlotResponse, SlotResponse> {

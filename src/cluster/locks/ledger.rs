@@ -6,11 +6,12 @@
 
 use crate::cluster::link::group::Group;
 use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::peer::wire::transaction::{LedgerRecord, Writes, decode_ledger};
+use crate::peer::wire::transaction::{LedgerRecord, Writes, WrittenKey, decode_ledger};
 use crate::store::{EntryRef, Shard};
 use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
 
 use super::KeyLocks;
+use super::renames::preserve_sources;
 
 /// Returns the encoded ledger of a slot; `None` if it has no intents or commit records.
 pub(in crate::cluster) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
@@ -25,6 +26,15 @@ pub(in crate::cluster) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>>
         tracing::error!("a ledger is damaged: its transactions might end up partly applied");
         Vec::new()
     })
+}
+
+/// Returns the value that a transaction has read and modifies, if it is still stored.
+pub(in crate::cluster) fn base_value<'s>(
+    shard: &'s Shard,
+    slot: Slot,
+    written: &WrittenKey<'_>,
+) -> Option<EntryRef<'s>> {
+    shard.find(slot, written.key.0).filter(|it| it.version() == written.base && !it.is_tombstone())
 }
 
 /// Calls `visit` with the name of each key that an intent of the slot writes.
@@ -47,11 +57,12 @@ impl KeyLocks {
         floor: Version,
     ) -> Group {
         let term = shard.header(slot).copy.term();
+        let op = ReplicationOp::Floor { db, version: floor };
+        let is_rewritten = preserve_sources(shard, slot, &op);
         let ledger = value(shard, slot).map(<[u8]>::to_vec);
         shard.set_floor(slot, db, floor);
-        let op = ReplicationOp::Floor { db, version: floor };
         let mut group = Group::of(&Item { slot, term, op });
-        if let Some(ledger) = ledger.filter(|_| !shard.header(slot).has_ledger()) {
+        if let Some(ledger) = ledger.filter(|_| is_rewritten || !shard.header(slot).has_ledger()) {
             let clock = shard.clock_mut().tick(self.context.clock.wall(), floor.clock);
             let record = RecordRef {
                 key: &ledger_key(slot),

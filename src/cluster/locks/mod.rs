@@ -3,9 +3,11 @@
 //! - `table`, `waiter`: the locks of each slot, and the requests that wait for them.
 //! - `tickets`: the responses that other nodes collect after such a wait.
 //! - `ledger`, `snapshot_read`: intents and commit records, and the age of their last change.
+//! - `renames`: keeps the values that intents rename.
 //! - `unacknowledged`: the slots in which a replica may lack a write to the ledger.
 
 pub(super) mod ledger;
+pub(super) mod renames;
 pub(super) mod snapshot_read;
 pub(super) mod table;
 mod tickets;

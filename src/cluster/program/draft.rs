@@ -347,14 +347,16 @@ impl<'d> Draft<'d> {
                 continue;
             }
             self.misses += 1;
+            let random =
+                Feature::TableChunks.is_at(self.options.cluster_level).then_some(self.random);
             let used = self.entries[position].key.clone();
             let Entry { key, trace, .. } = &mut self.entries[owner];
             if substitutes.is_empty() {
-                trace.add((row, args), used.name(), key, self.random);
+                trace.add((row, args), used.name(), key, random);
             }
             for (command, args) in substitutes {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-                trace.add((command.row(), &args), used.name(), key, self.random);
+                trace.add((command.row(), &args), used.name(), key, random);
             }
             // Changes that were made without the missing block are invalid, so discard them.
             self.entries[position].content = Content::Unread;
@@ -757,8 +759,7 @@ impl Keyspace for Draft<'_> {
             let entry = &self.entries[source];
             let is_large = !matches!(entry.content, Content::Own(_))
                 && entry.stored().is_some_and(|base| base.bytes() > SMALL_MAX);
-            // An intent must hold the value of a `MOVE`, because its old database may be flushed.
-            if !is_large || db != self.db || slot_of(old) != slot_of(new) {
+            if !is_large || slot_of(old) != slot_of(new) {
                 return false;
             }
         }

@@ -70,13 +70,14 @@ impl Trace {
         (row, args): (&CommandSpec, &[&[u8]]),
         name: &[u8],
         stored: &Key,
-        random: u64,
+        random: Option<u64>,
     ) {
         if self.commands.is_empty() {
             self.commands = transaction::begin();
         }
         self.bytes += args.iter().copied().map(traced_len).sum::<usize>();
-        if self.bytes > TRACED_MAX {
+        // The commands that follow a `MOVE` must still find the value.
+        if self.bytes > TRACED_MAX || row.id == Id::Move {
             return;
         }
         let needs_other_keys = match row.id {
@@ -89,7 +90,7 @@ impl Trace {
         let mut replaced =
             parse::keys(row, args).filter(|key| needs_other_keys || *key == name).peekable();
         let traced = args.iter().enumerate().map(|(position, arg)| {
-            if position == 0 && is_random(row.id) {
+            if let Some(random) = random.filter(|_| position == 0 && is_random(row.id)) {
                 return Bytes::copy_from_slice(&random.to_le_bytes());
             }
             let is_replaced = replaced.next_if(|key| std::ptr::eq(*key, *arg)).is_some();

@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 use crate::cluster::link::group::{Group, is_large};
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::link::{Link, OutgoingGroup};
+use crate::cluster::locks::renames::preserve_sources;
 use crate::cluster::observers::event_log::Marker;
 use crate::cluster::replication::compression::fetched_records;
 use crate::cluster::replication::receipts::note_discontinuity;
@@ -355,6 +356,7 @@ impl CopyTransfer {
         for (db, version) in floors.iter().copied() {
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(self.context.clock.wall(), version.clock);
+            preserve_sources(&mut shard, slot, &ReplicationOp::Floor { db, version });
             if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
                 self.observers.events.mark(Marker::SlotFlushed);
                 self.forward_to_replicas(&shard, slot, ReplicationOp::Floor { db, version });
@@ -402,6 +404,7 @@ impl CopyTransfer {
             // The key may have been deleted while the answer was in flight.
             let is_removed = shard.header(slot).copy.is_primary()
                 && shard.may_have_removed(slot, record.key, record.version);
+            preserve_sources(&mut shard, slot, &ReplicationOp::Record(record));
             if !is_removed && shard.merge(slot, record) == MergeOutcome::Applied {
                 note_discontinuity(&self.context, &mut shard, slot);
                 if shard.header(slot).copy.is_primary() {

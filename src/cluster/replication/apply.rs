@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use crate::cluster::fault_injection::Rule;
 use crate::cluster::link::group::is_large;
+use crate::cluster::locks::renames::preserve_sources;
 use crate::limits::READ_AHEAD_MAX;
 use crate::metrics::Metrics;
 use crate::peer::wire::message::{ApplyOutcome, Response};
@@ -207,7 +208,13 @@ impl Replication {
         outcomes: &mut dyn FnMut(ApplyOutcome),
     ) -> bool {
         let Some(&Item { slot, op: first, .. }) = items.first() else { return true };
-        if !Rule::Bases.is_broken() && is_base_missing(shard, slot, items) {
+        let lacks_base = !Rule::Bases.is_broken() && is_base_missing(shard, slot, items);
+        if shard.header(slot).has_ledger() && (lacks_base || !items.iter().any(is_ledger)) {
+            for item in items {
+                preserve_sources(shard, slot, &item.op);
+            }
+        }
+        if lacks_base {
             // The primary will resend the group as full values, except for large collections. For
             // those it sends only the key and version, and later, if this copy lacks that version,
             // the value in parts.
@@ -242,7 +249,7 @@ impl Replication {
     /// this copy took over with only the ledger, it would apply a part of a transaction.
     #[cold]
     fn must_follow_parts(&self, item: &Item<'_>, applied: ApplyOutcome) -> bool {
-        matches!(item.op, ReplicationOp::Record(record) if ledger_slot(record.key).is_some())
+        is_ledger(item)
             && applied != ApplyOutcome::OutOfSync
             && Feature::LedgerAfterParts.is_at(self.context.level())
             && !Rule::LedgerAfterParts.is_broken()
@@ -359,6 +366,11 @@ impl Replication {
         let pins = items.first().map_or_else(Pins::default, |item| Pins::new(item.slot, bases));
         self.context.store.shed_replicas(&pins, &mut ShedCounter(self));
     }
+}
+
+/// Returns whether an item replaces the ledger of its slot.
+pub(super) fn is_ledger(item: &Item<'_>) -> bool {
+    matches!(item.op, ReplicationOp::Record(record) if ledger_slot(record.key).is_some())
 }
 
 /// Prefetches the memory that these items will access, in one pass.
@@ -493,7 +505,9 @@ fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
 pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
     let mut found = None;
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
-    if found.is_some_and(|key| shard.remove(slot, &key, version)) {
+    let Some(key) = &found else { return };
+    preserve_sources(shard, slot, &ReplicationOp::Evicted { key, version });
+    if shard.remove(slot, key, version) {
         shard.header_mut(slot).forget(version.clock);
     }
 }

@@ -12,9 +12,10 @@ use crate::cluster::link::quorum::AckCounter;
 use crate::limits::CHUNK_WAITERS_MAX;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::runtime::tasks::lock;
-use crate::types::{Slot, Term, ledger_slot};
+use crate::types::{Slot, Term};
 
 use super::Replication;
+use super::apply::is_ledger;
 
 /// The queue of waiting writes.
 #[derive(Debug, Default)]
@@ -73,7 +74,7 @@ impl Replication {
         if writes.len() < CHUNK_WAITERS_MAX {
             let link = Arc::clone(link);
             let keys = keys.collect();
-            let has_ledger = items.iter().any(|item| matches!(item.op, ReplicationOp::Record(it) if ledger_slot(it.key).is_some()));
+            let has_ledger = items.iter().any(is_ledger);
             writes.push_back(WaitingWrite { link, slot, term, keys, has_ledger, acks });
             self.chunk_waiters.added.notify_one();
         }

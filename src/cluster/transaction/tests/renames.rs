@@ -1,7 +1,13 @@
 //! Intents that move a large value to another key of its slot.
 
+use crate::cluster::locks::ledger;
+
 use super::*;
 
+const REPLICA: usize = PARTICIPANT + TO_REPLICA;
+/// The start of a script on three keys of the slot of its first key.
+const NAMES: &str = "local call, b = redis.call, KEYS[1] local c, d = '{'..b..'}c', '{'..b..'}d'";
+const ZERO: &str = ":0\r\n";
 const LENGTH: &str = ":9001\r\n";
 
 /// Commits `command` on the participant's large value, and leaves its intent unfinished. Returns
@@ -34,21 +40,92 @@ async fn a_rename_leaves_a_later_value_of_its_source() {
     let shared = &cluster.nodes[PARTICIPANT].shared;
     crate::cluster::tests::put(shared, cluster.slot(PARTICIPANT), source.stored(), later);
     assert!(cluster.has_values(["1", "value"]).await);
-    assert_eq!(cluster.run(HOME, &["exists", &new]).await, ":0\r\n");
+    assert_eq!(cluster.run(HOME, &["exists", &new]).await, ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_moved_value_outlives_a_flush_of_its_old_database() {
-    let cluster = Cluster::at_level(4);
-    commit_without_finish(&cluster, "'move', KEYS[2], 1").await;
-    let slot = cluster.slot(PARTICIPANT);
-    let shared = &cluster.nodes[PARTICIPANT].shared;
-    {
-        let mut shard = shared.context.store.lock(slot);
-        let floor = Version { term: 1, clock: shard.clock_mut().newest() + 1, origin: 0 };
-        shared.key_locks.flush_slot(&mut shard, slot, Some(Db::default()), floor);
+async fn a_moved_value_outlives_a_flush_of_the_databases_that_it_has_left() {
+    let moves = "'move', KEYS[2], 1) redis.call('select', 1) redis.call('move', KEYS[2], 2";
+    for (db, expected) in [(Some(0), LENGTH), (Some(1), LENGTH), (Some(2), ZERO), (None, ZERO)] {
+        for is_failover in [false, true] {
+            let cluster = Cluster::at_level(4);
+            commit_without_finish(&cluster, moves).await;
+            assert!(ledger_len(&cluster, PARTICIPANT) < 500);
+            let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
+            let keyspace = &cluster.nodes[PARTICIPANT].services.keyspace;
+            assert_eq!(keyspace.flush_locally(db.and_then(Db::new), &slots, LONG).await, slots);
+            if is_failover {
+                cluster.fail_over(PARTICIPANT);
+            }
+            assert!(cluster.has_values(["1", ""]).await);
+            let script = "redis.call('select', 2) return redis.call('strlen', KEYS[1])";
+            assert_eq!(cluster.run(HOME, &["eval", script, "1", "B"]).await, expected, "{db:?}");
+        }
     }
-    assert!(cluster.has_values(["1", ""]).await);
-    let script = "redis.call('select', 1) return redis.call('strlen', KEYS[1])";
-    assert_eq!(cluster.run(HOME, &["eval", script, "1", "B"]).await, LENGTH);
+}
+
+fn ledger_len(cluster: &Cluster, node: usize) -> usize {
+    let slot = cluster.slot(PARTICIPANT);
+    ledger::value(&cluster.nodes[node].shared.context.store.lock(slot), slot).unwrap().len()
+}
+
+/// Runs a script on the participant's keys `b`, `c` and `d`. Only the primary applies its intent.
+async fn finish_without_replica(cluster: &Cluster, commands: &str) {
+    let mut has_committed = false;
+    cluster.filter(move |from, to, request| {
+        has_committed |= is_commit(request);
+        lost_if(has_committed && (from, to) == (PARTICIPANT, REPLICA))
+    });
+    let script = format!("{NAMES} call('incr', KEYS[2]) {commands} return 1");
+    assert_eq!(cluster.run(0, &["eval", &script, "2", "B", "A"]).await, ":1\r\n");
+    tokio::time::sleep(LONG).await;
+    cluster.heal();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_misses_the_finish_keeps_the_value_when_its_source_is_replaced() {
+    let item = "x".repeat(9_000);
+    let scripts = [
+        "call('rename', b, c)",
+        "call('rpush', b, 1) call('rename', b, c) call('lpush', c, 2) call('set', d, 3)",
+        "call('rename', b, d) call('pexpireat', d, 9e12) call('rename', d, c) call('set', d, 3)",
+        "for i = 1, 9 do call('rename', b, c) call('rename', c, b) end call('rename', b, c)",
+    ];
+    let read = format!(
+        "{NAMES} return {{call('get', b), call('lrange', c, 0, -1), call('pexpiretime', c),
+        call('get', d)}}"
+    );
+    for script in scripts {
+        for later in [&["set", "B", "later"][..], &["del", "B"]] {
+            let cluster = Cluster::at_level(4);
+            cluster.run(0, &["rpush", "B", &item]).await;
+            finish_without_replica(&cluster, script).await;
+            assert!(!cluster.run(PARTICIPANT, later).await.starts_with(b"-"));
+            assert!(ledger_len(&cluster, REPLICA) < 2 * item.len());
+            let expected = cluster.run(PARTICIPANT, &["eval_ro", &read, "1", "B"]).await;
+            assert!(expected.len() > item.len(), "{expected:?}");
+            cluster.fail_over(PARTICIPANT);
+            assert_eq!(cluster.values().await[0], "$1\r\n1\r\n");
+            let found = cluster.run(REPLICA, &["eval_ro", &read, "1", "B"]).await;
+            assert!(found == expected, "{script}, then {later:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_that_is_interrupted_leaves_the_old_key_of_a_renamed_value() {
+    let cluster = Cluster::at_level(4);
+    let item = "x".repeat(30_000);
+    for _ in 0..10 {
+        cluster.run(PARTICIPANT, &["rpush", "B", &item]).await;
+    }
+    cluster.filter(|_, to, _| lost_if(to == REPLICA));
+    cluster.run(PARTICIPANT, &["rename", "B", &format!("{{{}}}new", cluster.keys[1])]).await;
+    cluster.heal();
+    cluster.filter(|_, _, request| lost_if(request.encode().len() > 20_000));
+    let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
+    let transfer = &cluster.nodes[PARTICIPANT].services.transfer;
+    assert_eq!(transfer.repair_with(NodeId(REPLICA as u128), &slots).await.unwrap(), 1);
+    cluster.fail_over(PARTICIPANT);
+    assert_eq!(cluster.run(REPLICA, &["llen", "B"]).await, ":10\r\n");
 }

@@ -1,0 +1,163 @@
+//! Keeps the values that intents rename.
+//!
+//! Such an intent only names the old key, its *source*. Commands wait for the intent, but a source
+//! can still be replaced: by a flush of its database, or by a later write at a copy that has missed
+//! the finish. Just before that, the copy *inlines* the renames: it puts their values into the
+//! intent.
+
+use std::collections::BTreeMap;
+
+use crate::peer::wire::raw::Raw;
+use crate::peer::wire::replication::ReplicationOp;
+use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey, encode_ledger};
+use crate::store::{EntryRef, Shard};
+use crate::types::{
+    BodyRef, Kind, PartRef, RecordRef, Slot, Version, WallMillis, ledger_index, ledger_key,
+    put_block,
+};
+
+use super::ledger;
+
+/// Effects without a rename that give the same values as those of an intent.
+pub(in crate::cluster) struct InlinedEffects {
+    pub(in crate::cluster) encoded: Vec<u8>,
+    /// The positions of the keys that have no effects, because their source is gone.
+    pub(in crate::cluster) lost: Vec<usize>,
+}
+
+/// The steps that build the final value of a key.
+#[derive(Default)]
+struct Derivation<'a> {
+    /// The key with whose stored value they begin.
+    origin: Option<WrittenKey<'a>>,
+    changes: Vec<Change<'a>>,
+    /// The last command on the key. It names the keyspace events of all steps.
+    command: u16,
+}
+
+/// Iterates over the old and the new stored key of each rename.
+fn renames<'a>(writes: &Writes<'a>) -> impl Iterator<Item = [&'a [u8]; 2]> {
+    writes.effects().filter_map(|Effect { key, change, .. }| {
+        let Change::Rename { from } = change else { return None };
+        Some([from.0, writes.keys.get(key as usize)?.key.0])
+    })
+}
+
+/// Passes the changes that store a copy of a value to `put`.
+fn copy_value(entry: EntryRef<'_>, now: WallMillis, mut put: impl FnMut(Change<'_>)) {
+    let expires_at = entry.expires_at();
+    match entry.body() {
+        BodyRef::Tombstone => put(Change::Remove),
+        BodyRef::String(value) => put(Change::Set { value: Raw(value), expires_at }),
+        BodyRef::Collection(kind, own) => {
+            let mut blocks = Vec::new();
+            own.iter().for_each(|block| put_block(&mut blocks, block));
+            put(Change::Put { kind: kind.number(), blocks: Raw(&blocks), expires_at });
+            if kind == Kind::Hash {
+                put(Change::FieldExpiry(now));
+            }
+        }
+    }
+}
+
+/// Replaces the renames of an intent by copies. A value is copied once, however often it is
+/// renamed. Returns `None` if there is no rename.
+pub(in crate::cluster) fn inline(
+    shard: &Shard,
+    slot: Slot,
+    writes: &Writes<'_>,
+) -> Option<InlinedEffects> {
+    let mut values: BTreeMap<_, _> =
+        renames(writes).flatten().map(|key| (key, Derivation::default())).collect();
+    if values.is_empty() {
+        return None;
+    }
+    for written in writes.keys.iter().filter(|written| written.needs_base) {
+        values.entry(written.key.0).and_modify(|value| value.origin = Some(*written));
+    }
+    let mut others = Vec::new();
+    for effect @ Effect { key, command, change } in writes.effects() {
+        let start = match change {
+            Change::Rename { from } => values.get_mut(from.0).map(std::mem::take),
+            Change::Set { .. } | Change::Put { .. } | Change::Remove => Some(Derivation::default()),
+            _ => None,
+        };
+        let value = writes.keys.get(key as usize).and_then(|it| values.get_mut(it.key.0));
+        let Some(value) = value.filter(|_| !matches!(change, Change::Writer(_))) else {
+            effect.put(&mut others);
+            continue;
+        };
+        *value = Derivation { command, ..start.unwrap_or_else(|| std::mem::take(value)) };
+        value.changes.extend(Some(change).filter(|it| !matches!(it, Change::Rename { .. })));
+    }
+    let mut encoded = Vec::new();
+    let mut lost = Vec::new();
+    for (key, written) in (0..).zip(&writes.keys) {
+        let Some(Derivation { origin, changes, command }) = values.remove(written.key.0) else {
+            continue;
+        };
+        let mut put = |change: Change<'_>| Effect { key, command, change }.put(&mut encoded);
+        if let Some(origin) = origin {
+            let Some(entry) = ledger::base_value(shard, slot, &origin) else {
+                lost.push(key as usize);
+                continue;
+            };
+            copy_value(entry, writes.now, &mut put);
+        }
+        changes.into_iter().for_each(put);
+    }
+    // The other effects come last, so that their writers' tags do not apply to the copies.
+    encoded.append(&mut others);
+    Some(InlinedEffects { encoded, lost })
+}
+
+/// Inlines the renames of each intent whose source `op` is about to replace. Returns whether there
+/// was one.
+#[cold]
+pub(in crate::cluster) fn preserve_sources(
+    shard: &mut Shard,
+    slot: Slot,
+    op: &ReplicationOp<'_>,
+) -> bool {
+    let mut before_write = |key: &[u8], version: Version| {
+        ledger::value(shard, slot).is_some_and(|ledger| ledger_index::contains(ledger, key))
+            && shard.find(slot, key).is_some_and(|entry| entry.version() < version)
+            && inline_where(shard, slot, &|[old, _]| old == key)
+    };
+    match *op {
+        ReplicationOp::Record(record) | ReplicationOp::Part(PartRef { record, .. }) => {
+            before_write(record.key, record.version)
+        }
+        ReplicationOp::Changed(change) => before_write(change.key, change.version),
+        ReplicationOp::Renamed(rename) => before_write(rename.key, rename.version),
+        ReplicationOp::Evicted { key, .. } => before_write(key, Version::MAX),
+        ReplicationOp::Floor { db: Some(db), version } => {
+            let is_flushed = |key: &[u8]| key.first() == Some(&db.get());
+            version > shard.header(slot).floor(db)
+                && inline_where(shard, slot, &|[old, new]| is_flushed(old) && !is_flushed(new))
+        }
+        _ => false,
+    }
+}
+
+/// Inlines the intents with a rename that `is_at_risk` selects. The ledger keeps its version, so
+/// that the primary's next one replaces it.
+fn inline_where(shard: &mut Shard, slot: Slot, is_at_risk: &dyn Fn([&[u8]; 2]) -> bool) -> bool {
+    let rewrite = |intent: Raw<'_>| {
+        let writes = Writes::decode(intent.0).filter(|it| renames(it).any(is_at_risk))?;
+        let effects = inline(shard, slot, &writes).filter(|it| it.lost.is_empty())?;
+        Some(Writes { effects: Raw(&effects.encoded), ..writes }.encode())
+    };
+    let mut records = ledger::records(ledger::value(shard, slot));
+    let intents: Vec<_> = records.iter().map(|record| rewrite(record.intent?)).collect();
+    let key = &ledger_key(slot);
+    let stored = intents.iter().any(Option::is_some).then(|| shard.find(slot, key)).flatten();
+    let Some(version) = stored.map(EntryRef::version) else { return false };
+    for (record, intent) in records.iter_mut().zip(&intents) {
+        record.intent = intent.as_deref().map(Raw).or(record.intent);
+    }
+    let body = BodyRef::String(&encode_ledger(&records));
+    shard.remove(slot, key, version);
+    shard.merge(slot, RecordRef { key, version, expires_at: None, body });
+    true
+}
