@@ -6,6 +6,7 @@
 //! - Every element is in exactly one queue.
 //! - While all running nodes are connected, every read observes both of these invariants.
 //! - A journal that is renamed within its slot keeps its entries, under exactly one name.
+//! - Simultaneous transactions on different keys, which may share a commit, each run once.
 //!
 //! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run concurrently
 //! with the transactions.
@@ -14,9 +15,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chickadee::resp::Reply;
+use futures_util::future::{join, join_all};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -24,6 +27,8 @@ use super::client::{Client, request};
 
 const ACCOUNTS: usize = 4;
 const CLIENTS: usize = 4;
+/// The clients that send their transactions at the same moment.
+const SIMULTANEOUS_CLIENTS: usize = 5;
 const QUEUES: [&str; 3] = ["ready", "active", "delayed"];
 const ELEMENTS: usize = 5;
 /// The width to which the number in a journal entry is padded. A journal, the list of an account's
@@ -136,8 +141,43 @@ pub(crate) async fn trade(
         let ledger = &ledger;
         Teller { number, client, rng, ledger, stays_connected, entries: 0 }.work(&over)
     });
-    futures_util::future::join_all(tellers).await;
-    ledger.into_inner().check(&mut Client::new(vec![settled.await])).await;
+    let (_, counts) = join(join_all(tellers), count_simultaneously(&nodes, &over)).await;
+    let mut client = Client::new(vec![settled.await]);
+    ledger.into_inner().check(&mut client).await;
+    for (owner, expected) in counts.into_iter().enumerate() {
+        let [left, right] = counters(owner);
+        let reply = client.run(&["MGET", &left, &right]).await.expect("the world has settled");
+        let found: Vec<_> = elements(&reply).iter().map(number).collect();
+        assert_eq!(found[0], found[1], "half of a transaction on {left} is stored");
+        assert!(expected.contains(&found[0]), "{left} is {found:?}, not {expected:?}");
+    }
+}
+
+fn counters(owner: usize) -> [String; 2] {
+    ["left", "right"].map(|tag| format!("{{{tag}}}:{owner}"))
+}
+
+/// Has several clients of one node increment their own counters, all at the same moments. Returns
+/// the values that each client's counters may have.
+async fn count_simultaneously(
+    nodes: &[SocketAddr],
+    over: impl Fn() -> bool,
+) -> Vec<RangeInclusive<i64>> {
+    let script = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+    let mut clients = [(); SIMULTANEOUS_CLIENTS].map(|()| Client::new(nodes.to_vec()));
+    let mut counts = vec![0..=0; SIMULTANEOUS_CLIENTS];
+    while !over() {
+        let requests = clients.iter_mut().enumerate().map(|(owner, client)| async move {
+            let [left, right] = counters(owner);
+            outcome(&client.run_within(TIMEOUT, &["EVAL", script, "2", &left, &right]).await)
+        });
+        for (count, outcome) in counts.iter_mut().zip(join_all(requests).await) {
+            let least = count.start() + i64::from(outcome == Outcome::Applied);
+            *count = least..=count.end() + i64::from(outcome != Outcome::Refused);
+        }
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    counts
 }
 
 impl Teller<'_> {

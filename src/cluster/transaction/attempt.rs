@@ -176,8 +176,12 @@ impl<'a, 'c> Attempt<'a, 'c> {
         &self.values
     }
 
-    /// Locks all wanted keys that are not locked yet.
-    pub(super) async fn acquire(&mut self, wanted: &WantedKeys) -> Result<(), Interruption> {
+    /// Locks all wanted keys that are not locked yet. Fails at a busy slot, unless it `may_wait`.
+    pub(super) async fn acquire(
+        &mut self,
+        wanted: &WantedKeys,
+        may_wait: bool,
+    ) -> Result<(), Interruption> {
         let contention = &self.transactor.transactions.contention;
         loop {
             let mut pending = self.pending(wanted.iter());
@@ -191,13 +195,19 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let is_worth_waiting = |slot: &Slot| {
                 pending.len() == 1 || highest.is_none() && contention.is_busy(*slot, now)
             };
-            let mut queue =
-                pending.keys().copied().filter(|slot| Some(*slot) > highest).find(is_worth_waiting);
+            let mut queue = pending
+                .keys()
+                .copied()
+                .filter(|slot| may_wait && Some(*slot) > highest)
+                .find(is_worth_waiting);
             if let Some(slot) = queue {
                 pending.split_off(&slot);
             }
             if let Some(busy) = self.try_lock(pending).await? {
                 contention.note_busy(busy, now);
+                if !may_wait {
+                    return Err(Interruption::Busy);
+                }
                 self.release_from(busy).await?;
                 queue = Some(busy);
             }

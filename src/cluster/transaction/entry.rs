@@ -50,8 +50,10 @@ impl Transactor {
             }
             if head.is_none() {
                 let _waits = GaugeGuard::new(&self.context.metrics.transactions.waiting);
-                reply = self.submit(vec![Arc::clone(&program)], keys, anchor).await.pop();
+                reply = self.submit(vec![Arc::clone(&program)], keys, anchor, None).await.pop();
                 waited = self.context.clock.now().saturating_since(began);
+            } else if let cohort @ Some(_) = self.find_cohort(&keys).await {
+                reply = self.submit(vec![Arc::clone(&program)], keys, None, cohort).await.pop();
             }
         }
         let (reply, for_locks) = match reply {
@@ -71,7 +73,7 @@ impl Transactor {
     ) -> Vec<OperationReply> {
         let keys = keys_of(&programs);
         let anchor = lock(&self.transactions.anchors).route(&keys, self.context.clock.now());
-        self.submit(programs, keys, anchor).await
+        self.submit(programs, keys, anchor, None).await
     }
 
     async fn submit(
@@ -79,10 +81,12 @@ impl Transactor {
         programs: Vec<Arc<Program>>,
         keys: WantedKeys,
         anchor: Option<Slot>,
+        cohort: Option<QueueId>,
     ) -> Vec<OperationReply> {
         let _running = CounterGuard::on(self.transactions.running());
         let stalls = self.roles.stalls();
-        let (submission, ended) = Submission::new(programs.clone(), keys, stalls);
+        let (mut submission, ended) = Submission::new(programs.clone(), keys, stalls);
+        submission.cohort = cohort;
         match anchor {
             Some(anchor) => self.forward(anchor, submission),
             None => self.enqueue(submission),

@@ -43,6 +43,7 @@ pub(in crate::cluster) const STALLED: &str = "this node stalled while the comman
 struct GroupCommitter<'c> {
     transactor: &'c Arc<Transactor>,
     queue: QueueId,
+    is_cohort: bool,
     /// Signals a new submission.
     changed: &'c Notify,
     /// The submissions of the current group.
@@ -82,9 +83,10 @@ pub(super) fn keys_of(programs: &[Arc<Program>]) -> WantedKeys {
 
 impl Transactor {
     pub(super) fn enqueue(self: &Arc<Self>, submission: Submission) {
+        let is_cohort = submission.cohort.is_some();
         let opened = lock(&self.transactions.queues).submit(submission);
         if let Some((queue, changed)) = opened {
-            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed));
+            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed, is_cohort));
         }
     }
 
@@ -98,11 +100,12 @@ impl Transactor {
         self.context.options.op_timeout / 2
     }
 
-    async fn serve_queue(self: Arc<Self>, queue: QueueId, changed: Arc<Notify>) {
+    async fn serve_queue(self: Arc<Self>, queue: QueueId, changed: Arc<Notify>, is_cohort: bool) {
         let queues = &self.transactions.queues;
         let mut committer = Box::new(GroupCommitter {
             transactor: &self,
             queue,
+            is_cohort,
             changed: &changed,
             members: Vec::new(),
             failed_attempts: 0,
@@ -144,7 +147,7 @@ impl Policy for GroupCommitter<'_> {
             self.limit = GROUP_PROGRAMS_MAX;
             // Most transactions arrive during the wait for the locks.
             self.gather(&mut driver.wanted).await;
-            attempt.acquire(&driver.wanted).await?;
+            attempt.acquire(&driver.wanted, driver.may_wait).await?;
         } else {
             // A run takes long enough to delay the timers and sockets of this thread.
             tokio::task::yield_now().await;
@@ -186,6 +189,7 @@ impl GroupCommitter<'_> {
         let deadline = context.clock.now() + self.transactor.group_timeout();
         let mut driver = Driver::new(self.transactor, Scope::Cluster, deadline);
         driver.read_only = std::mem::take(&mut self.read_only);
+        driver.may_wait = !self.is_cohort;
         self.failed_attempts = 0;
         self.admit(&mut driver.wanted);
         let result = driver.commit(self).await;
@@ -198,6 +202,7 @@ impl GroupCommitter<'_> {
             self.replies.clear();
         }
         let clients = self.members.len();
+        tracing::trace!(clients, is_cohort = self.is_cohort, ?result, "a group has ended");
         let waiting = lock(&transactions.queues).waiting(self.queue);
         self.expected = if self.has_voters { clients + waiting } else { 0 };
         let has_progressed = !self.replies.is_empty();
@@ -212,7 +217,7 @@ impl GroupCommitter<'_> {
             }
         }
         lock(&transactions.queues).put_back(self.queue, unreached);
-        std::mem::take(&mut self.has_voters) || clients > 1
+        std::mem::take(&mut self.has_voters) || clients > 1 && !self.is_cohort
     }
 
     /// Moves waiting submissions to the group, and adds their keys to `wanted`.

@@ -20,7 +20,8 @@
 //! A `lone` program takes these steps by itself. Programs that contend for keys, or that one
 //! connection has pipelined, wait in a `queue`, and take them together as a `group`. If several
 //! coordinators contend, they `forward` their programs to one `leader`, which they find by
-//! `anchors`, and which commits with their `consent`.
+//! `anchors`, and which commits with their `consent`. A `cohort` is a group of programs that have
+//! only their nodes in common.
 //!
 //! Locks exist only in the memory of the primary. They end with the primary's term, or when the
 //! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
@@ -30,6 +31,7 @@
 
 mod anchors;
 mod attempt;
+mod cohort;
 mod commit;
 mod consent;
 mod contention;
@@ -67,6 +69,7 @@ use crate::peer::wire::transaction::TransactionId;
 use crate::resp::errors;
 
 use anchors::Anchors;
+use cohort::OpenCohorts;
 use contention::Contention;
 use queue::GroupQueues;
 use recovery::IntentRecovery;
@@ -85,6 +88,7 @@ pub(super) struct Transactions {
     running: AtomicUsize,
     contention: Contention,
     queues: Mutex<GroupQueues>,
+    cohorts: OpenCohorts,
     anchors: Mutex<Anchors>,
     /// Bounds the submissions that are being forwarded from or to this node.
     forwards: Semaphore,
@@ -111,6 +115,7 @@ impl Transactions {
             running: AtomicUsize::default(),
             contention: Contention::new(),
             queues: Mutex::default(),
+            cohorts: OpenCohorts::default(),
             anchors: Mutex::default(),
             forwards: Semaphore::new(TRANSACTIONS_MAX),
             proposed_calls: Arc::default(),

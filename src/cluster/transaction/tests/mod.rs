@@ -388,6 +388,7 @@ macro_rules! scenarios {
 }
 
 // Declared after the macro that it uses.
+mod cohorts;
 mod forwarding;
 mod groups;
 mod one_node;

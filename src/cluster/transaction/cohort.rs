@@ -1,0 +1,86 @@
+//! Finds the transactions that can share their calls although they have no key in common.
+//!
+//! A *cohort* is the transactions that begin in one turn of the event loop, and whose declared keys
+//! have their copies on the same nodes. It commits as a group, so each node gets the locks and the
+//! intents of all members in one call, and no member waits for a node that its own keys do not use.
+//! A cohort never waits for a lock. Its members run alone instead.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use smallvec::SmallVec;
+
+use crate::cluster::program::steps::WantedKeys;
+use crate::ring::slot_of;
+use crate::runtime::tasks::{lock, requeue};
+
+use super::Transactor;
+use super::queue::QueueId;
+
+/// The fewest members. Two transactions save less than they may lose in round trips.
+const MEMBERS_MIN: usize = 3;
+/// The most keys of a member. The cost of a wider one is in its slots, not in its calls.
+const MEMBER_KEYS_MAX: usize = 8;
+
+/// The sorted positions of peers in the placement.
+type PeerSet = SmallVec<[u16; 8]>;
+
+struct Cohort {
+    queue: QueueId,
+    members: AtomicUsize,
+}
+
+/// The cohorts that transactions can still join.
+#[derive(Default)]
+pub(super) struct OpenCohorts(Mutex<BTreeMap<PeerSet, Arc<Cohort>>>);
+
+/// Closes a cohort when its first member continues, or is cancelled.
+struct CohortGuard<'c>(&'c OpenCohorts, PeerSet);
+
+impl Drop for CohortGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.0).remove(&self.1);
+    }
+}
+
+impl Transactor {
+    /// Lets the other ready tasks of this thread begin their transactions. Returns the queue of the
+    /// cohort, if one has formed.
+    pub(super) async fn find_cohort(&self, keys: &WantedKeys) -> Option<QueueId> {
+        let peers = self.cohort_peers(keys)?;
+        let open = &self.transactions.cohorts;
+        let mut guard = None;
+        let cohort = Arc::clone(lock(&open.0).entry(peers).or_insert_with_key(|peers| {
+            guard = Some(CohortGuard(open, peers.clone()));
+            let queue = lock(&self.transactions.queues).next_id();
+            Arc::new(Cohort { queue, members: AtomicUsize::new(0) })
+        }));
+        cohort.members.fetch_add(1, Ordering::Relaxed);
+        requeue().await;
+        drop(guard);
+        (cohort.members.load(Ordering::Relaxed) >= MEMBERS_MIN).then_some(cohort.queue)
+    }
+
+    /// Returns the peers that hold the keys, or `None` if the transaction should run alone.
+    fn cohort_peers(&self, keys: &WantedKeys) -> Option<PeerSet> {
+        // A transaction that reads nothing saves the round for its locks, but only alone.
+        if keys.len() > MEMBER_KEYS_MAX || !keys.values().any(|wants_value| *wants_value) {
+            return None;
+        }
+        let view = self.context.view.load();
+        let now = self.context.clock.wall();
+        let mut peers = PeerSet::new();
+        for slot in keys.keys().map(|key| slot_of(key.name())) {
+            if self.transactions.contention.is_busy(slot, now) {
+                return None;
+            }
+            peers.extend_from_slice(view.placement.replicas(slot));
+        }
+        peers.retain(|index| view.placement.node(*index) != view.me);
+        peers.sort_unstable();
+        peers.dedup();
+        let is_serving = |index: &u16| self.roles.is_serving(&view, view.placement.node(*index));
+        (!peers.is_empty() && peers.iter().all(is_serving)).then_some(peers)
+    }
+}
