@@ -6,7 +6,7 @@ use crate::cluster::call::ordering::Route;
 use crate::cluster::view::View;
 use crate::command::table::parse::keys;
 use crate::ring::slot_of;
-use crate::types::{NodeId, Phase, Slot};
+use crate::types::{NodeId, Phase, Slot, SlotSet};
 
 use super::Roles;
 
@@ -66,6 +66,27 @@ impl Roles {
         next.map_or(fallback, |node| Target { node: Some(node), term: 0, failover: true })
     }
 
+    /// Redirects the hints that the reports of this round contradict. Only the copies of a slot are
+    /// told its new primary, and a transaction starts again if it locks a key at the old one.
+    pub(in crate::cluster) fn correct_hints(&self) {
+        let mut peers = self.reports().peers();
+        peers.retain(|_, peer| peer.fresh && peer.is_reliable());
+        let mut foreign = SlotSet::full();
+        foreign.subtract(&self.own_report().in_sync);
+        let mut outdated = SlotSet::new();
+        for (node, mut slots) in self.hints().by_node(&foreign).0 {
+            if let Some(peer) = peers.get(&node) {
+                slots.subtract(&peer.report.primary);
+                outdated.union_with(&slots);
+            }
+        }
+        for (node, peer) in peers {
+            for slot in outdated.intersection(&peer.report.primary).iter() {
+                self.hints().set(slot, node, 0);
+            }
+        }
+    }
+
     /// Returns the member that will take over a slot from `node`: the first active and responsive
     /// member of the replica set, provided that it is reported to be in sync. Returns `None` unless
     /// `node` is another node that is stopping (paused or leaving).
@@ -98,7 +119,6 @@ mod tests {
     use crate::cluster::tests::{node, table};
 
     use crate::peer::wire::message::SlotReport;
-    use crate::types::SlotSet;
 
     /// A node without a copy of the slot must stop sending writes to a stopping primary before that
     /// primary exits.

@@ -17,7 +17,7 @@ use crate::peer::memory::MemoryNetwork;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::runtime::tasks::TaskGroup;
 use crate::store::SlotCopy;
-use crate::types::{FigureId, Figures, NodeId, Phase};
+use crate::types::{FigureId, Figures, NodeId, Phase, Slot};
 
 /// Serves a node's peers, and counts their calls.
 struct CountingService {
@@ -103,6 +103,21 @@ async fn an_idle_node_makes_two_calls_a_second_at_any_size() {
     for size in [3, 12] {
         assert_eq!(Fleet::start(size, 2).await.calls_per_second().await, 2, "{size} nodes");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_copy_learns_the_new_primary_from_the_reports() {
+    let fleet = Fleet::start(3, 2).await;
+    let view = fleet.nodes[0].view();
+    let [new, old] = [1, 2].map(NodeId);
+    let mut slots = Slot::all().filter(|it| view.placement.replica_set(*it).eq([new, old]));
+    let [moved, unmoved] = [(); 2].map(|()| slots.next().unwrap());
+    let hints = fleet.nodes[0].roles.hints();
+    hints.set(moved, old, 1);
+    hints.set(unmoved, new, 1);
+    fleet.nodes[1].roles.reports().changed();
+    sleep(Duration::from_millis(2_100)).await;
+    assert_eq!([moved, unmoved].map(|it| hints.get(it)), [Some((new, 0)), Some((new, 1))]);
 }
 
 /// Quiet rounds depend on alarms, which nodes do not send at cluster level 1.

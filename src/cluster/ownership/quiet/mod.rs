@@ -100,6 +100,9 @@ impl Ownership {
 
     /// Records the end of a full round. `is_idle` says whether its plan was empty.
     pub(super) fn end_full_round(&self, is_idle: bool) {
+        if is_idle {
+            self.roles.correct_hints();
+        }
         let warm_restart = self.roles.warm_restart();
         let is_settled = is_idle
             && !self.has_pending_handovers()
