@@ -11,6 +11,7 @@ use crate::cluster::call::outcome::verdict;
 use crate::cluster::call::plan::Port;
 use crate::cluster::link::ToDrive;
 use crate::cluster::link::quorum::PendingWrite;
+use crate::cluster::locks::renames::has_move_from;
 use crate::cluster::observers::event_log::{Marker, ORDERING_WAIT};
 use crate::peer::wire::message::{Request, Response};
 use crate::resp::errors;
@@ -134,9 +135,9 @@ impl KeyspaceCommands {
 
     /// Sets a floor in each of `slots`, which share a store shard, and queues it for the replicas.
     ///
-    /// Skips slots that this node is not the primary of, and slots that refuse writes because too
-    /// few copies are available. Adds the slots that need no acknowledgement to `flushed`, and
-    /// returns the pending writes of the others.
+    /// Skips slots that this node is not the primary of, slots that refuse writes because too few
+    /// copies are available, and slots with an unfinished `MOVE`. Adds the slots that need no
+    /// acknowledgement to `flushed`, and returns the pending writes of the others.
     ///
     /// `is_whole` says that every member is alive, active and in sync. In that case a slot gets no
     /// new floor if it has no write above its floor, no locks and no ledger, and its replicas
@@ -161,6 +162,7 @@ impl KeyspaceCommands {
             if !header.copy.is_primary()
                 || self.roles.is_survivor()
                 || self.replication.refusal(slot).is_some()
+                || db.is_some_and(|db| has_move_from(&shard, slot, db))
             {
                 continue;
             }

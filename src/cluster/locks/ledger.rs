@@ -11,7 +11,6 @@ use crate::store::{EntryRef, Shard};
 use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
 
 use super::KeyLocks;
-use super::renames::preserve_sources;
 
 /// Returns the encoded ledger of a slot; `None` if it has no intents or commit records.
 pub(in crate::cluster) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
@@ -57,12 +56,11 @@ impl KeyLocks {
         floor: Version,
     ) -> Group {
         let term = shard.header(slot).copy.term();
-        let op = ReplicationOp::Floor { db, version: floor };
-        let is_rewritten = preserve_sources(shard, slot, &op);
         let ledger = value(shard, slot).map(<[u8]>::to_vec);
         shard.set_floor(slot, db, floor);
+        let op = ReplicationOp::Floor { db, version: floor };
         let mut group = Group::of(&Item { slot, term, op });
-        if let Some(ledger) = ledger.filter(|_| is_rewritten || !shard.header(slot).has_ledger()) {
+        if let Some(ledger) = ledger.filter(|_| !shard.header(slot).has_ledger()) {
             let clock = shard.clock_mut().tick(self.context.clock.wall(), floor.clock);
             let record = RecordRef {
                 key: &ledger_key(slot),

@@ -1,9 +1,8 @@
 //! Keeps the values that intents rename.
 //!
-//! Such an intent only names the old key, its *source*. Commands wait for the intent, but a source
-//! can still be replaced: by a flush of its database, or by a later write at a copy that has missed
-//! the finish. Just before that, the copy *inlines* the renames: it puts their values into the
-//! intent.
+//! Such an intent only names the old key, its *source*. At the primary, commands and flushes wait
+//! for the intent. But a copy that has missed the finish may get a later write of the source. Just
+//! before that, the copy *inlines* the renames: it puts their values into the intent.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use crate::peer::wire::replication::ReplicationOp;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey, encode_ledger};
 use crate::store::{EntryRef, Shard};
 use crate::types::{
-    BodyRef, Kind, PartRef, RecordRef, Slot, Version, WallMillis, ledger_index, ledger_key,
+    BodyRef, Db, Kind, PartRef, RecordRef, Slot, Version, WallMillis, ledger_index, ledger_key,
     put_block,
 };
 
@@ -21,7 +20,7 @@ use super::ledger;
 /// Effects without a rename that give the same values as those of an intent.
 pub(in crate::cluster) struct InlinedEffects {
     pub(in crate::cluster) encoded: Vec<u8>,
-    /// The positions of the keys that have no effects, because their source is gone.
+    /// The positions of the keys whose source is gone, unless they were flushed too.
     pub(in crate::cluster) lost: Vec<usize>,
 }
 
@@ -30,9 +29,11 @@ pub(in crate::cluster) struct InlinedEffects {
 struct Derivation<'a> {
     /// The key with whose stored value they begin.
     origin: Option<WrittenKey<'a>>,
-    changes: Vec<Change<'a>>,
-    /// The last command on the key. It names the keyspace events of all steps.
+    effects: Vec<Effect<'a>>,
+    /// The command of the last rename. It names the keyspace events of the steps before it.
     command: u16,
+    /// The number of effects before that rename.
+    renamed_at: usize,
 }
 
 /// Iterates over the old and the new stored key of each rename.
@@ -87,62 +88,78 @@ pub(in crate::cluster) fn inline(
             effect.put(&mut others);
             continue;
         };
-        *value = Derivation { command, ..start.unwrap_or_else(|| std::mem::take(value)) };
-        value.changes.extend(Some(change).filter(|it| !matches!(it, Change::Rename { .. })));
+        if let Some(start) = start {
+            *value = Derivation { command, renamed_at: start.effects.len(), ..start };
+        }
+        if !matches!(change, Change::Rename { .. }) {
+            value.effects.push(effect);
+        }
     }
     let mut encoded = Vec::new();
     let mut lost = Vec::new();
     for (key, written) in (0..).zip(&writes.keys) {
-        let Some(Derivation { origin, changes, command }) = values.remove(written.key.0) else {
+        let Some(Derivation { origin, effects, command, renamed_at }) =
+            values.remove(written.key.0)
+        else {
             continue;
         };
         let mut put = |change: Change<'_>| Effect { key, command, change }.put(&mut encoded);
         if let Some(origin) = origin {
             let Some(entry) = ledger::base_value(shard, slot, &origin) else {
-                lost.push(key as usize);
+                let db = written.key.0.first().copied().and_then(Db::new).unwrap_or_default();
+                lost.extend((written.base > shard.header(slot).floor(db)).then_some(key as usize));
                 continue;
             };
             copy_value(entry, writes.now, &mut put);
         }
-        changes.into_iter().for_each(put);
+        for (position, effect) in effects.into_iter().enumerate() {
+            let command = if position < renamed_at { command } else { effect.command };
+            Effect { key, command, ..effect }.put(&mut encoded);
+        }
     }
     // The other effects come last, so that their writers' tags do not apply to the copies.
     encoded.append(&mut others);
     Some(InlinedEffects { encoded, lost })
 }
 
-/// Inlines the renames of each intent whose source `op` is about to replace. Returns whether there
-/// was one.
+fn leaves(db: Db, [old, new]: [&[u8]; 2]) -> bool {
+    old.first() == Some(&db.get()) && new.first() != old.first()
+}
+
+/// Returns whether an intent moves a value out of a database. A flush has to wait for it.
+pub(in crate::cluster) fn has_move_from(shard: &Shard, slot: Slot, db: Db) -> bool {
+    let records = ledger::records(ledger::value(shard, slot));
+    let mut intents = records.iter().filter_map(|record| Writes::decode(record.intent?.0));
+    intents.any(|writes| renames(&writes).any(|keys| leaves(db, keys)))
+}
+
+/// Inlines the renames of each intent whose source `op` is about to replace.
 #[cold]
-pub(in crate::cluster) fn preserve_sources(
-    shard: &mut Shard,
-    slot: Slot,
-    op: &ReplicationOp<'_>,
-) -> bool {
-    let mut before_write = |key: &[u8], version: Version| {
-        ledger::value(shard, slot).is_some_and(|ledger| ledger_index::contains(ledger, key))
-            && shard.find(slot, key).is_some_and(|entry| entry.version() < version)
-            && inline_where(shard, slot, &|[old, _]| old == key)
-    };
-    match *op {
+pub(in crate::cluster) fn preserve_sources(shard: &mut Shard, slot: Slot, op: &ReplicationOp<'_>) {
+    let (key, version) = match *op {
         ReplicationOp::Record(record) | ReplicationOp::Part(PartRef { record, .. }) => {
-            before_write(record.key, record.version)
+            (record.key, record.version)
         }
-        ReplicationOp::Changed(change) => before_write(change.key, change.version),
-        ReplicationOp::Renamed(rename) => before_write(rename.key, rename.version),
-        ReplicationOp::Evicted { key, .. } => before_write(key, Version::MAX),
-        ReplicationOp::Floor { db: Some(db), version } => {
-            let is_flushed = |key: &[u8]| key.first() == Some(&db.get());
-            version > shard.header(slot).floor(db)
-                && inline_where(shard, slot, &|[old, new]| is_flushed(old) && !is_flushed(new))
+        ReplicationOp::Changed(change) => (change.key, change.version),
+        ReplicationOp::Renamed(rename) => (rename.key, rename.version),
+        ReplicationOp::Evicted { key, .. } => (key, Version::MAX),
+        ReplicationOp::Floor { db: Some(db), version }
+            if version > shard.header(slot).floor(db) =>
+        {
+            return inline_where(shard, slot, &|keys| leaves(db, keys));
         }
-        _ => false,
+        _ => return,
+    };
+    if ledger::value(shard, slot).is_some_and(|ledger| ledger_index::contains(ledger, key))
+        && shard.find(slot, key).is_some_and(|entry| entry.version() < version)
+    {
+        inline_where(shard, slot, &|[old, _]| old == key);
     }
 }
 
 /// Inlines the intents with a rename that `is_at_risk` selects. The ledger keeps its version, so
 /// that the primary's next one replaces it.
-fn inline_where(shard: &mut Shard, slot: Slot, is_at_risk: &dyn Fn([&[u8]; 2]) -> bool) -> bool {
+fn inline_where(shard: &mut Shard, slot: Slot, is_at_risk: &dyn Fn([&[u8]; 2]) -> bool) {
     let rewrite = |intent: Raw<'_>| {
         let writes = Writes::decode(intent.0).filter(|it| renames(it).any(is_at_risk))?;
         let effects = inline(shard, slot, &writes).filter(|it| it.lost.is_empty())?;
@@ -152,12 +169,11 @@ fn inline_where(shard: &mut Shard, slot: Slot, is_at_risk: &dyn Fn([&[u8]; 2]) -
     let intents: Vec<_> = records.iter().map(|record| rewrite(record.intent?)).collect();
     let key = &ledger_key(slot);
     let stored = intents.iter().any(Option::is_some).then(|| shard.find(slot, key)).flatten();
-    let Some(version) = stored.map(EntryRef::version) else { return false };
+    let Some(version) = stored.map(EntryRef::version) else { return };
     for (record, intent) in records.iter_mut().zip(&intents) {
         record.intent = intent.as_deref().map(Raw).or(record.intent);
     }
     let body = BodyRef::String(&encode_ledger(&records));
     shard.remove(slot, key, version);
     shard.merge(slot, RecordRef { key, version, expires_at: None, body });
-    true
 }

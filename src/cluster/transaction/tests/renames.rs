@@ -7,6 +7,7 @@ use super::*;
 const REPLICA: usize = PARTICIPANT + TO_REPLICA;
 /// The start of a script on three keys of the slot of its first key.
 const NAMES: &str = "local call, b = redis.call, KEYS[1] local c, d = '{'..b..'}c', '{'..b..'}d'";
+const LENGTH_IN_2: &str = "redis.call('select', 2) return redis.call('strlen', KEYS[1])";
 const ZERO: &str = ":0\r\n";
 const LENGTH: &str = ":9001\r\n";
 
@@ -44,24 +45,38 @@ async fn a_rename_leaves_a_later_value_of_its_source() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_moved_value_outlives_a_flush_of_the_databases_that_it_has_left() {
+async fn a_flush_waits_for_a_value_that_is_leaving_its_database() {
     let moves = "'move', KEYS[2], 1) redis.call('select', 1) redis.call('move', KEYS[2], 2";
     for (db, expected) in [(Some(0), LENGTH), (Some(1), LENGTH), (Some(2), ZERO), (None, ZERO)] {
-        for is_failover in [false, true] {
-            let cluster = Cluster::at_level(4);
-            commit_without_finish(&cluster, moves).await;
-            assert!(ledger_len(&cluster, PARTICIPANT) < 500);
-            let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
-            let keyspace = &cluster.nodes[PARTICIPANT].services.keyspace;
-            assert_eq!(keyspace.flush_locally(db.and_then(Db::new), &slots, LONG).await, slots);
-            if is_failover {
-                cluster.fail_over(PARTICIPANT);
-            }
-            assert!(cluster.has_values(["1", ""]).await);
-            let script = "redis.call('select', 2) return redis.call('strlen', KEYS[1])";
-            assert_eq!(cluster.run(HOME, &["eval", script, "1", "B"]).await, expected, "{db:?}");
-        }
+        let cluster = Cluster::at_level(4);
+        commit_without_finish(&cluster, moves).await;
+        assert!(ledger_len(&cluster, PARTICIPANT) < 500);
+        assert_eq!(flush(&cluster, db).await, expected == ZERO, "{db:?}");
+        assert!(cluster.has_values(["1", ""]).await);
+        assert_eq!(cluster.run(HOME, &["eval", LENGTH_IN_2, "1", "B"]).await, expected, "{db:?}");
+        assert!(flush(&cluster, db).await);
     }
+}
+
+/// Returns whether one attempt flushes the participant's slot.
+async fn flush(cluster: &Cluster, db: Option<u8>) -> bool {
+    let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
+    let keyspace = &cluster.nodes[PARTICIPANT].services.keyspace;
+    keyspace.flush_locally(db.and_then(Db::new), &slots, LONG).await == slots
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_misses_the_finish_keeps_a_moved_value_through_two_flushes() {
+    let cluster = Cluster::at_level(4);
+    let fill =
+        format!("{NAMES} for db = 3, 4 do call('select', db) call('setrange', b, 9000, 1) end");
+    cluster.run(0, &["eval", &fill, "1", "B"]).await;
+    let script = "call('select', 3) call('rename', b, c) call('select', 4) call('move', b, 2)";
+    finish_without_replica(&cluster, script).await;
+    assert!(flush(&cluster, Some(3)).await && flush(&cluster, Some(4)).await);
+    cluster.fail_over(PARTICIPANT);
+    assert!(cluster.has_values(["1", ""]).await);
+    assert_eq!(cluster.run(HOME, &["eval", LENGTH_IN_2, "1", "B"]).await, LENGTH);
 }
 
 fn ledger_len(cluster: &Cluster, node: usize) -> usize {
