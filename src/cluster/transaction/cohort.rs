@@ -3,17 +3,19 @@
 //! A *cohort* is the transactions that begin in one turn of the event loop, and whose declared keys
 //! have their copies on the same nodes. It commits as a group, so each node gets the locks and the
 //! intents of all members in one call, and no member waits for a node that its own keys do not use.
-//! A cohort never waits for a lock. Its members run alone instead.
+//! A cohort waits neither for a lock nor for subscribers. Its members run alone instead.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
 use crate::cluster::program::steps::WantedKeys;
 use crate::ring::slot_of;
 use crate::runtime::tasks::{lock, requeue};
+use crate::types::Instant;
 
 use super::Transactor;
 use super::queue::QueueId;
@@ -22,6 +24,8 @@ use super::queue::QueueId;
 const MEMBERS_MIN: usize = 3;
 /// The most keys of a member. The cost of a wider one is in its slots, not in its calls.
 const MEMBER_KEYS_MAX: usize = 8;
+/// How long no cohort forms after a member had to run alone. This bounds the wasted work.
+const SUSPENSION: Duration = Duration::from_millis(200);
 
 /// The sorted positions of peers in the placement.
 type PeerSet = SmallVec<[u16; 8]>;
@@ -33,14 +37,23 @@ struct Cohort {
 
 /// The cohorts that transactions can still join.
 #[derive(Default)]
-pub(super) struct OpenCohorts(Mutex<BTreeMap<PeerSet, Arc<Cohort>>>);
+pub(super) struct OpenCohorts {
+    by_peers: Mutex<BTreeMap<PeerSet, Arc<Cohort>>>,
+    suspended_until: Mutex<Instant>,
+}
+
+impl OpenCohorts {
+    pub(super) fn suspend(&self, now: Instant) {
+        *lock(&self.suspended_until) = now + SUSPENSION;
+    }
+}
 
 /// Closes a cohort when its first member continues, or is cancelled.
 struct CohortGuard<'c>(&'c OpenCohorts, PeerSet);
 
 impl Drop for CohortGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.0.0).remove(&self.1);
+        lock(&self.0.by_peers).remove(&self.1);
     }
 }
 
@@ -50,8 +63,11 @@ impl Transactor {
     pub(super) async fn find_cohort(&self, keys: &WantedKeys) -> Option<QueueId> {
         let peers = self.cohort_peers(keys)?;
         let open = &self.transactions.cohorts;
+        if self.context.clock.now() < *lock(&open.suspended_until) {
+            return None;
+        }
         let mut guard = None;
-        let cohort = Arc::clone(lock(&open.0).entry(peers).or_insert_with_key(|peers| {
+        let cohort = Arc::clone(lock(&open.by_peers).entry(peers).or_insert_with_key(|peers| {
             guard = Some(CohortGuard(open, peers.clone()));
             let queue = lock(&self.transactions.queues).next_id();
             Arc::new(Cohort { queue, members: AtomicUsize::new(0) })

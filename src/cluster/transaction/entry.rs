@@ -54,6 +54,9 @@ impl Transactor {
                 waited = self.context.clock.now().saturating_since(began);
             } else if let cohort @ Some(_) = self.find_cohort(&keys).await {
                 reply = self.submit(vec![Arc::clone(&program)], keys, None, cohort).await.pop();
+                if reply.is_none() {
+                    self.transactions.cohorts.suspend(self.context.clock.now());
+                }
             }
         }
         let (reply, for_locks) = match reply {

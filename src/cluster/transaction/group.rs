@@ -161,6 +161,9 @@ impl Policy for GroupCommitter<'_> {
         let is_late = driver.runs + 1 >= RUNS_MAX;
         let Driver { history, now, random_seed, .. } = driver;
         match programs.run_group(&members, &mut source, history, *now, *random_seed) {
+            result if self.is_cohort && result.needs_subscribers() => {
+                return Err(Interruption::Busy);
+            }
             GroupResult::Complete(run) => return self.accept(run, driver, attempt),
             GroupResult::Incomplete(_, missing) if !is_late => return Ok(Run::Incomplete(missing)),
             GroupResult::Incomplete(position, _) => self.end_before(position),

@@ -86,3 +86,22 @@ async fn only_transactions_on_the_same_nodes_form_a_cohort() {
     assert!(found[0].is_some() && found == [found[0], None, found[0], found[0]]);
     assert!(transactor.find_cohort(&both).await.is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_publisher_dissolves_its_cohort_and_suspends_the_next_ones() {
+    let cluster = ticking(&[0]).await;
+    let commits = Arc::new(Mutex::new(0));
+    let counted = Arc::clone(&commits);
+    cluster.filter(move |_, _, request| {
+        *lock(&counted) += usize::from(is_commit(request));
+        Fate::Delivered
+    });
+    let rounds = [("redis.call('publish', 'news', 1)", 3), ("", 3), ("", 1)];
+    for (round, (start, expected)) in (1..).zip(rounds) {
+        let run = |(client, start)| cluster.run_as(client, &format!("{start} {INCREMENT}"));
+        let replies = join_all([start, "", ""].into_iter().enumerate().map(run)).await;
+        assert_eq!(replies, vec![format!(":{round}\r\n"); 3]);
+        assert_eq!(std::mem::take(&mut *lock(&commits)), expected, "round {round}");
+        tokio::time::sleep(3 * MOMENT).await;
+    }
+}
