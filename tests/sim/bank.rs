@@ -169,7 +169,12 @@ async fn count_simultaneously(
     while !over() {
         let requests = clients.iter_mut().enumerate().map(|(owner, client)| async move {
             let [left, right] = counters(owner);
-            outcome(&client.run_within(TIMEOUT, &["EVAL", script, "2", &left, &right]).await)
+            // The simulator lets a connection run until it waits. The answers to these writes wake
+            // several connections together, as one poll of real sockets does.
+            let requests = request(&["INCR", "{left}:rounds"])
+                + &request(&["EVAL", script, "2", &left, &right]);
+            let reply = client.pipeline(requests.as_bytes(), 2).await.into_iter().nth(1);
+            outcome(&reply.ok_or_else(|| io::ErrorKind::TimedOut.into()))
         });
         for (count, outcome) in counts.iter_mut().zip(join_all(requests).await) {
             let least = count.start() + i64::from(outcome == Outcome::Applied);
