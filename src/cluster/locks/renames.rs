@@ -4,7 +4,7 @@
 //! for the intent. But a copy that has missed the finish may get a later write of the source. Just
 //! before that, the copy *inlines* the renames: it puts their values into the intent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::replication::ReplicationOp;
@@ -133,27 +133,41 @@ pub(in crate::cluster) fn has_move_from(shard: &Shard, slot: Slot, db: Db) -> bo
     intents.any(|writes| renames(&writes).any(|keys| leaves(db, keys)))
 }
 
-/// Inlines the renames of each intent whose source `op` is about to replace.
+/// Inlines the renames of each intent whose source one of `ops` is about to replace. Reads the
+/// intents at most once, because a group may write as many keys as they have.
 #[cold]
-pub(in crate::cluster) fn preserve_sources(shard: &mut Shard, slot: Slot, op: &ReplicationOp<'_>) {
-    let (key, version) = match *op {
-        ReplicationOp::Record(record) | ReplicationOp::Part(PartRef { record, .. }) => {
-            (record.key, record.version)
-        }
-        ReplicationOp::Changed(change) => (change.key, change.version),
-        ReplicationOp::Renamed(rename) => (rename.key, rename.version),
-        ReplicationOp::Evicted { key, .. } => (key, Version::MAX),
-        ReplicationOp::Floor { db: Some(db), version }
-            if version > shard.header(slot).floor(db) =>
+pub(in crate::cluster) fn preserve_sources<'a>(
+    shard: &mut Shard,
+    slot: Slot,
+    ops: impl IntoIterator<Item = ReplicationOp<'a>>,
+) {
+    let Some(ledger) = ledger::value(shard, slot) else { return };
+    let mut replaced = BTreeSet::new();
+    let mut flushed = BTreeSet::new();
+    for op in ops {
+        let (key, version) = match op {
+            ReplicationOp::Record(record) | ReplicationOp::Part(PartRef { record, .. }) => {
+                (record.key, record.version)
+            }
+            ReplicationOp::Changed(change) => (change.key, change.version),
+            ReplicationOp::Renamed(rename) => (rename.key, rename.version),
+            ReplicationOp::Evicted { key, .. } => (key, Version::MAX),
+            ReplicationOp::Floor { db, version } => {
+                flushed.extend(db.filter(|db| version > shard.header(slot).floor(*db)));
+                continue;
+            }
+            _ => continue,
+        };
+        if ledger_index::contains(ledger, key)
+            && shard.find(slot, key).is_some_and(|entry| entry.version() < version)
         {
-            return inline_where(shard, slot, &|keys| leaves(db, keys));
+            replaced.insert(key);
         }
-        _ => return,
-    };
-    if ledger::value(shard, slot).is_some_and(|ledger| ledger_index::contains(ledger, key))
-        && shard.find(slot, key).is_some_and(|entry| entry.version() < version)
-    {
-        inline_where(shard, slot, &|[old, _]| old == key);
+    }
+    if !replaced.is_empty() || !flushed.is_empty() {
+        inline_where(shard, slot, &|keys @ [old, _]| {
+            replaced.contains(old) || flushed.iter().any(|db| leaves(*db, keys))
+        });
     }
 }
 

@@ -356,7 +356,7 @@ impl CopyTransfer {
         for (db, version) in floors.iter().copied() {
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(self.context.clock.wall(), version.clock);
-            preserve_sources(&mut shard, slot, &ReplicationOp::Floor { db, version });
+            preserve_sources(&mut shard, slot, [ReplicationOp::Floor { db, version }]);
             if shard.set_floor(slot, db, version) && shard.header(slot).copy.is_primary() {
                 self.observers.events.mark(Marker::SlotFlushed);
                 self.forward_to_replicas(&shard, slot, ReplicationOp::Floor { db, version });
@@ -404,7 +404,7 @@ impl CopyTransfer {
             // The key may have been deleted while the answer was in flight.
             let is_removed = shard.header(slot).copy.is_primary()
                 && shard.may_have_removed(slot, record.key, record.version);
-            preserve_sources(&mut shard, slot, &ReplicationOp::Record(record));
+            preserve_sources(&mut shard, slot, [ReplicationOp::Record(record)]);
             if !is_removed && shard.merge(slot, record) == MergeOutcome::Applied {
                 note_discontinuity(&self.context, &mut shard, slot);
                 if shard.header(slot).copy.is_primary() {

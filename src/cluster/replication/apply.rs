@@ -210,9 +210,7 @@ impl Replication {
         let Some(&Item { slot, op: first, .. }) = items.first() else { return true };
         let lacks_base = !Rule::Bases.is_broken() && is_base_missing(shard, slot, items);
         if shard.header(slot).has_ledger() && (lacks_base || !items.iter().any(is_ledger)) {
-            for item in items {
-                preserve_sources(shard, slot, &item.op);
-            }
+            preserve_sources(shard, slot, items.iter().map(|item| item.op));
         }
         if lacks_base {
             // The primary will resend the group as full values, except for large collections. For
@@ -506,7 +504,7 @@ pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, ve
     let mut found = None;
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
     let Some(key) = &found else { return };
-    preserve_sources(shard, slot, &ReplicationOp::Evicted { key, version });
+    preserve_sources(shard, slot, [ReplicationOp::Evicted { key, version }]);
     if shard.remove(slot, key, version) {
         shard.header_mut(slot).forget(version.clock);
     }

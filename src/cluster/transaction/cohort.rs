@@ -2,8 +2,8 @@
 //!
 //! A *cohort* is the transactions that begin in one turn of the event loop, and whose declared keys
 //! have their copies on the same nodes. It commits as a group, so each node gets the locks and the
-//! intents of all members in one call, and no member waits for a node that its own keys do not use.
-//! A cohort waits neither for a lock nor for subscribers. Its members run alone instead.
+//! intents of all members in one call. A cohort waits neither for a lock nor for subscribers. Its
+//! members run alone instead.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
