@@ -13,7 +13,7 @@
 //!
 //! ```text
 //! 10 StrLen "strlen" 2, Slot(string::strlen), one RO, READONLY | FAST | STRING,
-//!     String "2.2.0" "Get the length of the value stored in a key";
+//!     String "2.2.0" "Counts a string's bytes; 0 for a missing key";
 //! ```
 //!
 //! | example | column |
@@ -23,7 +23,7 @@
 //! | `Slot(string::strlen)` | route ([`Runs`], or [`Merge`] for a fan-out) and function |
 //! | `one RO` | key positions, as a constructor of [`Keys`], and the access to the keys |
 //! | `READONLY`, … | [`Flags`] |
-//! | `String "2.2.0" "Get …"` | [`Group`], first Redis version, and summary |
+//! | `String "2.2.0" "Counts …"` | [`Group`], first Redis version, and summary |
 //!
 //! Optional tips for clients follow in `[…]`, and subcommands in `{…}`.
 //!
@@ -202,427 +202,428 @@ macro_rules! commands {
 
 commands! {
     1 Get "get" 2, Slot(string::get), one RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE,
-        String "1.0.0" "Get the value of a key";
+        String "1.0.0" "Reads a string; null if the key is missing";
     2 Set "set" -3, Slot(string::set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
-        String "1.0.0" "Set the string value of a key";
+        String "1.0.0" "Writes a string, optionally under a condition or with an expiry";
     3 SetEx "setex" 4, Slot(string::set_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
-        String "2.0.0" "Set the value and expiration of a key";
+        String "2.0.0" "Writes a string that lives for the given seconds";
     4 PSetEx "psetex" 4, Slot(string::pset_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
-        String "2.6.0" "Set the value and expiration in milliseconds of a key";
+        String "2.6.0" "Writes a string that lives for the given milliseconds";
     5 SetNx "setnx" 3, Slot(string::set_nx), one OW_INSERT, WRITE | DENYOOM | FAST | STRING,
-        String "1.0.0" "Set the value of a key, only if the key does not exist";
+        String "1.0.0" "Writes a string unless the key is taken; 1 if it wrote";
     6 GetSet "getset" 3, Slot(string::get_set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING | COUNTED,
-        String "1.0.0" "Set the string value of a key and return its old value";
+        String "1.0.0" "Swaps a string for a new one, and replies with what it replaced";
     7 GetDel "getdel" 2, Slot(string::get_del), one RW_ACCESS_DELETE, WRITE | FAST | STRING | COUNTED,
-        String "6.2.0" "Get the value of a key and delete the key";
+        String "6.2.0" "Takes a string: replies with it, and leaves no key behind";
     8 GetEx "getex" -2, Slot(string::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | STRING | COUNTED,
-        String "6.2.0" "Get the value of a key and optionally set its expiration";
+        String "6.2.0" "Reads a string, and can change or clear its expiry in the same step";
     9 Append "append" 3, Slot(string::append), one RW_INSERT, WRITE | DENYOOM | FAST | STRING,
-        String "2.0.0" "Append a value to a key";
+        String "2.0.0" "Extends a string at its end, and replies with the new size";
     10 StrLen "strlen" 2, Slot(string::strlen), one RO, READONLY | FAST | STRING,
-        String "2.2.0" "Get the length of the value stored in a key";
+        String "2.2.0" "Counts a string's bytes; 0 for a missing key";
     11 GetRange "getrange" 4, Slot(string::get_range), one RO_ACCESS, READONLY | STRING,
-        String "2.4.0" "Get a substring of the string stored at a key";
+        String "2.4.0" "Reads a string's bytes between two offsets, both included";
     12 Substr "substr" 4, Slot(string::get_range), one RO_ACCESS, READONLY | STRING,
-        String "1.0.0" "Get a substring of the string stored at a key";
+        String "1.0.0" "Another name for GETRANGE";
     13 SetRange "setrange" 4, Slot(string::set_range), one RW_UPDATE, WRITE | DENYOOM | STRING,
-        String "2.2.0" "Overwrite part of a string at key starting at the specified offset";
+        String "2.2.0" "Writes bytes into a string at an offset, filling any gap with zeros";
     14 Incr "incr" 2, Slot(string::incr), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
-        String "1.0.0" "Increment the integer value of a key by one";
+        String "1.0.0" "Adds 1 to a counter, which starts at 0";
     15 Decr "decr" 2, Slot(string::decr), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
-        String "1.0.0" "Decrement the integer value of a key by one";
+        String "1.0.0" "Subtracts 1 from a counter, which starts at 0";
     16 IncrBy "incrby" 3, Slot(string::incr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
-        String "1.0.0" "Increment the integer value of a key by the given amount";
+        String "1.0.0" "Adds a whole amount to a counter, which starts at 0";
     17 DecrBy "decrby" 3, Slot(string::decr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
-        String "1.0.0" "Decrement the integer value of a key by the given number";
+        String "1.0.0" "Subtracts a whole amount from a counter, which starts at 0";
     18 IncrByFloat "incrbyfloat" 3, Slot(string::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
-        String "2.6.0" "Increment the float value of a key by the given amount";
+        String "2.6.0" "Adds an amount that may have a fraction to a counter";
     19 MGet "mget" -2, Array(string::mget), all RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE,
-        String "1.0.0" "Get the values of all the given keys"
+        String "1.0.0" "Reads several strings, with a null for each key that holds none"
         ["request_policy:multi_shard"];
     20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
-        String "1.0.1" "Set multiple keys to multiple values"
+        String "1.0.1" "Writes several strings, atomically within each slot"
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
     21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING,
-        String "1.0.1" "Set multiple keys to multiple values, only if none of the keys exist"
+        String "1.0.1" "Writes several strings, or nothing if any of their keys is taken"
         ["request_policy:multi_shard", "response_policy:agg_min"];
     1040 MSetEx "msetex" -4, Slot(string::mset_ex), counted_pairs OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | STRING,
-        String "8.4.0" "Set several keys with one expiry, if an optional condition holds for all of them"
+        String "8.4.0" "Writes several strings under one condition and with one expiry"
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
     1041 DelEx "delex" -2, Slot(conditional::del_ex), one RW_DELETE, WRITE | FAST | STRING,
-        String "8.4.0" "Delete a key if its value meets a condition";
+        String "8.4.0"
+        "Deletes a key, optionally after comparing its string or that string's digest";
     1042 DelIfEq "delifeq" 3, Slot(conditional::del_if_eq), one RM_DELETE, WRITE | FAST | STRING,
-        String "9.0.0" "Delete a key if it has the given value";
+        String "9.0.0" "Deletes a string if it equals the argument";
     1043 Digest "digest" 2, Slot(conditional::digest), one RO_ACCESS, READONLY | FAST | STRING,
-        String "8.4.0" "Get the XXH3 hash of a string";
+        String "8.4.0" "Hashes a string to the 16 hex digits that IFDEQ and IFDNE compare";
     22 Del "del" -2, Sum(key::del), all RM_DELETE, WRITE | KEYSPACE,
-        Generic "1.0.0" "Delete a key"
+        Generic "1.0.0" "Deletes keys, atomically within each slot, and counts those it found"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     23 Unlink "unlink" -2, Sum(key::del), all RM_DELETE, WRITE | FAST | KEYSPACE,
-        Generic "4.0.0" "Delete a key; memory is given back later"
+        Generic "4.0.0" "Has the same effect as DEL"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     24 Exists "exists" -2, Sum(key::exists), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "1.0.0" "Determine if a key exists"
+        Generic "1.0.0" "Counts how many of the named keys are present"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     25 Touch "touch" -2, Sum(key::touch), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "3.2.1" "Count a use of keys and return how many exist"
+        Generic "3.2.1" "Counts the named keys that are present, as a read of each"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     26 Type "type" 2, Slot(key::kind), one RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "1.0.0" "Determine the type stored at key";
+        Generic "1.0.0" "Names the kind of value under a key, or none";
     27 Ttl "ttl" 2, Slot(key::ttl), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "1.0.0" "Get the time to live for a key in seconds"
+        Generic "1.0.0" "Reports the seconds that a key has left; -1 without expiry, -2 if missing"
         ["nondeterministic_output"];
     28 PTtl "pttl" 2, Slot(key::pttl), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "2.6.0" "Get the time to live for a key in milliseconds"
+        Generic "2.6.0" "Like TTL, in milliseconds"
         ["nondeterministic_output"];
     29 ExpireTime "expiretime" 2, Slot(key::expire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "7.0.0" "Get the expiration Unix timestamp for a key";
+        Generic "7.0.0" "Reports when a key will expire, in seconds since 1970";
     30 PExpireTime "pexpiretime" 2, Slot(key::pexpire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
-        Generic "7.0.0" "Get the expiration Unix timestamp for a key in milliseconds";
+        Generic "7.0.0" "Reports when a key will expire, in milliseconds since 1970";
     31 Expire "expire" -3, Slot(key::expire), one RW_UPDATE, WRITE | FAST | KEYSPACE,
-        Generic "1.0.0" "Set a key's time to live in seconds";
+        Generic "1.0.0" "Makes a key expire the given seconds from now";
     32 PExpire "pexpire" -3, Slot(key::pexpire), one RW_UPDATE, WRITE | FAST | KEYSPACE,
-        Generic "2.6.0" "Set a key's time to live in milliseconds";
+        Generic "2.6.0" "Makes a key expire the given milliseconds from now";
     33 ExpireAt "expireat" -3, Slot(key::expire_at), one RW_UPDATE, WRITE | FAST | KEYSPACE,
-        Generic "1.2.0" "Set the expiration for a key as a UNIX timestamp";
+        Generic "1.2.0" "Makes a key expire at an instant, in seconds since 1970";
     34 PExpireAt "pexpireat" -3, Slot(key::pexpire_at), one RW_UPDATE, WRITE | FAST | KEYSPACE,
-        Generic "2.6.0" "Set the expiration for a key as a UNIX timestamp in milliseconds";
+        Generic "2.6.0" "Makes a key expire at an instant, in milliseconds since 1970";
     35 Persist "persist" 2, Slot(key::persist), one RW_UPDATE, WRITE | FAST | KEYSPACE,
-        Generic "2.2.0" "Remove the expiration from a key";
+        Generic "2.2.0" "Cancels a key's expiry; 1 if it had one";
     42 Object "object" -2, Node, none, NONE,
-        Generic "2.2.3" "A container for object introspection commands" {
+        Generic "2.2.3" "Groups the subcommands that describe one key" {
         281 ObjectEncoding "object|encoding" 3, Slot(object::encoding) second RO, READONLY | KEYSPACE,
-            "2.2.3" "Inspect the internal encoding of a Redis object"
+            "2.2.3" "Names the encoding that Redis would choose for this value"
             ["nondeterministic_output"];
         282 ObjectFreq "object|freq" 3, Slot(object::freq) second RO, READONLY | KEYSPACE,
-            "4.0.0" "Get the logarithmic access frequency counter of a Redis object"
+            "4.0.0" "Rates how busy a key is, from a sample of recent operations"
             ["nondeterministic_output"];
         283 ObjectIdleTime "object|idletime" 3, Slot(object::idle_time) second RO, READONLY | KEYSPACE,
-            "2.2.3" "Get the time since a Redis object was last accessed"
+            "2.2.3" "Fails for an existing key, because access times are not tracked"
             ["nondeterministic_output"];
         284 ObjectRefCount "object|refcount" 3, Slot(object::ref_count) second RO, READONLY | KEYSPACE,
-            "2.2.3" "Get the number of references to the value of the key"
+            "2.2.3" "Replies with 1 for any existing key"
             ["nondeterministic_output"];
         285 ObjectHelp "object|help" 2, Node, LOADING | STALE | KEYSPACE,
-            "6.2.0" "Show helpful text about the different subcommands";
+            "6.2.0" "Lists what OBJECT can do";
     };
     43 Memory "memory" -2, Node, none, NONE,
-        Server "4.0.0" "A container for memory diagnostics commands" {
+        Server "4.0.0" "Groups the subcommands that show where memory goes" {
         589 MemoryStats "memory|stats" 2, Node, NONE,
-            "4.0.0" "Show memory usage details"
+            "4.0.0" "Breaks this node's memory down into data, buffers and overhead"
             ["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
         590 MemoryDoctor "memory|doctor" 2, Node, NONE,
-            "4.0.0" "Outputs memory problems report"
+            "4.0.0" "Says whether this node's memory is full, and what to do then"
             ["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
         591 MemoryPurge "memory|purge" 2, Node, NONE,
-            "4.0.0" "Ask the allocator to release memory"
+            "4.0.0" "Has no effect, because unused memory is released automatically"
             ["request_policy:all_shards", "response_policy:all_succeeded"];
         291 MemoryUsage "memory|usage" -3, Slot(object::memory_usage) second RO, READONLY,
-            "4.0.0" "Estimate the memory usage of a key";
+            "4.0.0" "Reports how many bytes one copy of a key occupies";
         292 MemoryHelp "memory|help" 2, Node, LOADING | STALE,
-            "4.0.0" "Show helpful text about the different subcommands";
+            "4.0.0" "Lists what MEMORY can do";
     };
     36 Scan "scan" -2, Keyspace, none, READONLY | KEYSPACE,
-        Generic "2.8.0" "Incrementally iterate the keys space"
+        Generic "2.8.0" "Lists key names a page at a time, until the cursor is 0 again"
         ["nondeterministic_output", "request_policy:special"];
     37 Keys "keys" 2, Keyspace, none, READONLY | KEYSPACE | DANGEROUS,
-        Generic "1.0.0" "Find all keys matching the given pattern"
+        Generic "1.0.0" "Lists in one reply every key whose name fits a glob"
         ["request_policy:all_shards", "nondeterministic_output_order"];
     1400 DelMatch "delmatch" -3, Keyspace, none, WRITE | NOSCRIPT | NO_MULTI | KEYSPACE | DANGEROUS,
-        Generic "7.4.0" "Incrementally delete the keys that match a pattern"
+        Generic "7.4.0" "Deletes the keys that fit a glob from the whole cluster, a page at a time"
         ["nondeterministic_output"];
     38 DbSize "dbsize" 1, Keyspace, none, READONLY | FAST | KEYSPACE,
-        Server "1.0.0" "Return the number of keys in the selected database"
+        Server "1.0.0" "Counts this database's keys"
         ["request_policy:all_shards", "response_policy:agg_sum"];
     39 RandomKey "randomkey" 1, Keyspace, none, READONLY | KEYSPACE,
-        Generic "1.0.0" "Return a random key from the keyspace"
+        Generic "1.0.0" "Names one of this database's keys, picked by chance"
         ["request_policy:all_shards", "nondeterministic_output"];
     40 FlushDb "flushdb" -1, Keyspace, none, WRITE | KEYSPACE | DANGEROUS,
-        Server "1.0.0" "Remove all keys from the current database"
+        Server "1.0.0" "Empties this database, slot by slot"
         ["request_policy:all_shards", "response_policy:all_succeeded"];
     41 FlushAll "flushall" -1, Keyspace, none, WRITE | KEYSPACE | DANGEROUS,
-        Server "1.0.0" "Remove all keys from all databases"
+        Server "1.0.0" "Empties all 16 databases, slot by slot"
         ["request_policy:all_shards", "response_policy:all_succeeded"];
     44 Watch "watch" -2, Transaction(transaction::watch), all RO, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY,
-        Transactions "2.2.0" "Watch the given keys to determine execution of the MULTI/EXEC block";
+        Transactions "2.2.0" "Makes the next EXEC abort if one of these keys changes first";
     45 Exec "exec" 1, Transaction(transaction::exec), none, NOSCRIPT | LOADING | STALE | SKIP_SLOWLOG,
-        Transactions "1.2.0" "Execute all commands issued after MULTI";
+        Transactions "1.2.0" "Runs the queued commands, and replies with their results";
     128 Multi "multi" 1, Transaction, none, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY,
-        Transactions "1.2.0" "Mark the start of a transaction block";
+        Transactions "1.2.0" "Queues this connection's next commands until EXEC or DISCARD";
     129 Discard "discard" 1, Transaction, none, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY,
-        Transactions "2.0.0" "Discard all commands issued after MULTI";
+        Transactions "2.0.0" "Drops the queued commands unrun, and ends all watches";
     130 Unwatch "unwatch" 1, Transaction, none, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY,
-        Transactions "2.2.0" "Forget about all watched keys";
+        Transactions "2.2.0" "Ends this connection's watches";
     101 Hello "hello" -1, Connection, none, BEFORE_AUTH | FAST | CONNECTION,
-        Connection "6.0.0" "Handshake with Redis";
+        Connection "6.0.0" "Chooses RESP2 or RESP3, can log in, and describes this node";
     102 Auth "auth" -2, Connection, none, BEFORE_AUTH | FAST | CONNECTION,
-        Connection "1.0.0" "Authenticate to the server";
+        Connection "1.0.0" "Logs in with a password, as the named user or as default";
     103 Ping "ping" -1, Connection, none, FAST | CONNECTION | WHILE_LISTENING,
-        Connection "1.0.0" "Ping the server"
+        Connection "1.0.0" "Replies with PONG, or with its argument"
         ["request_policy:all_shards", "response_policy:all_succeeded"];
     104 Echo "echo" 2, Connection, none, LOADING | STALE | FAST | CONNECTION,
-        Connection "1.0.0" "Echo the given string";
+        Connection "1.0.0" "Replies with its argument";
     105 Select "select" 2, Connection, none, LOADING | STALE | FAST | CONNECTION,
-        Connection "1.0.0" "Change the selected database for the current connection";
+        Connection "1.0.0" "Switches this connection to one of the databases 0 to 15";
     106 Quit "quit" -1, Connection, none, BEFORE_AUTH | FAST | CONNECTION | WHILE_LISTENING,
-        Connection "1.0.0" "Close the connection";
+        Connection "1.0.0" "Replies with OK, after which the node hangs up";
     107 Reset "reset" 1, Connection, none, BEFORE_AUTH | FAST | CONNECTION | WHILE_LISTENING,
-        Connection "6.2.0" "Reset the connection";
+        Connection "6.2.0" "Puts this connection back into the state of a new one";
     108 Client "client" -2, Connection, none, NONE,
-        Connection "2.4.0" "A container for client connection commands" {
+        Connection "2.4.0" "Groups the subcommands that inspect and control connections" {
         201 ClientId "client|id" 2, Connection, ANYTIME | CONNECTION,
-            "5.0.0" "Returns the client ID for the current connection";
+            "5.0.0" "Reports the number that identifies this connection across the cluster";
         202 ClientSetName "client|setname" 3, Connection, ANYTIME | CONNECTION,
-            "2.6.9" "Set the current connection name";
+            "2.6.9" "Labels this connection for CLIENT LIST and the slow log";
         203 ClientGetName "client|getname" 2, Connection, ANYTIME | CONNECTION,
-            "2.6.9" "Get the current connection name";
+            "2.6.9" "Reads the label that CLIENT SETNAME gave; null without one";
         204 ClientInfo "client|info" 2, Connection, ANYTIME | CONNECTION,
-            "6.2.0" "Returns information about the current client connection"
+            "6.2.0" "Shows this connection's line of CLIENT LIST"
             ["nondeterministic_output"];
         205 ClientList "client|list" -2, Connection, ADMIN | ANYTIME | CONNECTION,
-            "2.4.0" "Get the list of client connections"
+            "2.4.0" "Shows a line for each connection; on the client port, those of all nodes"
             ["nondeterministic_output"];
         206 ClientKill "client|kill" -3, Connection, ADMIN | ANYTIME | CONNECTION,
-            "2.4.0" "Kill the connection of a client";
+            "2.4.0" "Disconnects the clients that fit an address or filters";
         207 ClientReply "client|reply" 3, Connection, ANYTIME | CONNECTION,
-            "3.2.0" "Instruct the server whether to reply to commands";
+            "3.2.0" "Mutes or unmutes this connection's replies, or skips the next one";
         208 ClientTracking "client|tracking" -3, Connection, ANYTIME | CONNECTION,
-            "6.0.0" "Enable or disable server assisted client side caching support";
+            "6.0.0" "Starts or ends invalidations for the keys that this client caches";
         218 ClientMaintNotifications "client|maint_notifications" -3, Connection, ANYTIME | CONNECTION,
-            "8.2.0" "Have the client told before it should move to another node";
+            "8.2.0" "Asks for a notice before this client should move to another node";
         215 ClientCaching "client|caching" 3, Connection, ANYTIME | CONNECTION,
-            "6.0.0" "Instruct the server about tracking or not keys in the next request";
+            "6.0.0" "Makes the next command an exception under OPTIN or OPTOUT tracking";
         216 ClientGetRedir "client|getredir" 2, Connection, ANYTIME | CONNECTION,
-            "6.0.0" "Get tracking notifications redirection client ID if any";
+            "6.0.0" "Reports who gets this client's invalidations: 0 itself, -1 nobody, or an id";
         217 ClientTrackingInfo "client|trackinginfo" 2, Connection, ANYTIME | CONNECTION,
-            "6.2.0" "Return information about server assisted client side caching for the current connection";
+            "6.2.0" "Shows the options that CLIENT TRACKING has put into effect";
         209 ClientNoEvict "client|no-evict" 3, Connection, ADMIN | ANYTIME | CONNECTION,
-            "7.0.0" "Set client eviction mode for the current connection";
+            "7.0.0" "Chooses whether this client is spared when buffers use too much memory";
         210 ClientNoTouch "client|no-touch" 3, Connection, ANYTIME | CONNECTION,
-            "7.2.0" "Control whether commands sent by the client count as uses of keys";
+            "7.2.0" "Changes a flag in CLIENT LIST, and has no other effect";
         211 ClientSetInfo "client|setinfo" 4, Connection, ANYTIME | CONNECTION,
-            "7.2.0" "Set client or connection specific info";
+            "7.2.0" "Records the client library's name or version for CLIENT LIST";
         213 ClientPause "client|pause" -3, Connection, ADMIN | ANYTIME | CONNECTION,
-            "3.0.0" "Suspend commands processing";
+            "3.0.0" "Holds back the writes, or all commands, of this node's clients for a time";
         214 ClientUnpause "client|unpause" 2, Connection, ADMIN | ANYTIME | CONNECTION,
-            "6.2.0" "Resume processing commands from clients that were paused";
+            "6.2.0" "Ends this node's CLIENT PAUSE early";
         219 ClientUnblock "client|unblock" -3, Connection, ADMIN | ANYTIME | CONNECTION,
-            "5.0.0" "Unblock a client blocked by a blocking command from a different connection";
+            "5.0.0" "Ends another client's wait, as a timeout or with an error";
         212 ClientHelp "client|help" 2, Connection, LOADING | STALE | CONNECTION,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what CLIENT can do";
     };
     112 Subscribe "subscribe" -2, Connection, none, PUBSUB | ANYTIME | WHILE_LISTENING | MESSAGES,
-        PubSub "2.0.0" "Listen for messages published to the given channels";
+        PubSub "2.0.0" "Starts delivery from the named channels, whichever node publishes";
     113 Unsubscribe "unsubscribe" -1, Connection, none, PUBSUB | ANYTIME | WHILE_LISTENING | MESSAGES,
-        PubSub "2.0.0" "Stop listening for messages posted to the given channels";
+        PubSub "2.0.0" "Ends delivery from the named channels, or from all";
     114 PSubscribe "psubscribe" -2, Connection, none, PUBSUB | ANYTIME | WHILE_LISTENING | MESSAGES,
-        PubSub "2.0.0" "Listen for messages published to channels matching the given patterns";
+        PubSub "2.0.0" "Starts delivery from every channel whose name fits a glob";
     115 PUnsubscribe "punsubscribe" -1, Connection, none, PUBSUB | ANYTIME | WHILE_LISTENING | MESSAGES,
-        PubSub "2.0.0" "Stop listening for messages posted to channels matching the given patterns";
+        PubSub "2.0.0" "Ends delivery for the named globs, or for all";
     116 SSubscribe "ssubscribe" -2, Connection, all NOT_KEY, PUBSUB | ANYTIME | WHILE_LISTENING | MESSAGES,
-        PubSub "7.0.0" "Listen for messages published to the given shard channels";
+        PubSub "7.0.0" "Starts delivery of what SPUBLISH sends to the named channels";
     117 SUnsubscribe "sunsubscribe" -1, Connection, all NOT_KEY, PUBSUB | ANYTIME | WHILE_LISTENING | MESSAGES,
-        PubSub "7.0.0" "Stop listening for messages posted to the given shard channels";
+        PubSub "7.0.0" "Undoes SSUBSCRIBE for the named channels, or for all";
     46 Publish "publish" 3, Nodes, none, PUBSUB | LOADING | STALE | FAST,
-        PubSub "2.0.0" "Post a message to a channel";
+        PubSub "2.0.0" "Delivers a message to a channel's subscribers on all nodes";
     47 SPublish "spublish" 3, Nodes, one NOT_KEY, PUBSUB | LOADING | STALE | FAST,
-        PubSub "7.0.0" "Post a message to a shard channel";
+        PubSub "7.0.0" "Delivers a message to the clients that named its channel in SSUBSCRIBE";
     48 Eval "eval" -3, Script, counted RW_ACCESS_UPDATE, SCRIPT,
-        Scripting "2.6.0" "Execute a server-side Lua script";
+        Scripting "2.6.0" "Runs Lua source as one transaction";
     49 EvalSha "evalsha" -3, Script, counted RW_ACCESS_UPDATE, SCRIPT,
-        Scripting "2.6.0" "Execute a server-side Lua script by SHA1 digest";
+        Scripting "2.6.0" "Like EVAL, for a cached script that is named by its SHA-1";
     50 EvalRo "eval_ro" -3, Script, counted RO_ACCESS, SCRIPT | READONLY,
-        Scripting "7.0.0" "Execute a read-only server-side Lua script";
+        Scripting "7.0.0" "Like EVAL, but the script may not write";
     51 EvalShaRo "evalsha_ro" -3, Script, counted RO_ACCESS, SCRIPT | READONLY,
-        Scripting "7.0.0" "Execute a read-only server-side Lua script by SHA1 digest";
+        Scripting "7.0.0" "Like EVALSHA, but the script may not write";
     119 Script "script" -2, Node, none, NONE,
-        Scripting "2.6.0" "A container for Lua scripts management commands" {
+        Scripting "2.6.0" "Groups the subcommands that cache and stop scripts" {
         331 ScriptLoad "script|load" 3, Nodes, NOSCRIPT | STALE,
-            "2.6.0" "Load the specified Lua script into the script cache"
+            "2.6.0" "Keeps Lua source for EVALSHA without running it, and replies with its SHA-1"
             ["request_policy:all_nodes", "response_policy:all_succeeded"];
         332 ScriptExists "script|exists" -3, Nodes, NOSCRIPT,
-            "2.6.0" "Check existence of scripts in the script cache"
+            "2.6.0" "Reports for each SHA-1 whether its script is known"
             ["request_policy:all_shards", "response_policy:agg_logical_and"];
         333 ScriptFlush "script|flush" -2, Nodes, NOSCRIPT,
-            "2.6.0" "Remove all the scripts from the script cache"
+            "2.6.0" "Forgets every cached script"
             ["request_policy:all_nodes", "response_policy:all_succeeded"];
         334 ScriptKill "script|kill" 2, Nodes, NOSCRIPT | ALLOW_BUSY,
-            "2.6.0" "Kill the script currently in execution"
+            "2.6.0" "Stops all long scripts and functions, and discards their uncommitted writes"
             ["request_policy:all_shards", "response_policy:one_succeeded"];
         335 ScriptHelp "script|help" 2, Node, LOADING | STALE,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what SCRIPT can do";
     };
     1100 FCall "fcall" -3, Script, counted RW_ACCESS_UPDATE, SCRIPT,
-        Scripting "7.0.0" "Call a function";
+        Scripting "7.0.0" "Runs a function of a loaded library as one transaction";
     1101 FCallRo "fcall_ro" -3, Script, counted RO_ACCESS, SCRIPT | READONLY,
-        Scripting "7.0.0" "Call a read-only function";
+        Scripting "7.0.0" "Like FCALL, for a function that declares no-writes";
     682 Function "function" -2, Node, none, NONE,
-        Scripting "7.0.0" "A container for commands on function libraries" {
+        Scripting "7.0.0" "Groups the subcommands that manage the cluster's Lua libraries" {
         1104 FunctionLoad "function|load" -3, Nodes, WRITE | DENYOOM | NOSCRIPT,
-            "7.0.0" "Load a library"
+            "7.0.0" "Installs a Lua library on every node"
             ["request_policy:all_shards", "response_policy:all_succeeded"];
         1105 FunctionList "function|list" -2, Nodes, NOSCRIPT,
-            "7.0.0" "List the libraries and their functions"
+            "7.0.0" "Shows the installed libraries and their functions, optionally with source"
             ["nondeterministic_output_order"];
         1106 FunctionDelete "function|delete" 3, Nodes, WRITE | NOSCRIPT,
-            "7.0.0" "Delete a library"
+            "7.0.0" "Uninstalls one library from every node"
             ["request_policy:all_shards", "response_policy:all_succeeded"];
         1107 FunctionFlush "function|flush" -2, Nodes, WRITE | NOSCRIPT,
-            "7.0.0" "Delete all libraries"
+            "7.0.0" "Uninstalls all libraries from every node"
             ["request_policy:all_shards", "response_policy:all_succeeded"];
         1108 FunctionStats "function|stats" 2, Nodes, NOSCRIPT | ALLOW_BUSY,
-            "7.0.0" "Show a running function, and count the libraries"
+            "7.0.0" "Counts the installed libraries and functions"
             ["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
         1109 FunctionKill "function|kill" 2, Nodes, NOSCRIPT | ALLOW_BUSY,
-            "7.0.0" "Stop the running functions"
+            "7.0.0" "Has the same effect as SCRIPT KILL"
             ["request_policy:all_shards", "response_policy:one_succeeded"];
         1110 FunctionDump "function|dump" 2, Nodes, NOSCRIPT,
-            "7.0.0" "Serialize all libraries";
+            "7.0.0" "Encodes the installed libraries for FUNCTION RESTORE, as Redis does";
         1111 FunctionRestore "function|restore" -3, Nodes, WRITE | DENYOOM | NOSCRIPT,
-            "7.0.0" "Load serialized libraries"
+            "7.0.0" "Installs the libraries that FUNCTION DUMP encoded"
             ["request_policy:all_shards", "response_policy:all_succeeded"];
         683 FunctionHelp "function|help" 2, Node, LOADING | STALE,
-            "7.0.0" "Show helpful text about the different subcommands";
+            "7.0.0" "Lists what FUNCTION can do";
     };
     118 PubSub "pubsub" -2, Node, none, NONE,
-        PubSub "2.8.0" "A container for Pub/Sub commands" {
+        PubSub "2.8.0" "Groups the subcommands that report on subscriptions" {
         321 PubSubChannels "pubsub|channels" -2, Nodes, PUBSUB | LOADING | STALE,
-            "2.8.0" "List active channels";
+            "2.8.0" "Names the channels that have a subscriber, optionally by a glob";
         322 PubSubNumSub "pubsub|numsub" -2, Nodes, PUBSUB | LOADING | STALE,
-            "2.8.0" "Get the count of subscribers for channels";
+            "2.8.0" "Reports how many clients named each channel in SUBSCRIBE";
         323 PubSubNumPat "pubsub|numpat" 2, Nodes, PUBSUB | LOADING | STALE,
-            "2.8.0" "Get the count of unique patterns pattern subscriptions";
+            "2.8.0" "Reports how many globs of PSUBSCRIBE are in use";
         324 PubSubShardChannels "pubsub|shardchannels" -2, Nodes, PUBSUB | LOADING | STALE,
-            "7.0.0" "List active shard channels";
+            "7.0.0" "Like PUBSUB CHANNELS, for SSUBSCRIBE";
         325 PubSubShardNumSub "pubsub|shardnumsub" -2, Nodes, PUBSUB | LOADING | STALE,
-            "7.0.0" "Get the count of subscribers for shard channels";
+            "7.0.0" "Like PUBSUB NUMSUB, for SSUBSCRIBE";
         326 PubSubHelp "pubsub|help" 2, Node, LOADING | STALE,
-            "6.2.0" "Show helpful text about the different subcommands";
+            "6.2.0" "Lists what PUBSUB can do";
     };
     109 ReadOnly "readonly" 1, Connection, none, LOADING | STALE | FAST | CONNECTION,
-        Cluster "3.0.0" "Enables read queries for a connection to a cluster replica node";
+        Cluster "3.0.0" "Lets this node answer the connection's reads from its replica copies";
     110 ReadWrite "readwrite" 1, Connection, none, LOADING | STALE | FAST | CONNECTION,
-        Cluster "3.0.0" "Disables read queries for a connection to a cluster replica node";
+        Cluster "3.0.0" "Undoes READONLY";
     111 Asking "asking" 1, Connection, none, FAST | CONNECTION,
-        Cluster "3.0.0" "Sent by cluster clients after an -ASK redirect";
+        Cluster "3.0.0" "Replies with OK for the sake of cluster clients, and has no effect";
     121 Command "command" -1, Node, none, LOADING | STALE | CONNECTION,
-        Server "2.8.13" "Get array of Redis command details"
+        Server "2.8.13" "Lists every command's arity, flags and key positions"
         ["nondeterministic_output_order"] {
         231 CommandCount "command|count" 2, Node, LOADING | STALE | CONNECTION,
-            "2.8.13" "Get total number of Redis commands";
+            "2.8.13" "Reports how many commands this node knows";
         232 CommandInfo "command|info" -2, Node, LOADING | STALE | CONNECTION,
-            "2.8.13" "Get array of specific command details, or all"
+            "2.8.13" "Shows the arity, flags and key positions of the named commands"
             ["nondeterministic_output_order"];
         233 CommandDocs "command|docs" -2, Node, LOADING | STALE | CONNECTION,
-            "7.0.0" "Get array of specific Redis command documentation"
+            "7.0.0" "Shows the summary, group and first Redis version of the named commands"
             ["nondeterministic_output_order"];
         234 CommandList "command|list" -2, Node, LOADING | STALE | CONNECTION,
-            "7.0.0" "Get an array of Redis command names"
+            "7.0.0" "Names the commands that this node knows, optionally by a filter"
             ["nondeterministic_output_order"];
         235 CommandGetKeys "command|getkeys" -4, Node, LOADING | STALE | CONNECTION,
-            "2.8.13" "Extract keys given a full Redis command";
+            "2.8.13" "Shows which arguments of a request are keys, without running it";
         236 CommandGetKeysAndFlags "command|getkeysandflags" -4, Node, LOADING | STALE | CONNECTION,
-            "7.0.0" "Extract keys and access flags given a full Redis command";
+            "7.0.0" "Like COMMAND GETKEYS, and says how the request uses each key";
         237 CommandHelp "command|help" 2, Node, LOADING | STALE | CONNECTION,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what COMMAND can do";
     };
     122 Info "info" -1, Node, none, LOADING | STALE | DANGEROUS,
-        Server "1.0.0" "Get information and statistics about the server"
+        Server "1.0.0" "Reports this node's state and counters as text, by section"
         ["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
     123 Config "config" -2, Node, none, NONE,
-        Server "2.0.0" "A container for server configuration commands" {
+        Server "2.0.0" "Groups the subcommands that reach settings by their Redis names" {
         251 ConfigGet "config|get" -3, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.0.0" "Get the values of configuration parameters";
+            "2.0.0" "Reads the supported Redis parameters whose names fit a glob";
         253 ConfigSet "config|set" -4, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.0.0" "Set configuration parameters to the given values"
+            "2.0.0" "Overrides settings that can change while nodes run"
             ["request_policy:all_nodes", "response_policy:all_succeeded"];
         592 ConfigResetStat "config|resetstat" 2, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.0.0" "Reset the stats returned by INFO";
+            "2.0.0" "Restarts this node's INFO counters from zero";
         252 ConfigHelp "config|help" 2, Node, LOADING | STALE,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what CONFIG can do";
     };
     593 SlowLog "slowlog" -2, Node, none, NONE,
-        Server "2.2.12" "A container for slow log commands" {
+        Server "2.2.12" "Groups the subcommands on requests that occupied this node for long" {
         594 SlowLogGet "slowlog|get" -2, Node, ADMIN | LOADING | STALE,
-            "2.2.12" "Get the slow log's entries"
+            "2.2.12" "Lists this node's slow commands, newest first; ten by default"
             ["request_policy:all_nodes", "nondeterministic_output"];
         595 SlowLogLen "slowlog|len" 2, Node, ADMIN | LOADING | STALE,
-            "2.2.12" "Get the slow log's length"
+            "2.2.12" "Counts the slow commands that this node remembers"
             ["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"];
         596 SlowLogReset "slowlog|reset" 2, Node, ADMIN | LOADING | STALE,
-            "2.2.12" "Clear all entries from the slow log"
+            "2.2.12" "Makes this node forget its slow commands"
             ["request_policy:all_nodes", "response_policy:all_succeeded"];
         597 SlowLogHelp "slowlog|help" 2, Node, LOADING | STALE,
-            "6.2.0" "Show helpful text about the different subcommands";
+            "6.2.0" "Lists what SLOWLOG can do";
     };
     598 Latency "latency" -2, Node, none, NONE,
-        Server "2.8.13" "A container for latency diagnostics commands" {
+        Server "2.8.13" "Groups the subcommands on how long commands take" {
         599 LatencyDoctor "latency|doctor" 2, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.8.13" "Return a human readable latency analysis report"
+            "2.8.13" "Names the tools that explain a slow node"
             ["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];
         600 LatencyHistogram "latency|histogram" -2, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "7.0.0" "Return the cumulative distribution of latencies of a subset of commands or all"
+            "7.0.0" "Counts each command's calls at this node by their duration"
             ["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];
         601 LatencyHistory "latency|history" 3, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.8.13" "Return timestamp-latency samples for the event"
+            "2.8.13" "Replies with an empty list, because single events are not recorded"
             ["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];
         602 LatencyLatest "latency|latest" 2, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.8.13" "Return the latest latency samples for all events"
+            "2.8.13" "Replies with an empty list, because single events are not recorded"
             ["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];
         603 LatencyReset "latency|reset" -2, Node, ADMIN | NOSCRIPT | LOADING | STALE,
-            "2.8.13" "Reset latency data for one or more events"
+            "2.8.13" "Replies with 0, because single events are not recorded"
             ["request_policy:all_nodes", "response_policy:all_succeeded"];
         604 LatencyHelp "latency|help" 2, Node, LOADING | STALE,
-            "2.8.13" "Show helpful text about the different subcommands";
+            "2.8.13" "Lists what LATENCY can do";
     };
     680 Save "save" 1, Node, none, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI,
-        Server "1.0.0" "Write the snapshots, and wait until they are complete";
+        Server "1.0.0" "Writes snapshot files and waits for them, while other clients continue";
     681 BgSave "bgsave" -1, Node, none, ADMIN | NOSCRIPT | NO_ASYNC_LOADING,
-        Server "1.0.0" "Write the snapshots in the background";
+        Server "1.0.0" "Like SAVE, but replies without waiting for the files";
     605 LastSave "lastsave" 1, Node, none, LOADING | STALE | FAST | ADMIN_CATEGORY | DANGEROUS,
-        Server "1.0.0" "Get the UNIX time of the last successful save to disk"
+        Server "1.0.0" "Reports when this node last wrote a snapshot, in seconds since 1970"
         ["nondeterministic_output"];
     606 Module "module" -2, Node, none, NONE,
-        Server "4.0.0" "A container for module commands" {
+        Server "4.0.0" "Exists for tools that ask for modules, of which there are none" {
         607 ModuleList "module|list" 2, Node, ADMIN | NOSCRIPT,
-            "4.0.0" "List all modules loaded by the server"
+            "4.0.0" "Replies with an empty list, because there are no modules"
             ["nondeterministic_output_order"];
         608 ModuleHelp "module|help" 2, Node, LOADING | STALE,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what MODULE can do";
     };
     609 Monitor "monitor" 1, Connection, none, ADMIN | NOSCRIPT | LOADING | STALE,
-        Server "1.0.0" "Listen for all requests received by the server in real time";
+        Server "1.0.0" "Turns this connection into a live feed of this node's commands";
     124 Cluster "cluster" -2, Node, none, NONE,
-        Cluster "3.0.0" "A container for cluster commands" {
+        Cluster "3.0.0" "Groups the subcommands by which cluster clients find slots and nodes" {
         261 ClusterSlots "cluster|slots" 2, Node, STALE,
-            "3.0.0" "Get array of Cluster slot to node mappings"
+            "3.0.0" "Lists each range of slots with the addresses that serve it"
             ["nondeterministic_output"];
         262 ClusterShards "cluster|shards" 2, Node, STALE,
-            "7.0.0" "Get array of cluster slots to node mappings"
+            "7.0.0" "Lists each node as a shard of its own, with its slots"
             ["nondeterministic_output"];
         263 ClusterNodes "cluster|nodes" 2, Node, STALE,
-            "3.0.0" "Get Cluster config for the node"
+            "3.0.0" "Shows a line of text for each node, with its address and slots"
             ["nondeterministic_output"];
         264 ClusterInfo "cluster|info" 2, Node, STALE,
-            "3.0.0" "Provides info about Redis Cluster node state"
+            "3.0.0" "Sums up the cluster's health and size, as this node sees them"
             ["nondeterministic_output"];
         265 ClusterMyId "cluster|myid" 2, Node, STALE,
-            "3.0.0" "Return the node id";
+            "3.0.0" "Shows this node's id as 40 hex digits";
         266 ClusterKeySlot "cluster|keyslot" 3, Node, STALE,
-            "3.0.0" "Returns the hash slot of the specified key";
+            "3.0.0" "Computes which of the 16,384 slots a name belongs to";
         1301 ClusterCountKeysInSlot "cluster|countkeysinslot" 3, Keyspace, STALE,
-            "3.0.0" "Return the number of keys in a slot";
+            "3.0.0" "Counts this database's keys in one slot, whichever node has it";
         1302 ClusterGetKeysInSlot "cluster|getkeysinslot" 4, Keyspace, STALE,
-            "3.0.0" "Return the names of keys in a slot"
+            "3.0.0" "Names this database's keys in one slot, up to a count"
             ["nondeterministic_output"];
         1320 ClusterReplicas "cluster|replicas" 3, Node, ADMIN | STALE,
-            "5.0.0" "List the read-only replicas of a node, of which there are none"
+            "5.0.0" "Replies with an empty list, because every node is a master"
             ["nondeterministic_output"];
         1321 ClusterSlaves "cluster|slaves" 3, Node, ADMIN | STALE,
-            "3.0.0" "List the read-only replicas of a node, of which there are none"
+            "3.0.0" "Another name for CLUSTER REPLICAS"
             ["nondeterministic_output"];
         267 ClusterHelp "cluster|help" 2, Node, LOADING | STALE,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what CLUSTER can do";
         268 ClusterAddSlots "cluster|addslots" -3, Node, ADMIN | STALE | NO_ASYNC_LOADING,
             "3.0.0" "Refused: slots are placed automatically";
         269 ClusterAddSlotsRange "cluster|addslotsrange" -4, Node, ADMIN | STALE | NO_ASYNC_LOADING,
@@ -647,25 +648,25 @@ commands! {
             "3.0.0" "Refused: slots are placed automatically";
     };
     900 Sentinel "sentinel" -2, Node, none, NONE,
-        Server "2.8.4" "A container for Sentinel commands" {
+        Server "2.8.4" "Groups the subcommands by which Sentinel clients find a node" {
         901 SentinelGetMasterAddr "sentinel|get-master-addr-by-name" 3, Node, ANYTIME,
-            "2.8.4" "Get the address of a node to connect to";
+            "2.8.4" "Tells this client which node to connect to";
         902 SentinelMaster "sentinel|master" 3, Node, ANYTIME,
-            "2.8.4" "Describe a node to connect to";
+            "2.8.4" "Describes the node that this client should connect to";
         903 SentinelMasters "sentinel|masters" 2, Node, ANYTIME,
-            "2.8.4" "List the service, with a node to connect to";
+            "2.8.4" "Like SENTINEL MASTER, as a list of one";
         904 SentinelSentinels "sentinel|sentinels" 3, Node, ANYTIME,
-            "2.8.4" "List the other nodes";
+            "2.8.4" "Describes the other nodes that answer as sentinels";
         905 SentinelReplicas "sentinel|replicas" 3, Node, ANYTIME,
-            "5.0.0" "List the read-only replicas, of which there are none";
+            "5.0.0" "Replies with an empty list, because every node is a master";
         906 SentinelSlaves "sentinel|slaves" 3, Node, ANYTIME,
-            "2.8.0" "List the read-only replicas, of which there are none";
+            "2.8.0" "Another name for SENTINEL REPLICAS";
         907 SentinelCkQuorum "sentinel|ckquorum" 3, Node, ANYTIME,
-            "2.8.4" "Check that this node can name a master";
+            "2.8.4" "Counts the sentinels, or fails if no node serves clients";
         908 SentinelMyId "sentinel|myid" 2, Node, ANYTIME,
-            "6.2.0" "Return the node id";
+            "6.2.0" "Shows this node's id as 40 hex digits";
         909 SentinelHelp "sentinel|help" 2, Node, LOADING | STALE,
-            "6.2.0" "Show helpful text about the different subcommands";
+            "6.2.0" "Lists what SENTINEL can do";
         910 SentinelFailover "sentinel|failover" 3, Node, ADMIN | ANYTIME,
             "2.8.4" "Refused: every node is a master";
         911 SentinelMonitor "sentinel|monitor" 6, Node, ADMIN | ANYTIME,
@@ -678,21 +679,21 @@ commands! {
             "2.8.4" "Refused: every node is a master";
     };
     127 Acl "acl" -2, Node, none, NONE,
-        Server "6.0.0" "A container for Access List Control commands" {
+        Server "6.0.0" "Groups the subcommands on users and their rights" {
         301 AclWhoAmI "acl|whoami" 2, Node, ANYTIME,
-            "6.0.0" "Return the name of the user associated to the current connection";
+            "6.0.0" "Names the user that this connection acts as";
         302 AclUsers "acl|users" 2, Node, ADMIN | ANYTIME,
-            "6.0.0" "List the names of all users";
+            "6.0.0" "Names the users that this node knows";
         303 AclList "acl|list" 2, Node, ADMIN | ANYTIME,
-            "6.0.0" "List the users in the format of their file";
+            "6.0.0" "Shows a line of rules for each user";
         304 AclGetUser "acl|getuser" 3, Node, ADMIN | ANYTIME,
-            "6.0.0" "Get the rules of a user";
+            "6.0.0" "Shows one user's rights, field by field";
         305 AclCat "acl|cat" -2, Node, ANYTIME,
-            "6.0.0" "List the categories, or the commands of one";
+            "6.0.0" "Names the categories that rules can use, or what one of them covers";
         306 AclGenPass "acl|genpass" -2, Node, ANYTIME,
-            "6.0.0" "Generate a password";
+            "6.0.0" "Draws random hex digits for use as a secret";
         307 AclLoad "acl|load" 2, Node, ADMIN | ANYTIME,
-            "6.0.0" "Read the file of users again";
+            "6.0.0" "Makes this node read its file of users again";
         308 AclSetUser "acl|setuser" -3, Node, ADMIN | ANYTIME,
             "6.0.0" "Refused: users are defined in their file";
         309 AclDelUser "acl|deluser" -3, Node, ADMIN | ANYTIME,
@@ -700,366 +701,370 @@ commands! {
         310 AclSave "acl|save" 2, Node, ADMIN | ANYTIME,
             "6.0.0" "Refused: users are defined in their file";
         312 AclLog "acl|log" -2, Node, ADMIN | ANYTIME,
-            "6.0.0" "List the latest refused logins and commands, or forget them";
+            "6.0.0" "Shows or clears the logins and commands that this node denied";
         313 AclDryRun "acl|dryrun" -4, Node, ADMIN | ANYTIME,
-            "7.0.0" "Check whether a user may run a command, without running it";
+            "7.0.0" "Checks a request against a user's rights, and runs nothing";
         311 AclHelp "acl|help" 2, Node, LOADING | STALE,
-            "6.0.0" "Show helpful text about the different subcommands";
+            "6.0.0" "Lists what ACL can do";
     };
     131 Wait "wait" 3, Connection, none, NOSCRIPT | CONNECTION,
-        Generic "3.0.0" "Tell how many other copies have all writes of the current connection"
+        Generic "3.0.0" "Reports at once how many replicas a write currently waits for"
         ["request_policy:all_shards", "response_policy:agg_min"];
     722 WaitAof "waitaof" 4, Connection, none, NOSCRIPT | CONNECTION,
-        Generic "7.2.0" "Tell how many copies have the writes of the current connection on disk"
+        Generic "7.2.0" "Replies at once with two zeros, because no copy has an append-only file"
         ["request_policy:all_shards", "response_policy:agg_min"];
     723 Lolwut "lolwut" -1, Node, none, READONLY | FAST,
-        Server "5.0.0" "Show a picture and the version";
+        Server "5.0.0" "Draws a picture in text";
     724 SwapDb "swapdb" 3, Node, none, WRITE | FAST | KEYSPACE | DANGEROUS,
         Server "4.0.0" "Refused: the database is a part of each stored key, so all keys would be rewritten";
     125 Time "time" 1, Node, none, LOADING | STALE | FAST,
-        Server "2.6.0" "Return the current server time"
+        Server "2.6.0" "Reads this node's clock, as seconds since 1970 and microseconds"
         ["nondeterministic_output"];
     126 Role "role" 1, Node, none, NOSCRIPT | LOADING | STALE | FAST | ADMIN_CATEGORY,
-        Server "2.8.12" "Return the role of the instance in the context of replication";
+        Server "2.8.12" "Calls this node a master without replicas, except on the sentinel port";
     400 HSet "hset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "2.0.0" "Set the string value of a hash field";
+        Hash "2.0.0" "Writes fields into a hash, and counts the new ones";
     401 HSetNx "hsetnx" 4, Slot(hash::set_nx), one RW_INSERT, WRITE | DENYOOM | FAST | HASH,
-        Hash "2.0.0" "Set the value of a hash field, only if the field does not exist";
+        Hash "2.0.0" "Writes a field unless the hash already has it; 1 if it wrote";
     402 HGet "hget" 3, Slot(hash::get), one RO_ACCESS, READONLY | FAST | HASH | LOOKS_UP_ONCE,
-        Hash "2.0.0" "Get the value of a hash field";
+        Hash "2.0.0" "Reads one field; null if the hash lacks it";
     403 HMSet "hmset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "2.0.0" "Set multiple hash fields to multiple values";
+        Hash "2.0.0" "Like HSET, but replies with OK";
     404 HMGet "hmget" -3, Slot(hash::mget), one RO_ACCESS, READONLY | FAST | HASH | LOOKS_UP_ONCE,
-        Hash "2.0.0" "Get the values of all the given hash fields";
+        Hash "2.0.0" "Reads several fields, with a null for each that the hash lacks";
     405 HGetAll "hgetall" 2, Slot(hash::get_all), one RO_ACCESS, READONLY | HASH | LOOKS_UP_ONCE,
-        Hash "2.0.0" "Get all the fields and values in a hash"
+        Hash "2.0.0" "Reads a whole hash, as pairs of name and value"
             ["nondeterministic_output_order"];
     406 HDel "hdel" -3, Slot(hash::del), one RW_DELETE, WRITE | FAST | HASH,
-        Hash "2.0.0" "Delete one or more hash fields";
+        Hash "2.0.0" "Deletes the named fields, and counts those that the hash had";
     407 HLen "hlen" 2, Slot(hash::len), one RO, READONLY | FAST | HASH,
-        Hash "2.0.0" "Get the number of fields in a hash";
+        Hash "2.0.0" "Counts a hash's fields";
     408 HStrLen "hstrlen" 3, Slot(hash::str_len), one RO, READONLY | FAST | HASH,
-        Hash "3.2.0" "Get the length of the value of a hash field";
+        Hash "3.2.0" "Counts the bytes in one field's value";
     409 HExists "hexists" 3, Slot(hash::exists), one RO, READONLY | FAST | HASH,
-        Hash "2.0.0" "Determine if a hash field exists";
+        Hash "2.0.0" "Replies with 1 if the hash has the field, and otherwise with 0";
     410 HKeys "hkeys" 2, Slot(hash::keys), one RO_ACCESS, READONLY | HASH,
-        Hash "2.0.0" "Get all the fields in a hash"
+        Hash "2.0.0" "Lists a hash's field names without their values"
             ["nondeterministic_output_order"];
     411 HVals "hvals" 2, Slot(hash::values), one RO_ACCESS, READONLY | HASH,
-        Hash "2.0.0" "Get all the values in a hash"
+        Hash "2.0.0" "Lists a hash's values without their field names"
             ["nondeterministic_output_order"];
     412 HIncrBy "hincrby" 4, Slot(hash::incr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "2.0.0" "Increment the integer value of a hash field by the given number";
+        Hash "2.0.0" "Adds a whole amount to a counter in a hash";
     413 HIncrByFloat "hincrbyfloat" 4, Slot(hash::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "2.6.0" "Increment the float value of a hash field by the given amount";
+        Hash "2.6.0" "Adds an amount that may have a fraction to a counter in a hash";
     414 HRandField "hrandfield" -2, Slot(hash::rand_field), one RO_ACCESS, READONLY | HASH,
-        Hash "6.2.0" "Get one or multiple random fields from a hash"
+        Hash "6.2.0" "Samples a hash's fields; a negative count allows repeats"
             ["nondeterministic_output"];
     415 HScan "hscan" -3, Slot(hash::scan), one RO_ACCESS, READONLY | HASH,
-        Hash "2.8.0" "Incrementally iterate hash fields and associated values"
+        Hash "2.8.0" "Reads a hash a page at a time, until the cursor is 0 again"
             ["nondeterministic_output"];
     580 HExpire "hexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "7.4.0" "Set expiry for hash field using relative time to expire (seconds)";
+        Hash "7.4.0" "Makes fields expire the given seconds from now";
     581 HPExpire "hpexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "7.4.0" "Set expiry for hash field using relative time to expire (milliseconds)";
+        Hash "7.4.0" "Makes fields expire the given milliseconds from now";
     582 HExpireAt "hexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "7.4.0" "Set expiry for hash field using an absolute Unix timestamp (seconds)";
+        Hash "7.4.0" "Makes fields expire at an instant, in seconds since 1970";
     583 HPExpireAt "hpexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "7.4.0" "Set expiry for hash field using an absolute Unix timestamp (milliseconds)";
+        Hash "7.4.0" "Makes fields expire at an instant, in milliseconds since 1970";
     584 HTtl "httl" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
-        Hash "7.4.0" "Returns the TTL in seconds of a hash field.";
+        Hash "7.4.0" "Reports the seconds that each named field has left";
     585 HPTtl "hpttl" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
-        Hash "7.4.0" "Returns the TTL in milliseconds of a hash field.";
+        Hash "7.4.0" "Like HTTL, in milliseconds";
     586 HExpireTime "hexpiretime" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
-        Hash "7.4.0" "Returns the expiration time of a hash field as a Unix timestamp, in seconds.";
+        Hash "7.4.0" "Reports when each named field will expire, in seconds since 1970";
     587 HPExpireTime "hpexpiretime" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
-        Hash "7.4.0" "Returns the expiration time of a hash field as a Unix timestamp, in msec.";
+        Hash "7.4.0" "Reports when each named field will expire, in milliseconds since 1970";
     588 HPersist "hpersist" -5, Slot(field_expiry::persist), one RW_UPDATE, WRITE | FAST | HASH,
-        Hash "7.4.0" "Removes the expiration time for each specified field";
+        Hash "7.4.0" "Cancels the expiry of the named fields";
     1044 HGetDel "hgetdel" -5, Slot(with_expiry::get_del), one RW_ACCESS_DELETE, WRITE | FAST | HASH,
-        Hash "8.0.0" "Get the values of hash fields and delete the fields";
+        Hash "8.0.0" "Takes fields out of a hash, and replies with what they held";
     1045 HGetEx "hgetex" -5, Slot(with_expiry::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | HASH,
-        Hash "8.0.0" "Get the values of hash fields and optionally change their expiry";
+        Hash "8.0.0" "Reads fields, and can change or clear their expiry in the same step";
     1046 HSetEx "hsetex" -6, Slot(with_expiry::set_ex), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
-        Hash "8.0.0" "Set hash fields and optionally their expiry";
+        Hash "8.0.0" "Writes fields under one condition and with one expiry";
     420 SAdd "sadd" -3, Slot(set::add), one RW_INSERT, WRITE | DENYOOM | FAST | SET,
-        Set "1.0.0" "Add one or more members to a set";
+        Set "1.0.0" "Puts members into a set, and counts the new ones";
     421 SRem "srem" -3, Slot(set::rem), one RW_DELETE, WRITE | FAST | SET,
-        Set "1.0.0" "Remove one or more members from a set";
+        Set "1.0.0" "Deletes the named members, and counts those that the set had";
     422 SMembers "smembers" 2, Slot(set::members), one RO_ACCESS, READONLY | SET | LOOKS_UP_ONCE,
-        Set "1.0.0" "Get all the members in a set"
+        Set "1.0.0" "Reads a whole set, in no defined order"
             ["nondeterministic_output_order"];
     423 SIsMember "sismember" 3, Slot(set::is_member), one RO, READONLY | FAST | SET | LOOKS_UP_ONCE,
-        Set "1.0.0" "Determine if a given value is a member of a set";
+        Set "1.0.0" "Replies with 1 if the set has the member, and otherwise with 0";
     424 SMIsMember "smismember" -3, Slot(set::are_members), one RO_ACCESS, READONLY | FAST | SET,
-        Set "6.2.0" "Returns the membership associated with the given elements for a set";
+        Set "6.2.0" "Like SISMEMBER, with one answer for each argument";
     425 SCard "scard" 2, Slot(set::card), one RO, READONLY | FAST | SET,
-        Set "1.0.0" "Get the number of members in a set";
+        Set "1.0.0" "Counts a set's members";
     426 SPop "spop" -2, Slot(set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SET,
-        Set "1.0.0" "Remove and return one or multiple random members from a set"
+        Set "1.0.0" "Takes arbitrary members out of a set, and replies with them"
             ["nondeterministic_output"];
     427 SRandMember "srandmember" -2, Slot(set::rand_member), one RO_ACCESS, READONLY | SET,
-        Set "1.0.0" "Get one or multiple random members from a set"
+        Set "1.0.0" "Samples a set's members; a negative count allows repeats"
             ["nondeterministic_output"];
     428 SMove "smove" 4, Slot(set::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | FAST | SET,
-        Set "1.0.0" "Move a member from one set to another";
+        Set "1.0.0" "Transfers a member between two sets in one step";
     429 SScan "sscan" -3, Slot(set::scan), one RO_ACCESS, READONLY | SET,
-        Set "2.8.0" "Incrementally iterate Set elements"
+        Set "2.8.0" "Reads a set a page at a time, until the cursor is 0 again"
             ["nondeterministic_output"];
     430 SInter "sinter" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
-        Set "1.0.0" "Intersect multiple sets"
+        Set "1.0.0" "Lists the members that all the named sets share"
             ["nondeterministic_output_order"];
     431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
-        Set "1.0.0" "Intersect multiple sets and store the resulting set in a key";
+        Set "1.0.0" "Replaces a key with the result of SINTER, and replies with its size";
     432 SInterCard "sintercard" -3, Slot(set::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SET,
-        Set "7.0.0" "Intersect multiple sets and return the cardinality of the result";
+        Set "7.0.0" "Counts the members that all the named sets share, up to a limit";
     433 SUnion "sunion" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
-        Set "1.0.0" "Add multiple sets"
+        Set "1.0.0" "Lists the members that occur in any of the named sets"
             ["nondeterministic_output_order"];
     434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
-        Set "1.0.0" "Add multiple sets and store the resulting set in a key";
+        Set "1.0.0" "Replaces a key with the result of SUNION, and replies with its size";
     435 SDiff "sdiff" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
-        Set "1.0.0" "Subtract multiple sets"
+        Set "1.0.0" "Lists the members that only the first of the named sets has"
             ["nondeterministic_output_order"];
     436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
-        Set "1.0.0" "Subtract multiple sets and store the resulting set in a key";
+        Set "1.0.0" "Replaces a key with the result of SDIFF, and replies with its size";
     440 LPush "lpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
-        List "1.0.0" "Prepend one or multiple elements to a list";
+        List "1.0.0" "Puts items at a list's head, and replies with the new length";
     441 RPush "rpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
-        List "1.0.0" "Append one or multiple elements to a list";
+        List "1.0.0" "Puts items at a list's tail, and replies with the new length";
     442 LPushX "lpushx" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
-        List "2.2.0" "Prepend an element to a list, only if the list exists";
+        List "2.2.0" "Like LPUSH, but never creates the list";
     443 RPushX "rpushx" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
-        List "2.2.0" "Append an element to a list, only if the list exists";
+        List "2.2.0" "Like RPUSH, but never creates the list";
     444 LPop "lpop" -2, Slot(list::pop), one RW_ACCESS_DELETE, WRITE | FAST | LIST,
-        List "1.0.0" "Remove and get the first elements in a list";
+        List "1.0.0" "Takes items from a list's head";
     445 RPop "rpop" -2, Slot(list::pop), one RW_ACCESS_DELETE, WRITE | FAST | LIST,
-        List "1.0.0" "Remove and get the last elements in a list";
+        List "1.0.0" "Takes items from a list's tail";
     446 LLen "llen" 2, Slot(list::len), one RO, READONLY | FAST | LIST,
-        List "1.0.0" "Get the length of a list";
+        List "1.0.0" "Counts a list's items";
     447 LRange "lrange" 4, Slot(list::get_range), one RO_ACCESS, READONLY | LIST,
-        List "1.0.0" "Get a range of elements from a list";
+        List "1.0.0" "Reads a list's items between two positions, both included";
     448 LIndex "lindex" 3, Slot(list::index), one RO_ACCESS, READONLY | LIST,
-        List "1.0.0" "Get an element from a list by its index";
+        List "1.0.0" "Reads the item at a position; negative positions count from the tail";
     449 LSet "lset" 4, Slot(list::set), one RW_UPDATE, WRITE | DENYOOM | LIST,
-        List "1.0.0" "Set the value of an element in a list by its index";
+        List "1.0.0" "Replaces the item at a position that the list already has";
     450 LInsert "linsert" 5, Slot(list::insert), one RW_INSERT, WRITE | DENYOOM | LIST,
-        List "2.2.0" "Insert an element before or after another element in a list";
+        List "2.2.0" "Puts an item next to the first one that equals the pivot";
     451 LRem "lrem" 4, Slot(list::rem), one RW_DELETE, WRITE | LIST,
-        List "1.0.0" "Remove elements from a list";
+        List "1.0.0" "Deletes items equal to the argument: all, or a count from either end";
     452 LTrim "ltrim" 4, Slot(list::trim), one RW_DELETE, WRITE | LIST,
-        List "1.0.0" "Trim a list to the specified range";
+        List "1.0.0" "Keeps only a list's items between two positions";
     453 LPos "lpos" -3, Slot(list::pos), one RO_ACCESS, READONLY | LIST,
-        List "6.0.6" "Return the index of matching elements on a list";
+        List "6.0.6" "Searches a list for an item, and reports where it occurs";
     454 LMove "lmove" 5, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST,
-        List "6.2.0" "Pop an element from a list, push it to another list and return it";
+        List "6.2.0" "Transfers an item between the chosen ends of two lists in one step";
     455 RPopLPush "rpoplpush" 3, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST,
-        List "1.2.0" "Remove the last element in a list, prepend it to another list and return it";
+        List "1.2.0" "Like LMOVE with RIGHT LEFT";
     456 LMPop "lmpop" -4, Slot(list::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | LIST,
-        List "7.0.0" "Pop elements from a list";
+        List "7.0.0" "Takes items from the first of the named lists that has any";
     457 BLPop "blpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
-        List "2.0.0" "Remove and get the first element in a list, or block until one is available";
+        List "2.0.0" "Takes the head of the first list that has one, waiting up to a timeout";
     458 BRPop "brpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
-        List "2.0.0" "Remove and get the last element in a list, or block until one is available";
+        List "2.0.0" "Takes the tail of the first list that has one, waiting up to a timeout";
     459 BLMove "blmove" 6, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
-        List "6.2.0" "Pop an element from a list, push it to another list and return it; or block until one is available";
+        List "6.2.0" "Like LMOVE, but waits up to a timeout for an item";
     460 BRPopLPush "brpoplpush" 4, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
-        List "2.2.0" "Pop an element from a list, push it to another list and return it; or block until one is available";
+        List "2.2.0" "Like BLMOVE with RIGHT LEFT";
     461 BLMPop "blmpop" -5, Slot(list::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | LIST,
-        List "7.0.0" "Pop elements from a list, or block until one is available";
+        List "7.0.0" "Like LMPOP, but waits up to a timeout for an item";
     470 ZAdd "zadd" -4, Slot(sorted_set::add), one RW_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET,
-        SortedSet "1.2.0" "Add one or more members to a sorted set, or update its score if it already exists";
+        SortedSet "1.2.0" "Writes members with their scores, optionally under a condition";
     471 ZIncrBy "zincrby" 4, Slot(sorted_set::add), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET,
-        SortedSet "1.2.0" "Increment the score of a member in a sorted set";
+        SortedSet "1.2.0" "Adds an amount to a member's score, which starts at 0";
     472 ZRem "zrem" -3, Slot(sorted_set::rem), one RW_DELETE, WRITE | FAST | SORTED_SET,
-        SortedSet "1.2.0" "Remove one or more members from a sorted set";
+        SortedSet "1.2.0" "Deletes the named members, and counts those that the sorted set had";
     473 ZCard "zcard" 2, Slot(sorted_set::card), one RO, READONLY | FAST | SORTED_SET,
-        SortedSet "1.2.0" "Get the number of members in a sorted set";
+        SortedSet "1.2.0" "Counts a sorted set's members";
     474 ZScore "zscore" 3, Slot(sorted_set::score), one RO_ACCESS, READONLY | FAST | SORTED_SET,
-        SortedSet "1.2.0" "Get the score associated with the given member in a sorted set";
+        SortedSet "1.2.0" "Reads one member's score; null if the member is missing";
     475 ZMScore "zmscore" -3, Slot(sorted_set::scores), one RO_ACCESS, READONLY | FAST | SORTED_SET,
-        SortedSet "6.2.0" "Get the score associated with the given members in a sorted set";
+        SortedSet "6.2.0" "Like ZSCORE, with one answer for each argument";
     476 ZRank "zrank" -3, Slot(sorted_set::rank), one RO_ACCESS, READONLY | FAST | SORTED_SET,
-        SortedSet "2.0.0" "Determine the index of a member in a sorted set";
+        SortedSet "2.0.0" "Counts the members that sort before the named one";
     477 ZRevRank "zrevrank" -3, Slot(sorted_set::rank), one RO_ACCESS, READONLY | FAST | SORTED_SET,
-        SortedSet "2.0.0" "Determine the index of a member in a sorted set, with scores ordered from high to low";
+        SortedSet "2.0.0" "Counts the members that sort after the named one";
     478 ZRange "zrange" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "1.2.0" "Return a range of members in a sorted set";
+        SortedSet "1.2.0"
+        "Reads the members between two ranks, scores or names, in either direction";
     479 ZRangeStore "zrangestore" -5, Slot(range::get_store), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SORTED_SET | COUNTED,
-        SortedSet "6.2.0" "Store a range of members from sorted set into another key";
+        SortedSet "6.2.0" "Replaces a key with the result of ZRANGE, and replies with its size";
     480 ZRevRange "zrevrange" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "1.2.0" "Return a range of members in a sorted set, by index, with scores ordered from high to low";
+        SortedSet "1.2.0" "Like ZRANGE with REV";
     481 ZRangeByScore "zrangebyscore" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "1.0.5" "Return a range of members in a sorted set, by score";
+        SortedSet "1.0.5" "Like ZRANGE with BYSCORE";
     482 ZRevRangeByScore "zrevrangebyscore" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "2.2.0" "Return a range of members in a sorted set, by score, with scores ordered from high to low";
+        SortedSet "2.2.0" "Like ZRANGE with BYSCORE and REV";
     483 ZRangeByLex "zrangebylex" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "2.8.9" "Return a range of members in a sorted set, by lexicographical range";
+        SortedSet "2.8.9" "Like ZRANGE with BYLEX";
     484 ZRevRangeByLex "zrevrangebylex" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "2.8.9" "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings";
+        SortedSet "2.8.9" "Like ZRANGE with BYLEX and REV";
     485 ZCount "zcount" 4, Slot(range::count), one RO_ACCESS, READONLY | FAST | SORTED_SET,
-        SortedSet "2.0.0" "Count the members in a sorted set with scores within the given values";
+        SortedSet "2.0.0" "Counts the members between two scores";
     486 ZLexCount "zlexcount" 4, Slot(range::count), one RO_ACCESS, READONLY | FAST | SORTED_SET,
-        SortedSet "2.8.9" "Count the number of members in a sorted set between a given lexicographical range";
+        SortedSet "2.8.9" "Counts the members between two names, where all scores are equal";
     487 ZRemRangeByRank "zremrangebyrank" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET,
-        SortedSet "2.0.0" "Remove all members in a sorted set within the given indexes";
+        SortedSet "2.0.0" "Deletes the members between two ranks";
     488 ZRemRangeByScore "zremrangebyscore" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET,
-        SortedSet "1.2.0" "Remove all members in a sorted set within the given scores";
+        SortedSet "1.2.0" "Deletes the members between two scores";
     489 ZRemRangeByLex "zremrangebylex" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET,
-        SortedSet "2.8.9" "Remove all members in a sorted set between the given lexicographical range";
+        SortedSet "2.8.9" "Deletes the members between two names, where all scores are equal";
     490 ZPopMin "zpopmin" -2, Slot(sorted_set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SORTED_SET,
-        SortedSet "5.0.0" "Remove and return members with the lowest scores in a sorted set";
+        SortedSet "5.0.0" "Takes members from a sorted set's low end";
     491 ZPopMax "zpopmax" -2, Slot(sorted_set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SORTED_SET,
-        SortedSet "5.0.0" "Remove and return members with the highest scores in a sorted set";
+        SortedSet "5.0.0" "Takes members from a sorted set's high end";
     492 ZMPop "zmpop" -4, Slot(sorted_set::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | SORTED_SET,
-        SortedSet "7.0.0" "Remove and return members with scores in a sorted set";
+        SortedSet "7.0.0" "Takes members from one end of the first sorted set that has any";
     493 ZRandMember "zrandmember" -2, Slot(sorted_set::rand_member), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "6.2.0" "Get one or multiple random elements from a sorted set"
+        SortedSet "6.2.0" "Samples a sorted set's members; a negative count allows repeats"
             ["nondeterministic_output"];
     494 ZScan "zscan" -3, Slot(sorted_set::scan), one RO_ACCESS, READONLY | SORTED_SET,
-        SortedSet "2.8.0" "Incrementally iterate sorted sets elements and associated scores"
+        SortedSet "2.8.0" "Reads a sorted set a page at a time, until the cursor is 0 again"
             ["nondeterministic_output"];
     495 ZUnion "zunion" -3, Slot(combine::combine), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
-        SortedSet "6.2.0" "Add multiple sorted sets";
+        SortedSet "6.2.0" "Lists the members that occur in any source, with their scores combined";
     496 ZInter "zinter" -3, Slot(combine::combine), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
-        SortedSet "6.2.0" "Intersect multiple sorted sets";
+        SortedSet "6.2.0" "Lists the members that all sources share, with their scores combined";
     497 ZDiff "zdiff" -3, Slot(combine::combine), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
-        SortedSet "6.2.0" "Subtract multiple sorted sets";
+        SortedSet "6.2.0" "Lists the members that only the first source has, in order of score";
     498 ZUnionStore "zunionstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
-        SortedSet "2.0.0" "Add multiple sorted sets and store the resulting sorted set in a new key";
+        SortedSet "2.0.0" "Replaces a key with the result of ZUNION, and replies with its size";
     499 ZInterStore "zinterstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
-        SortedSet "2.0.0" "Intersect multiple sorted sets and store the resulting sorted set in a new key";
+        SortedSet "2.0.0" "Replaces a key with the result of ZINTER, and replies with its size";
     500 ZDiffStore "zdiffstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
-        SortedSet "6.2.0" "Subtract multiple sorted sets and store the resulting sorted set in a new key";
+        SortedSet "6.2.0" "Replaces a key with the result of ZDIFF, and replies with its size";
     501 ZInterCard "zintercard" -3, Slot(combine::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
-        SortedSet "7.0.0" "Intersect multiple sorted sets and return the cardinality of the result";
+        SortedSet "7.0.0" "Counts the members that ZINTER would list, up to a limit";
     502 BZPopMin "bzpopmin" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
-        SortedSet "5.0.0" "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available";
+        SortedSet "5.0.0" "Takes one member from a sorted set's low end, waiting up to a timeout";
     503 BZPopMax "bzpopmax" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
-        SortedSet "5.0.0" "Remove and return the member with the highest score from one or more sorted sets, or block until one is available";
+        SortedSet "5.0.0" "Takes one member from a sorted set's high end, waiting up to a timeout";
     504 BZMPop "bzmpop" -5, Slot(sorted_set::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | SORTED_SET,
-        SortedSet "7.0.0" "Remove and return members with scores in a sorted set or block until one is available";
+        SortedSet "7.0.0" "Like ZMPOP, but waits up to a timeout for a member";
     510 Rename "rename" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_UPDATE, WRITE | KEYSPACE,
-        Generic "1.0.0" "Rename a key";
+        Generic "1.0.0" "Puts a value and its expiry under another name, replacing what was there";
     511 RenameNx "renamenx" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_INSERT, WRITE | FAST | KEYSPACE,
-        Generic "1.0.0" "Rename a key, only if the new key does not exist";
+        Generic "1.0.0" "Like RENAME, but does nothing if the new name is taken";
     512 Copy "copy" -3, Slot(transfer::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE | COUNTED,
-        Generic "6.2.0" "Copy a key";
+        Generic "6.2.0" "Duplicates a value and its expiry under another name or database";
     1004 Move "move" 3, Slot(transfer::move_to_db), one RW_ACCESS_UPDATE, WRITE | FAST | KEYSPACE,
-        Generic "1.0.0" "Move a key to another database";
+        Generic "1.0.0" "Changes a key's database, unless its name is taken there";
     513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS | COUNTED,
-        Generic "1.0.0" "Sort the elements in a list, set or sorted set";
+        Generic "1.0.0" "Orders a collection's items by number, by text or by other keys";
     514 SortRo "sort_ro" -2, Slot(sort::sort), one RO_ACCESS, READONLY | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
-        Generic "7.0.0" "Sort the elements in a list, set or sorted set. Read-only variant of SORT";
+        Generic "7.0.0" "Like SORT, without STORE";
     515 Dump "dump" 2, Slot(dump::dump), one RO_ACCESS, READONLY | KEYSPACE,
-        Generic "2.6.0" "Return a serialized version of the value stored at the specified key"
+        Generic "2.6.0" "Encodes a value as an RDB payload for RESTORE"
             ["nondeterministic_output"];
     516 Restore "restore" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | KEYSPACE | DANGEROUS,
-        Generic "2.6.0" "Create a key using the provided serialized value, previously obtained using DUMP";
+        Generic "2.6.0" "Decodes a DUMP payload of Chickadee, Redis or Valkey into a key";
     1300 RestoreAsking "restore-asking" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | ASKING | KEYSPACE | DANGEROUS,
-        Server "3.0.0" "The form of RESTORE that MIGRATE sends from a Redis Cluster";
+        Server "3.0.0" "Like RESTORE, under the name that a migrating Redis Cluster sends";
     520 SetBit "setbit" 4, Slot(bits::set_bit), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
-        Bitmap "2.2.0" "Sets or clears the bit at offset in the string value stored at key";
+        Bitmap "2.2.0" "Writes one bit of a string, and replies with the bit that it replaced";
     521 GetBit "getbit" 3, Slot(bits::get_bit), one RO_ACCESS, READONLY | FAST,
-        Bitmap "2.2.0" "Returns the bit value at offset in the string value stored at key";
+        Bitmap "2.2.0" "Reads one bit of a string; 0 beyond its end";
     522 BitCount "bitcount" -2, Slot(bits::bit_count), one RO_ACCESS, READONLY,
-        Bitmap "2.6.0" "Count set bits in a string";
+        Bitmap "2.6.0" "Reports how many bits are 1, in a whole string or a span of it";
     523 BitPos "bitpos" -3, Slot(bits::bit_pos), one RO_ACCESS, READONLY,
-        Bitmap "2.8.7" "Find first bit set or clear in a string";
+        Bitmap "2.8.7" "Reports the offset at which a 0 or a 1 first occurs among a string's bits";
     524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED,
-        Bitmap "2.6.0" "Perform bitwise operations between strings";
+        Bitmap "2.6.0" "Replaces a key with the AND, OR, XOR or NOT of strings";
     525 BitField "bitfield" -2, Slot(bit_field::run), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
-        Bitmap "3.2.0" "Perform arbitrary bitfield integer operations on strings";
+        Bitmap "3.2.0" "Reads, writes and adds to integers that are packed into a string";
     526 BitFieldRo "bitfield_ro" -2, Slot(bit_field::run), one RO_ACCESS, READONLY | FAST,
-        Bitmap "6.0.0" "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD";
+        Bitmap "6.0.0" "Like BITFIELD, with only GET";
     527 Lcs "lcs" -3, Slot(lcs::lcs), two RO_ACCESS, READONLY | STRING,
-        String "7.0.0" "Find longest common substring";
+        String "7.0.0" "Compares two strings for the most bytes that both have in the same order";
     528 PfAdd "pfadd" -2, Slot(hyperloglog::add), one RW_INSERT, WRITE | DENYOOM | FAST,
-        HyperLogLog "2.8.9" "Adds the specified elements to the specified HyperLogLog.";
+        HyperLogLog "2.8.9" "Records items in a HyperLogLog; 1 if that changed it";
     529 PfCount "pfcount" -2, Slot(hyperloglog::count), all RW_ACCESS, READONLY,
-        HyperLogLog "2.8.9" "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).";
+        HyperLogLog "2.8.9"
+        "Estimates how many distinct items the named HyperLogLogs have recorded";
     530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_INSERT then RO_ACCESS, WRITE | DENYOOM | COUNTED,
-        HyperLogLog "2.8.9" "Merge N different HyperLogLogs into a single one.";
+        HyperLogLog "2.8.9" "Makes a HyperLogLog also cover the items that others have recorded";
     531 GeoAdd "geoadd" -5, Slot(geo::add), one RW_UPDATE, WRITE | DENYOOM,
-        Geo "3.2.0" "Add one or more geospatial items in the geospatial index represented using a sorted set";
+        Geo "3.2.0" "Writes named places into a sorted set, with their coordinates as scores";
     532 GeoDist "geodist" -4, Slot(geo::distance), one RO_ACCESS, READONLY,
-        Geo "3.2.0" "Returns the distance between two members of a geospatial index";
+        Geo "3.2.0" "Measures how far apart two places are";
     533 GeoHash "geohash" -2, Slot(geo::hashes), one RO_ACCESS, READONLY,
-        Geo "3.2.0" "Returns members of a geospatial index as standard geohash strings";
+        Geo "3.2.0" "Encodes each named place as a geohash of 11 characters";
     534 GeoPos "geopos" -2, Slot(geo::positions), one RO_ACCESS, READONLY,
-        Geo "3.2.0" "Returns longitude and latitude of members of a geospatial index";
+        Geo "3.2.0" "Reads the coordinates of each named place";
     535 GeoSearch "geosearch" -7, Slot(geo_search::search), one RO_ACCESS, READONLY,
-        Geo "6.2.0" "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.";
+        Geo "6.2.0" "Lists the places within a radius or a rectangle around a centre";
     536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED,
-        Geo "6.2.0" "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.";
+        Geo "6.2.0" "Replaces a key with the result of GEOSEARCH, and replies with its size";
     537 GeoRadius "georadius" -6, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED,
-        Geo "3.2.0" "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point";
+        Geo "3.2.0" "Lists or stores the places within a radius of given coordinates";
     538 GeoRadiusRo "georadius_ro" -6, Slot(geo_search::search), one RO_ACCESS, READONLY,
-        Geo "3.2.10" "A read-only variant for GEORADIUS";
+        Geo "3.2.10" "Like GEORADIUS, without STORE and STOREDIST";
     539 GeoRadiusByMember "georadiusbymember" -5, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED,
-        Geo "3.2.0" "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member";
+        Geo "3.2.0" "Lists or stores the places within a radius of a named place";
     540 GeoRadiusByMemberRo "georadiusbymember_ro" -5, Slot(geo_search::search), one RO_ACCESS, READONLY,
-        Geo "3.2.10" "A read-only variant for GEORADIUSBYMEMBER";
+        Geo "3.2.10" "Like GEORADIUSBYMEMBER, without STORE and STOREDIST";
     545 XAdd "xadd" -5, Slot(stream::add), one RW_UPDATE, WRITE | DENYOOM | FAST,
-        Stream "5.0.0" "Appends a new entry to a stream" ["nondeterministic_output"];
+        Stream "5.0.0"
+        "Writes an entry at a stream's end, and replies with its id" ["nondeterministic_output"];
     546 XLen "xlen" 2, Slot(stream::len), one RO, READONLY | FAST,
-        Stream "5.0.0" "Return the number of entries in a stream";
+        Stream "5.0.0" "Counts a stream's entries";
     547 XRange "xrange" -4, Slot(stream::range), one RO_ACCESS, READONLY,
-        Stream "5.0.0" "Return a range of elements in a stream, with IDs matching the specified IDs interval";
+        Stream "5.0.0" "Reads the entries between two ids, oldest first";
     548 XRevRange "xrevrange" -4, Slot(stream::range), one RO_ACCESS, READONLY,
-        Stream "5.0.0" "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order (from greater to smaller IDs) compared to XRANGE";
+        Stream "5.0.0" "Reads the entries between two ids, newest first";
     549 XDel "xdel" -3, Slot(stream::del), one RW_DELETE, WRITE | FAST,
-        Stream "5.0.0" "Removes the specified entries from the stream. Returns the number of items actually deleted, that may be different from the number of IDs passed in case certain IDs do not exist.";
+        Stream "5.0.0" "Deletes entries by id, and counts those that the stream had";
     1047 XDelEx "xdelex" -5, Slot(delete::delete), one RW_DELETE, WRITE | FAST,
-        Stream "8.2.0" "Delete stream entries, with a choice of what happens to their references in consumer groups";
+        Stream "8.2.0" "Like XDEL, with a choice for entries that groups still refer to";
     1048 XAckDel "xackdel" -6, Slot(delete::delete), one RW_UPDATE_DELETE, WRITE | FAST,
-        Stream "8.2.0" "Acknowledge stream entries for a consumer group and delete them";
+        Stream "8.2.0" "Combines XACK and XDELEX in one step";
     550 XTrim "xtrim" -4, Slot(trim::trim), one RW_DELETE, WRITE,
-        Stream "5.0.0" "Trims the stream to (approximately if '~' is passed) a certain size"
+        Stream "5.0.0" "Drops a stream's oldest entries, down to a length or up to an id"
             ["nondeterministic_output"];
     551 XRead "xread" -4, Slot(read::read), streams RO_ACCESS, READONLY | BLOCKING | MOVABLE_KEYS,
-        Stream "5.0.0" "Return never seen elements in multiple streams, with IDs greater than the ones reported by the caller for each stream. Can block.";
+        Stream "5.0.0" "Reads the entries after an id in each stream, and can wait for new ones";
     552 XReadGroup "xreadgroup" -7, Slot(read::read), group_streams RO_ACCESS, WRITE | BLOCKING | MOVABLE_KEYS,
-        Stream "5.0.0" "Return new entries from a stream using a consumer group, or access the history of the pending entries for a given consumer. Can block.";
+        Stream "5.0.0"
+        "Hands undelivered entries to a group's consumer, or repeats its pending ones";
     553 XAck "xack" -4, Slot(group::ack), one RW_UPDATE, WRITE | FAST | COUNTED,
-        Stream "5.0.0" "Marks a pending message as correctly processed, effectively removing it from the pending entries list of the consumer group. Return value of the command is the number of messages successfully acknowledged, that is, the IDs we were actually able to resolve in the PEL.";
+        Stream "5.0.0" "Tells a group that entries are done, so that they are no longer pending";
     554 XPending "xpending" -3, Slot(group::pending), one RO_ACCESS, READONLY,
-        Stream "5.0.0" "Return information and entries from a stream consumer group pending entries list, that are messages fetched but never acknowledged."
+        Stream "5.0.0" "Shows what a group has delivered and still awaits an XACK for"
             ["nondeterministic_output"];
     555 XClaim "xclaim" -6, Slot(group::claim), one RW_UPDATE, WRITE | FAST,
-        Stream "5.0.0" "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered to the specified consumer."
+        Stream "5.0.0" "Reassigns the named pending entries to a consumer, if idle long enough"
             ["nondeterministic_output"];
     556 XAutoClaim "xautoclaim" -6, Slot(group::auto_claim), one RW_DELETE, WRITE | FAST,
-        Stream "6.2.0" "Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered to the specified consumer."
+        Stream "6.2.0" "Like XCLAIM, but finds the idle entries itself, a page at a time"
             ["nondeterministic_output"];
     557 XSetId "xsetid" -3, Slot(info::set_id), one RW_UPDATE, WRITE | DENYOOM | FAST,
-        Stream "5.0.0" "Set the last ID of a stream, and what it tells of the entries that there were";
+        Stream "5.0.0" "Overwrites a stream's last id, which new entries must exceed";
     558 XGroup "xgroup" -2, Node, none, NONE,
-        Stream "5.0.0" "A container for consumer groups commands" {
+        Stream "5.0.0" "Groups the subcommands that change a stream's groups and consumers" {
         561 XGroupCreate "xgroup|create" -5, Slot(group::create) second RW_INSERT, WRITE | DENYOOM,
-            "5.0.0" "Create a consumer group.";
+            "5.0.0" "Adds a group that reads a stream from after the given id";
         562 XGroupSetId "xgroup|setid" -5, Slot(group::create) second RW_UPDATE, WRITE,
-            "5.0.0" "Set a consumer group to an arbitrary last delivered ID value.";
+            "5.0.0" "Moves the position from which a group delivers new entries";
         563 XGroupDestroy "xgroup|destroy" 4, Slot(group::destroy) second RW_DELETE, WRITE,
-            "5.0.0" "Destroy a consumer group.";
+            "5.0.0" "Drops a group with its consumers and its record of pending entries";
         564 XGroupCreateConsumer "xgroup|createconsumer" 5, Slot(group::consumer) second RW_INSERT, WRITE | DENYOOM,
-            "6.2.0" "Create a consumer in a consumer group.";
+            "6.2.0" "Registers a consumer ahead of its first read";
         565 XGroupDelConsumer "xgroup|delconsumer" 5, Slot(group::consumer) second RW_DELETE, WRITE,
-            "5.0.0" "Delete a consumer from a consumer group.";
+            "5.0.0" "Drops a consumer, and counts the entries that were pending for it";
         566 XGroupHelp "xgroup|help" 2, Node, LOADING | STALE,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what XGROUP can do";
     };
     559 XInfo "xinfo" -2, Node, none, NONE,
-        Stream "5.0.0" "A container for stream introspection commands" {
+        Stream "5.0.0" "Groups the subcommands that describe a stream and its readers" {
         571 XInfoStream "xinfo|stream" -3, Slot(info::stream) second RO_ACCESS, READONLY,
-            "5.0.0" "Get information about a stream";
+            "5.0.0" "Shows a stream's length, ids and ends; with FULL, also its contents";
         572 XInfoGroups "xinfo|groups" 3, Slot(info::all_groups) second RO_ACCESS, READONLY,
-            "5.0.0" "List the consumer groups of a stream";
+            "5.0.0" "Shows each group's position, lag and number of pending entries";
         573 XInfoConsumers "xinfo|consumers" 4, Slot(info::consumers) second RO_ACCESS, READONLY,
-            "5.0.0" "List the consumers in a consumer group"
+            "5.0.0" "Shows each consumer's idle time and number of pending entries"
             ["nondeterministic_output"];
         574 XInfoHelp "xinfo|help" 2, Node, LOADING | STALE,
-            "5.0.0" "Show helpful text about the different subcommands";
+            "5.0.0" "Lists what XINFO can do";
     };
 }
 
