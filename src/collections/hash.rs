@@ -165,9 +165,10 @@ impl<'b> HashMut<'b> {
         Self { items: Leaves { blocks, shape: shape(seed) }, now, may_index: false }
     }
 
-    /// Sets whether all nodes maintain the index of expiries, so that a write may create it.
-    pub(crate) const fn indexing(self, may_index: bool) -> Self {
-        Self { may_index, ..self }
+    /// Lets writes create the index of expiries. A hash that is built field by field is cheaper to
+    /// index once it is complete.
+    pub(crate) const fn indexing(self) -> Self {
+        Self { may_index: true, ..self }
     }
 
     /// Returns a read-only view.

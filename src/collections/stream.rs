@@ -18,8 +18,8 @@
 //! ```
 //!
 //! The records without a value are the *index* of a group's pending entries by consumer. A group
-//! has either a complete index or none. It gets one when many entries are pending, from cluster
-//! level 4, and loses it with its last pending entry.
+//! has either a complete index or none. It gets one when many entries are pending, and loses it
+//! with its last pending entry.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -705,8 +705,7 @@ impl<'b> StreamMut<'b> {
         }
     }
 
-    /// Gives a group an index if many of its entries are pending. Needs cluster level 4, because
-    /// earlier releases do not update an index.
+    /// Gives a group an index if many of its entries are pending.
     pub(crate) fn index_if_long(&mut self, group: u32) {
         let view = self.view();
         if view.0.is_small()

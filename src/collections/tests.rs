@@ -151,7 +151,10 @@ proptest! {
             model.retain(|_, (_, ends_at)| ends_at.is_none_or(|at| at >= now));
             let value = text(field + u32::from(kind));
             let field = text(field);
-            let mut hash = HashMut::new(&mut blocks, SEED, now).indexing(step >= indexed_from);
+            let mut hash = HashMut::new(&mut blocks, SEED, now);
+            if step >= indexed_from {
+                hash = hash.indexing();
+            }
             let ends_at = WallMillis(now.0 + time);
             match kind {
                 0..=2 => {
@@ -192,7 +195,10 @@ proptest! {
         let steps = rounds.into_iter().flat_map(|round| (0..times.len()).map(move |it| (round, it)));
         for (step, (round, field)) in steps.enumerate() {
             let name = field.to_be_bytes();
-            let mut hash = HashMut::new(&mut blocks, SEED, NOW).indexing(step >= indexed_from);
+            let mut hash = HashMut::new(&mut blocks, SEED, NOW);
+            if step >= indexed_from {
+                hash = hash.indexing();
+            }
             if let Some(shift) = round {
                 let ends_at = NOW.0 + times[(field + shift) % times.len()];
                 hash.edit(&name, b"value");

@@ -10,7 +10,6 @@ use crate::command::error::CommandError;
 use crate::command::table::Id;
 use crate::command::table::spec::CommandSpec;
 use crate::command::transaction::WatchedState;
-use crate::types::level::Feature;
 use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
 /// The name that earlier releases used for [`EntryStats`].
@@ -28,7 +27,7 @@ pub trait Keyspace {
     /// Returns the maximum size of a value, in bytes.
     fn max_value_size(&self) -> usize;
 
-    /// Returns the cluster level, which determines the formats that other nodes can read.
+    /// Never called. The method exists because earlier releases exported it.
     fn cluster_level(&self) -> u16 {
         u16::MAX
     }
@@ -385,9 +384,8 @@ impl dyn Keyspace + '_ {
     ) -> Result<R, CommandError> {
         let seed = self.seed();
         let now = self.now();
-        let may_index = Feature::ExpiryIndex.is_at(self.cluster_level());
         self.changed(name, Kind::Hash, |blocks| {
-            change(&mut HashMut::new(blocks, seed, now).indexing(may_index))
+            change(&mut HashMut::new(blocks, seed, now).indexing())
         })
     }
 

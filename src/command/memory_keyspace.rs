@@ -1,6 +1,5 @@
 //! Owned values, and a keyspace backed by a map. A transaction's draft (its private view of the
-//! keyspace) uses the values. The keyspace serves tests, the import of append-only files, and reads
-//! over several slots at cluster level 1.
+//! keyspace) uses the values. The keyspace serves tests and the import of append-only files.
 
 use std::collections::BTreeMap;
 

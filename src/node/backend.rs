@@ -132,7 +132,7 @@ impl Backend for FrontEnd {
     }
 
     fn remote_clients(&self) -> Option<RemoteClients> {
-        self.cache.remote_clients()
+        Some(self.cache.remote_clients())
     }
 
     fn set_parameters(
@@ -178,10 +178,6 @@ impl Backend for FrontEnd {
 
     fn note_slot_map(&self, topology: &Arc<Topology>) {
         self.slot_map.note_read(topology);
-    }
-
-    fn note_cluster_client(&self) {
-        self.slot_map.note_client();
     }
 
     fn redirect(&self, slot: Slot, tls: bool) -> Option<SocketAddr> {

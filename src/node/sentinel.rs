@@ -9,7 +9,6 @@ use crate::membership::service::MemberInfo;
 use crate::peer::wire::registry::Subject;
 use crate::runtime::clock::within;
 use crate::server::{Availability, ClientGroup, Generations, Masters, SentinelNode, SentinelView};
-use crate::types::level::Feature;
 use crate::types::{OptionalPorts, Phase};
 
 use super::NodeState;
@@ -23,8 +22,8 @@ const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);
 fn sentinel_node(member: &MemberInfo) -> Option<SentinelNode> {
     let meta = member.meta.as_ref()?;
     let reachable = |address: Option<SocketAddr>| address.filter(|it| is_reachable(*it, meta.peer));
-    let is_sentinel = member.newest_level.is_some_and(|level| Feature::Sentinel.is_at(level));
-    let ports = is_sentinel.then(|| OptionalPorts {
+    // A member's optional ports arrive together with its range of levels.
+    let ports = member.newest_level.is_some().then(|| OptionalPorts {
         client_tls: reachable(member.ports.client_tls),
         sentinel: reachable(member.ports.sentinel),
         sentinel_tls: reachable(member.ports.sentinel_tls),
@@ -71,8 +70,7 @@ impl NodeState {
             (node, Generations { current: member.identity.generation, first })
         });
         // A node that serves only its own host cannot share a master with the others.
-        let is_shared = Feature::ClientDirections.is_at(view.table.level.current)
-            && is_reachable(self.addresses.client, self.addresses.peer);
+        let is_shared = is_reachable(self.addresses.client, self.addresses.peer);
         Masters {
             view: self.sentinel_view(),
             live: view.others().filter(is_active).filter_map(sentinel_node).collect(),

@@ -19,7 +19,6 @@ use crate::peer::wire::registry::Subject;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{Latch, lock};
 use crate::server::{SlotRange, Topology, TopologyNode};
-use crate::types::level::Feature;
 use crate::types::{Instant, MemberState, Phase, Slot};
 
 use super::NodeState;
@@ -102,18 +101,6 @@ impl SlotMap {
         done
     }
 
-    fn is_shared(&self) -> bool {
-        Feature::ClientDirections.is_at(self.cluster.view().table.level.current)
-    }
-
-    /// Records that a client has connected to the cluster port. Below cluster level 3, the other
-    /// nodes do not report the maps that they show, so the client is assumed to have the current.
-    pub(super) fn note_client(self: &Arc<Self>) {
-        if !self.is_shared() {
-            self.note_read(&self.topology());
-        }
-    }
-
     /// Records that a client has read `topology`, and tells its masters.
     pub(super) fn note_read(self: &Arc<Self>, topology: &Arc<Topology>) {
         let previous = lock(&self.reported).replace(Arc::clone(topology));
@@ -122,9 +109,6 @@ impl SlotMap {
         }
         let mut masters = topology.slots_by_master();
         self.node.shared.note_mapped(&masters.remove(&topology.me).unwrap_or_default());
-        if !self.is_shared() {
-            return;
-        }
         self.register(topology);
         for (master, slots) in masters {
             let map = Arc::clone(self);

@@ -10,7 +10,6 @@ use crate::peer::Directory;
 use crate::peer::quarantine::{INSPECTION_INTERVAL, Quarantine, thread};
 use crate::runtime::beat;
 use crate::runtime::tasks::Executor;
-use crate::types::level::Feature;
 
 use super::NodeState;
 
@@ -87,7 +86,5 @@ fn tick(inner: &NodeState) {
     inner.vitals.tick(now);
     // The control thread may be waiting for a lock that a long command holds. That is no reason
     // for a fence if the peers wait too.
-    if Feature::LivenessChecks.is_at(inner.members.level()) {
-        inner.shared.tick(now);
-    }
+    inner.shared.tick(now);
 }

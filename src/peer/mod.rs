@@ -16,7 +16,7 @@
 //!   of the answer. The transfer itself fails if it stalls for [`crate::limits::TRANSFER_STALL`].
 //! - If [`CallError::is_not_executed`] is true, the peer did not execute the call.
 //!
-//! From cluster level 3, `quic` waits beyond these limits for a peer that shows signs of life.
+//! `quic` waits beyond these limits for a peer that shows signs of life.
 
 pub mod memory;
 pub(crate) mod quarantine;
@@ -44,7 +44,7 @@ use crate::types::{Generation, Instant, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The lane stayed full for the whole budget; nothing was sent. Only below cluster level 3.
+    /// Never returned. The variant exists because earlier releases exported it.
     #[error("peer is busy")]
     Busy,
     /// No connection could be made within the budget; nothing was sent.

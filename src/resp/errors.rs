@@ -17,9 +17,6 @@ pub(crate) const NOPERM_CHANNEL: &str =
     "NOPERM this user has no permissions to access one of the channels used as arguments";
 /// The user may not access a database. The text is that of Valkey.
 pub(crate) const NOPERM_DATABASE: &str = "NOPERM No permissions to access database";
-/// A user with limited rights sent a script, and the cluster is at level 1.
-pub(crate) const NOPERM_SCRIPT: &str = "NOPERM scripts of users with limited rights need cluster level 2: \
-upgrade all nodes, then run `chickadee cluster upgrade`";
 /// `AUTH` on a node without a password.
 pub(crate) const AUTH_WITHOUT_PASSWORD: &str = "ERR AUTH <password> called without any password \
 configured for the default user. Are you sure your configuration is correct?";
@@ -63,11 +60,6 @@ did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
 pub(crate) const TRANSACTION_NEEDS_MEMORY: &str =
     "ERR the transaction needs too much memory; nothing that it wrote was stored";
-/// At cluster level 1, a watched key changed while a transaction over several slots was running, so
-/// a part of the transaction did not run. Redis has no such error, because it has no transactions
-/// across nodes.
-pub(crate) const WATCHED_CHANGED: &str = "ERR a watched key was changed after the first slots of this \
-transaction had run: this command did not run";
 /// The connection limit is reached.
 pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
 /// A connection did not log in within the timeout, and is closed with this error.
@@ -84,9 +76,6 @@ pub(crate) const NEEDS_MAJORITY: &str = "CLUSTERDOWN this write needs a majority
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-/// At cluster level 1, a transaction over several slots has watched keys and a script.
-pub(crate) const SCRIPT_WITH_WATCH: &str = "ERR while keys are watched, a transaction with a script must \
-                                     keep to one slot: give its keys one hash tag";
 /// `EXEC` was given arguments.
 pub(crate) const EXEC_WITH_ARGUMENTS: &str =
     "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";

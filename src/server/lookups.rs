@@ -1,8 +1,7 @@
 //! Counts the hits and misses of this node's clients.
 //!
-//! The executing node appends the results of its lookups to the reply. Below cluster level 3,
-//! another node cannot be asked for them, so they are estimated: a null or an empty reply
-//! counts as a miss.
+//! The executing node appends the results of its lookups to the reply. A backend may ignore the
+//! request for them. They are then estimated: a null or an empty reply counts as a miss.
 
 use crate::command::lookups::{Lookups, is_counted};
 use crate::command::{CommandSpec, Id};
@@ -38,7 +37,7 @@ impl Read {
 
     /// Adds the hits and misses that a reply without a trailer suggests.
     #[cold]
-    pub(super) fn estimate(self, reply: &[u8], lookups: &mut Lookups) {
+    fn estimate(self, reply: &[u8], lookups: &mut Lookups) {
         let (keys, hits) = match (self.command, reply) {
             (_, [] | [b'-', ..]) => return,
             (Id::MGet, _) => (self.args.into(), count_values(reply)),

@@ -25,7 +25,7 @@ pub(super) const SHARE_UNIT: u64 = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Nominations {
     credit: AtomicU64,
-    /// The bound of `credit`; 0 while nominations are disabled.
+    /// The bound of `credit`; 0 until nominations are enabled.
     credit_max: AtomicU64,
     /// The bytes of primary slots for each `SHARE_UNIT` bytes of replica slots, below which
     /// eviction nominates instead of evicting from primary slots.
@@ -55,9 +55,9 @@ impl Drop for NomineeBatch {
 }
 
 impl Nominations {
-    /// Enables nominations for a budget of `limit` bytes, or disables them.
-    pub(super) fn enable(&self, limit: Option<u64>) {
-        let bound = limit.map_or(0, |limit| (limit / CREDIT_DIVISOR).max(CREDIT_MAX_FLOOR));
+    /// Enables nominations for a budget of `limit` bytes.
+    pub(super) fn enable(&self, limit: u64) {
+        let bound = (limit / CREDIT_DIVISOR).max(CREDIT_MAX_FLOOR);
         self.credit_max.store(bound, Relaxed);
     }
 

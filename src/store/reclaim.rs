@@ -156,10 +156,9 @@ impl Store {
         }
     }
 
-    /// Sets whether eviction may nominate entries of replica slots. Call it again after the limit
-    /// has changed.
-    pub(crate) fn set_nominating(&self, is_enabled: bool) {
-        self.budget.nominations.enable(is_enabled.then(|| self.limit()));
+    /// Lets eviction nominate entries of replica slots. Call it again after the limit has changed.
+    pub(crate) fn enable_nominations(&self) {
+        self.budget.nominations.enable(self.limit());
     }
 
     /// Returns the entries that were nominated since the last call.

@@ -32,7 +32,6 @@ use crate::peer::wire::message::{EventCursor, Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::runtime::clock::{SharedClock, within};
 use crate::runtime::tasks::Stop;
-use crate::types::level::Feature;
 use crate::types::{Event, Instant, NodeId, Phase};
 
 use source::Source;
@@ -119,7 +118,7 @@ impl EventReader {
     /// Returns the live members that have no poll in flight, and the position for each.
     fn next_polls(&self, reading: &mut Reading, view: &View) -> Vec<(NodeId, EventCursor)> {
         let Reading { sources, polled, starting, knows_members, .. } = reading;
-        let from_start = *knows_members && Feature::ContinuousEvents.is_at(self.context.level());
+        let from_start = *knows_members;
         let others = view.others().map(|it| (it.identity.node, it.identity.generation));
         let mut polls = Vec::new();
         for (node, generation) in others.chain([(view.me, self.context.options.generation)]) {

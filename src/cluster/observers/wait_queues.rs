@@ -8,7 +8,7 @@
 //!
 //! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
 //! non-blocking pop waits, so that it does not take the waiter's item. It waits in the slot's queue
-//! for key locks. At cluster level 1 it does not wait.
+//! for key locks.
 //!
 //! A coordinator queues only the first of its clients that wait for the same keys (see
 //! `wait_groups`), and queues the next one during the turn of the first.

@@ -13,7 +13,6 @@ use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{EventHandover, Request, Response, SlotHandover};
 use crate::runtime::clock::within;
 use crate::store::Store;
-use crate::types::level::Feature;
 use crate::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
 
 use super::attempt::ClaimAttempt;
@@ -49,18 +48,14 @@ impl Reconciler {
         }
         let mut attempt = self.ownership.attempt();
         let pause = self.ownership.observers.expiry_pauses.begin(&self.context.clock);
-        let request = if Feature::ContinuousEvents.is_at(self.context.level()) {
-            Request::HandoverWithEvents { slots: SlotSet::clone(slots), paused_at: pause.since }
-        } else {
-            Request::Handover { slots: SlotSet::clone(slots) }
-        };
+        let request =
+            Request::HandoverWithEvents { slots: SlotSet::clone(slots), paused_at: pause.since };
         let call =
             self.calls.peers.call(primary, request.encode(), self.context.options.op_timeout);
         let Ok(answer) = call.await else { return };
-        let (handed_over, events) = match Response::decode(&answer) {
-            Some(Response::HandedOverWithEvents(handed_over, events)) => (handed_over, events),
-            Some(Response::HandedOver(handed_over)) => (handed_over, EventHandover::default()),
-            _ => return,
+        let Some(Response::HandedOverWithEvents(handed_over, events)) = Response::decode(&answer)
+        else {
+            return;
         };
         if self.ownership.pending_handovers.contains(slots) {
             if events.has_readers {
@@ -77,22 +72,23 @@ impl Reconciler {
         }
     }
 
-    /// Answers a node's request to hand over `slots`. `paused_at` is that of a
-    /// `HandoverWithEvents`.
+    /// Answers a node's request to hand over `slots`. `paused_at` is the time at which the
+    /// requester paused its expiries.
     pub(in crate::cluster) fn serve_handover(
         self: &Arc<Self>,
         requester: NodeId,
         slots: &SlotSet,
-        paused_at: Option<WallMillis>,
+        paused_at: WallMillis,
     ) -> ServerAnswer {
         let reconciler = Arc::clone(self);
         let Some(link) = reconciler.links.link(requester) else {
-            return ServerAnswer::Now(Response::HandedOver(Vec::new()).encode());
+            let nothing = Response::HandedOverWithEvents(Vec::new(), EventHandover::default());
+            return ServerAnswer::Now(nothing.encode());
         };
         let drops = link.drops();
         let mut attempt = reconciler.ownership.attempt();
         let pause = self.ownership.observers.expiry_pauses.begin(&self.context.clock);
-        let mut expiries = FinalExpiries::new(paused_at.unwrap_or_default());
+        let mut expiries = FinalExpiries::new(paused_at);
         let mut handed_over = reconciler.ownership.hand_over(
             &reconciler.context.view(),
             requester,
@@ -120,10 +116,7 @@ impl Reconciler {
             reconciler.replicator.drive(attempt.to_drive);
             handover
                 .retain(|handover| is_handed_over(&reconciler.context.store, handover, requester));
-            match paused_at {
-                Some(_) => Response::HandedOverWithEvents(handover, events).encode(),
-                None => Response::HandedOver(handover).encode(),
-            }
+            Response::HandedOverWithEvents(handover, events).encode()
         }))
     }
 }

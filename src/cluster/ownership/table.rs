@@ -12,7 +12,6 @@ use crate::cluster::roles::fence::FenceReason;
 use crate::cluster::view::{self, View};
 use crate::membership::service::MemberTable;
 use crate::store::Store;
-use crate::types::level::Feature;
 use crate::types::{NodeId, Phase, Slot};
 
 use super::Ownership;
@@ -48,9 +47,6 @@ impl Ownership {
                 nodes = view.placement.members().len(),
                 "placement changed"
             );
-        }
-        if let Some(why) = fence_reason(&last, &self.context.view()) {
-            self.roles.fence_off(why);
         }
         self.roles.count_view();
         self.roles.request_round();
@@ -111,18 +107,6 @@ fn has_revived_member(last: &MemberTable, next: &MemberTable) -> bool {
         next.get(member.identity.node)
             .is_some_and(|it| !it.is_gone() && it.identity.phase == Phase::Active)
     })
-}
-
-/// Returns a reason to fence at a cluster level without exclusions, where a node must guess whether
-/// others have continued without it: they suspected it, or it was alone and is no longer.
-fn fence_reason(last: &View, view: &View) -> Option<FenceReason> {
-    if !last.table.formed || Feature::Exclusions.is_at(last.table.level.current) {
-        return None;
-    }
-    if view.table.refutations > last.table.refutations {
-        return Some(FenceReason::Suspected);
-    }
-    (last.is_alone() && !view.is_alone()).then_some(FenceReason::Alone)
 }
 
 /// Marks this primary's slots as dirty for members that are new in the replica set and were not

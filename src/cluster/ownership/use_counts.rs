@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::peer::wire::message::{Request, Response};
 use crate::runtime::clock::within;
 use crate::runtime::tasks;
-use crate::types::level::Feature;
 use crate::types::{NodeId, SlotSet};
 
 use super::{Ownership, Reconciler};
@@ -33,7 +32,7 @@ impl Reconciler {
     pub(super) async fn fetch_use_counts(&self, primary: NodeId, slots: &SlotSet) -> MissingCounts {
         let store = &self.context.store;
         let mut missing = MissingCounts { primary, slots: SlotSet::new(), from: 0 };
-        if Feature::UseCounts.is_at(self.context.level()) && store.evicts() {
+        if store.evicts() {
             missing.slots = store.slots_where(|header| header.keys() > 0).intersection(slots);
             within(HANDOVER_DELAY_MAX, self.fetch_count_pages(&mut missing)).await;
         }

@@ -14,7 +14,6 @@ use crate::cluster::view::View;
 use crate::membership::service::MemberInfo;
 use crate::peer::wire::split::Severity;
 use crate::runtime::tasks::lock;
-use crate::types::level::Feature;
 use crate::types::{FigureId, Generation, MemberState, NodeId, Phase, Quorum};
 
 /// The state of one round's vote.
@@ -80,7 +79,6 @@ impl Ownership {
             return Vec::new();
         };
         let may_exclude = matches!(tally.quorum, Quorum::Majority | Quorum::Half)
-            && Feature::Exclusions.is_at(view.table.level.current)
             && !Rule::Exclusions.is_broken();
         let exclusions: BTreeMap<_, _> = ballot
             .absent(view)

@@ -177,10 +177,7 @@ impl Primary {
     #[cold]
     fn would_overtake(&self, row: &CommandSpec, run: &SlotOperation<'_>) -> bool {
         let mut keys = blocking::popped_keys(row, &run.args);
-        // At cluster level 1, a peer's command cannot wait in the slot's queue for key locks. So at
-        // that level (`has_transactions` is false), pops are allowed to overtake.
         keys.any(|name| self.observers.waits.has_turn(Key::new(run.db, name).stored()))
-            && self.context.has_transactions()
     }
 
     /// Queues an operation's writes for the replicas.

@@ -19,7 +19,6 @@ use crate::runtime::tasks;
 use crate::store::NomineeBatch;
 use crate::types::NodeId;
 use crate::types::eviction::{Nominee, NomineeState};
-use crate::types::level::Feature;
 
 use super::Evictor;
 
@@ -47,7 +46,7 @@ impl Evictor {
 
     /// Runs the periodic eviction, and sends the nominees that no replicated write has sent.
     pub(in crate::cluster) async fn maintain(self: &Arc<Self>) {
-        self.context.store.set_nominating(Feature::Nominations.is_at(self.context.level()));
+        self.context.store.enable_nominations();
         self.relieve().await;
         self.send_nominees();
     }

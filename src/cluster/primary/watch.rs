@@ -1,13 +1,12 @@
 //! Determines since when a key has not changed for `WATCH`, from its span (`store::watches`).
 //!
-//! From cluster level 3, the watch of a missing key records the time in place of a version. The key
-//! has changed if it may have had a value after that time.
+//! The watch of a missing key records the time in place of a version. The key has changed if it may
+//! have had a value after that time.
 
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::command::{Id, WatchedState};
 use crate::hlc::DRAG_MAX_MILLIS;
 use crate::store::{EntryRef, KeyPlace, Shard};
-use crate::types::level::Feature;
 use crate::types::{Kind, Version, WallMillis};
 
 /// Returns whether a command's edits of an existing collection do not count for `WATCH`.
@@ -38,11 +37,10 @@ pub(in crate::cluster) fn last_change(
     shard: &Shard,
     place: &KeyPlace,
     state: WatchedState,
-    level: u16,
 ) -> Version {
     match shard.span_start(place, state) {
         Some(first) => first,
-        None if state.is_live || !Feature::WatchHistory.is_at(level) => state.version,
+        None if state.is_live => state.version,
         None => state.version.upper_bound(shard.removal_bound(place)),
     }
 }
@@ -53,25 +51,19 @@ pub(in crate::cluster) fn is_unchanged(
     place: &KeyPlace,
     watched: WatchedState,
     now: WallMillis,
-    level: u16,
 ) -> bool {
     let state = state_of(shard.look(place), now);
-    state.continues(watched, last_change(shard, place, state, level))
+    state.continues(watched, last_change(shard, place, state))
 }
 
 /// Starts the watch of a key, and returns the state that `EXEC` will present.
-pub(super) fn begin(
-    shard: &mut Shard,
-    place: &KeyPlace,
-    now: WallMillis,
-    level: u16,
-) -> WatchedState {
+pub(super) fn begin(shard: &mut Shard, place: &KeyPlace, now: WallMillis) -> WatchedState {
     let entry = shard.look(place);
     let state = state_of(entry, now);
     if state.is_live && entry.and_then(EntryRef::kind) != Some(Kind::Stream) {
         return state;
     }
-    let first = last_change(shard, place, state, level);
+    let first = last_change(shard, place, state);
     shard.begin_span(place, state, first);
     if state.is_live {
         return state;
@@ -80,7 +72,7 @@ pub(super) fn begin(
     // Later writes must have higher clocks than the watch. But a read must not move this node's
     // clock far ahead, to that of a former primary whose time was wrong.
     let is_reachable = past.clock <= shard.clock_mut().last(now.saturating_add(DRAG_MAX_MILLIS));
-    if !Feature::WatchHistory.is_at(level) || !is_reachable {
+    if !is_reachable {
         shard.pin_tombstone(place);
         return state;
     }

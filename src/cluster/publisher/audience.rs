@@ -13,9 +13,8 @@ use crate::command::pubsub::is_message;
 use crate::command::{ChannelCommand, CommandSpec, table};
 use crate::limits::MESSAGES_IN_FLIGHT_MAX;
 use crate::peer::wire::message::Request;
-use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::wire::raw::Raw;
 use crate::pubsub::{Channels, PubSubResult};
-use crate::types::level::Feature;
 
 use super::Publisher;
 use super::commands::request;
@@ -80,13 +79,9 @@ impl Publisher {
         let (own, calls) = {
             let args: Vec<&[u8]> = query.args.iter().map(|arg| &**arg).collect();
             let command = ChannelCommand::parse(table::by_number(query.command)?, &args).ok()?;
-            let has_patterns = Feature::MessagesInPrograms.is_at(self.context.level());
             let request = match command {
-                ChannelCommand::Publish { kind, channel, .. } if has_patterns => {
+                ChannelCommand::Publish { kind, channel, .. } => {
                     Request::Receivers { kind, channel: Raw(channel) }
-                }
-                ChannelCommand::Publish { kind, .. } => {
-                    Request::Listeners { kind, names: Args::Borrowed(args.get(1..2)?) }
                 }
                 _ => request(&command),
             };

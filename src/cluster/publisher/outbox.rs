@@ -20,7 +20,6 @@ use crate::peer::wire::message::ApplyOutcome;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture, lock};
 use crate::types::Slot;
-use crate::types::level::Feature;
 
 use super::Publisher;
 
@@ -114,9 +113,7 @@ impl Publisher {
             .max()?;
         drop(state);
         let mut delivered = self.outbox.delivered.subscribe();
-        let options = &self.context.options;
-        let callers_wait = Feature::LivenessChecks.is_at(self.context.level());
-        let limit = if callers_wait { options.op_timeout } else { options.call_timeout } / 2;
+        let limit = self.context.options.op_timeout / 2;
         Some(Box::pin(async move {
             drop(within(limit, delivered.wait_for(|delivered| *delivered >= last)).await);
         }))

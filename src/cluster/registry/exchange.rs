@@ -27,7 +27,6 @@ use crate::resp::errors;
 use crate::runtime::beat;
 use crate::runtime::clock::within;
 use crate::runtime::tasks::{Stop, lock};
-use crate::types::level::Feature;
 use crate::types::{Generation, NodeId, Phase};
 
 use super::Registry;
@@ -51,11 +50,6 @@ pub(in crate::cluster) struct RegistryExchange {
 }
 
 impl RegistryExchange {
-    /// Returns whether the cluster's level allows a registry.
-    pub(in crate::cluster) fn has_registry(&self) -> bool {
-        Feature::Registry.is_at(self.context.level())
-    }
-
     /// Applies changes at this node, and sends them to all live members. The future waits until
     /// they are in effect at each member that answers. It returns whether at least one node has the
     /// current function libraries on disk, also if only settings changed.
@@ -88,8 +82,7 @@ impl RegistryExchange {
     }
 
     /// Waits until this node has *caught up*: since its start, it has completed an exchange with
-    /// another member, or has found that it has no peers or that the cluster has no registry. The
-    /// error is the text of the reply.
+    /// another member, or has found that it has no peers. The error is the text of the reply.
     pub(in crate::cluster) async fn wait_for_registry(&self) -> Result<(), &'static str> {
         let caught_up = within(self.context.options.op_timeout, self.registry.caught_up.opened());
         caught_up.await.ok_or("TRYAGAIN this node has not received the function libraries yet")
@@ -178,9 +171,6 @@ impl RegistryExchange {
         // it has caught up. Members that have entries start the later ones themselves.
         if !view.table.formed || digest == 0 && registry.has_caught_up() {
             return;
-        }
-        if !self.has_registry() {
-            return registry.caught_up.open();
         }
         agreements.retain(|node, _| view.peers().any(|peer| peer == *node));
         let joiners = view.fellow_joiners();

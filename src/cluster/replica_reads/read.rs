@@ -20,7 +20,6 @@ use crate::peer::wire::reads::{ReadSample, ReportedRead};
 use crate::runtime::tasks::lock;
 use crate::store::{Shard, USES_MAX};
 use crate::types::Slot;
-use crate::types::level::Feature;
 use crate::usage::{NAME_MAX, fingerprint};
 
 use super::ReplicaReader;
@@ -51,8 +50,7 @@ impl ReplicaReader {
 
     fn has_leases(&self, view: &View) -> bool {
         let copies = view.table.facts.replicas;
-        Feature::ReadLeases.is_at(view.table.level.current)
-            && self.context.options.acks.needed(copies) >= copies
+        self.context.options.acks.needed(copies) >= copies
     }
 
     /// Returns a replica in this node's zone, if no other copy is as near. The choice depends only

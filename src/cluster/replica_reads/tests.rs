@@ -53,7 +53,6 @@ impl Serve for GatedPeer {
 
 fn members(me: u128, primary: Phase) -> Arc<MemberTable> {
     let mut table = table_of(NodeId(me), &[(0, primary), (1, Phase::Active), (2, Phase::Active)]);
-    table.level.current = 3;
     for (member, zone) in table.members.iter_mut().zip([1, 2, 2]) {
         member.identity.zone = zone;
     }

@@ -15,7 +15,6 @@ use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
 use crate::store::{
     Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, SlotCopy, Store,
 };
-use crate::types::level::Feature;
 use crate::types::{
     ChangeRef, NodeId, RecordRef, RenameRef, Slot, Version, WallMillis, ledger_slot,
 };
@@ -247,10 +246,7 @@ impl Replication {
     /// this copy took over with only the ledger, it would apply a part of a transaction.
     #[cold]
     fn must_follow_parts(&self, item: &Item<'_>, applied: ApplyOutcome) -> bool {
-        is_ledger(item)
-            && applied != ApplyOutcome::OutOfSync
-            && Feature::LedgerAfterParts.is_at(self.context.level())
-            && !Rule::LedgerAfterParts.is_broken()
+        is_ledger(item) && applied != ApplyOutcome::OutOfSync && !Rule::LedgerAfterParts.is_broken()
     }
 
     /// Applies only those items of a group that concern large values, which are transferred in

@@ -17,7 +17,6 @@ use crate::peer::wire::compressed::{COMPRESSED_ITEMS, compress, decompress};
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::raw::Raw;
 use crate::types::NodeId;
-use crate::types::level::Feature;
 
 use super::Replication;
 
@@ -49,9 +48,8 @@ impl CompressionPolicy {
         let zone = |node| view.table.get(node).map(|it| it.identity.zone).filter(|zone| *zone != 0);
         let crosses_zones = || zone(view.me).zip(zone(peer)).is_some_and(|(own, its)| own != its);
         let links = self.0.load(Ordering::Relaxed);
-        Feature::Compression.is_at(view.table.level.current)
-            && (links == CompressedLinks::All as u8
-                || links == CompressedLinks::BetweenZones as u8 && crosses_zones())
+        links == CompressedLinks::All as u8
+            || links == CompressedLinks::BetweenZones as u8 && crosses_zones()
     }
 }
 
@@ -139,9 +137,8 @@ mod tests {
     const PEER: NodeId = NodeId(1);
 
     /// Returns a node whose zone is the first of `zones`. Its peers have the others.
-    fn node_among(zones: [u32; 4], level: u16) -> Arc<ClusterState> {
+    fn node_among(zones: [u32; 4]) -> Arc<ClusterState> {
         let mut table = table_of(NodeId(0), &[0, 1, 2, 3].map(|node| (node, Phase::Active)));
-        table.level.current = level;
         for (member, zone) in table.members.iter_mut().zip(zones) {
             member.identity.zone = zone;
         }
@@ -149,22 +146,21 @@ mod tests {
     }
 
     #[test]
-    fn the_setting_the_zones_and_the_level_choose_the_links() {
+    fn the_setting_and_the_zones_choose_the_links() {
         use Compression::{Auto, Lz4, Off};
         use GossipProfile::{Lan, Wan};
-        for (setting, profile, own_zone, level, expected) in [
-            (Auto, Lan, 7, 2, [false, true, false]),
-            (Auto, Lan, 0, 2, [false; 3]),
-            (Auto, Wan, 7, 2, [true; 3]),
-            (Lz4, Lan, 7, 2, [true; 3]),
-            (Off, Wan, 7, 2, [false; 3]),
-            (Lz4, Wan, 7, 1, [false; 3]),
+        for (setting, profile, own_zone, expected) in [
+            (Auto, Lan, 7, [false, true, false]),
+            (Auto, Lan, 0, [false; 3]),
+            (Auto, Wan, 7, [true; 3]),
+            (Lz4, Lan, 7, [true; 3]),
+            (Off, Wan, 7, [false; 3]),
         ] {
-            let shared = node_among([own_zone, 7, 8, 0], level);
+            let shared = node_among([own_zone, 7, 8, 0]);
             shared.set_compression(setting, profile);
             let compresses =
                 |peer| shared.replication.compressed_batch(NodeId(peer), &[1; 5000]).is_some();
-            assert_eq!([1, 2, 3].map(compresses), expected, "{setting:?} {profile:?} {level}");
+            assert_eq!([1, 2, 3].map(compresses), expected, "{setting:?} {profile:?}");
         }
     }
 

@@ -14,7 +14,6 @@ use crate::peer::wire::replication;
 use crate::resp::errors;
 use crate::store::Shard;
 use crate::types::Slot;
-use crate::types::level::Feature;
 
 use super::Replication;
 
@@ -88,11 +87,8 @@ impl Replication {
                 queue_for(link, OutgoingGroup { acks, ..outgoing }, to_drive);
             }
         }
-        let mut timeout = self.context.op_timeout_for(items.max_bytes());
-        if Feature::LivenessChecks.is_at(view.table.level.current) {
-            // The delivery gives up on a silent replica, so only a busy one uses this time.
-            timeout += BUSY_WAIT_MAX;
-        }
+        // The delivery gives up on a silent replica, so only a busy one uses this time.
+        let timeout = self.context.op_timeout_for(items.max_bytes()) + BUSY_WAIT_MAX;
         Some(PendingWrite::new(acks, timeout).with_lease(is_leased))
     }
 
@@ -108,8 +104,7 @@ impl Replication {
         let view = self.context.view.load();
         let is_needed = view.links(slot).any(|link| link.is_unconfirmed(slot))
             && shard.header(slot).copy.is_primary()
-            && self.context.options.acks.needed(view.table.facts.replicas) > 1
-            && Feature::Exclusions.is_at(view.table.level.current);
+            && self.context.options.acks.needed(view.table.facts.replicas) > 1;
         is_needed.then(|| self.queue_write(&view, shard, slot, &Group::default(), to_drive))?
     }
 

@@ -23,7 +23,6 @@ use crate::cluster::fault_injection::Rule;
 use crate::limits::{TICK_LATE, TICK_LATE_AMONG_PEERS};
 use crate::runtime::beat;
 use crate::runtime::tasks::lock;
-use crate::types::level::Feature;
 use crate::types::{Instant, Slot};
 
 use super::Roles;
@@ -161,16 +160,9 @@ impl Roles {
         self.fence.stalls.load(Ordering::SeqCst)
     }
 
-    /// Returns the longest time without a tick that causes no fence. Below cluster level 3, only
-    /// the control thread ticks, and a long command can block it.
+    /// Returns the longest time without a tick that causes no fence.
     fn tick_gap_max(&self) -> Duration {
-        if Feature::LivenessChecks.is_at(self.context.level())
-            && self.context.view.load().expects_answers()
-        {
-            TICK_LATE_AMONG_PEERS
-        } else {
-            TICK_LATE
-        }
+        if self.context.view.load().expects_answers() { TICK_LATE_AMONG_PEERS } else { TICK_LATE }
     }
 
     #[cold]

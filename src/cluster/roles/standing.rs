@@ -20,7 +20,6 @@ use crate::hlc;
 use crate::membership::service::MemberInfo;
 use crate::peer::wire::split::{ExclusionNotice, Severity};
 use crate::runtime::tasks::lock;
-use crate::types::level::Feature;
 use crate::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum, SlotSet, WallMillis};
 
 /// How long a node that has restarted alone expects its former members. Dead members are remembered
@@ -260,16 +259,13 @@ impl Roles {
             let members = std::mem::take(&mut state.last_majority);
             state.outage = Some(Outage { members, slots_lost_before: self.slots_lost() });
         }
-        if Feature::Exclusions.is_at(self.context.level()) {
-            // A stopped member may return on the other side, and give that a majority.
-            let is_stopped = |it: &MemberInfo| {
-                it.identity.phase == Phase::Paused && it.state != MemberState::Left
-            };
-            let is_exact_half = state.electorate.last().quorum == Quorum::Half
-                && !view.table.members.iter().any(is_stopped);
-            let noticed_clock = self.clock_before(state.electorate.age(now));
-            self.provisional.open(&self.context.store, noticed_clock, is_exact_half);
-        }
+        // A stopped member may return on the other side, and give that a majority.
+        let is_stopped =
+            |it: &MemberInfo| it.identity.phase == Phase::Paused && it.state != MemberState::Left;
+        let is_exact_half = state.electorate.last().quorum == Quorum::Half
+            && !view.table.members.iter().any(is_stopped);
+        let noticed_clock = self.clock_before(state.electorate.age(now));
+        self.provisional.open(&self.context.store, noticed_clock, is_exact_half);
     }
 
     fn clock_before(&self, age: Duration) -> u64 {

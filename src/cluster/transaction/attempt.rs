@@ -24,7 +24,6 @@ use crate::peer::wire::transaction::{
 };
 use crate::ring::slot_of;
 use crate::runtime::tasks::lock;
-use crate::types::level::Feature;
 use crate::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
 
 use super::Transactor;
@@ -74,8 +73,7 @@ pub(super) struct Attempt<'a, 'c> {
     read_only: BTreeSet<Slot>,
     /// The slot that has granted the last locks, if that is known, and the time of its answer.
     newest_lock: Option<(Slot, Instant)>,
-    /// Whether only this node may be asked. Such an attempt sends no messages, so it also works
-    /// below cluster level 2, which introduced the messages of transactions.
+    /// Whether only this node may be asked. Such an attempt sends no messages.
     pub(super) is_local: bool,
     values: Arc<LockedValues>,
     /// The memory of the fetched blocks.
@@ -112,11 +110,8 @@ impl Leases {
                 *slots.entry(*node).or_default() += 1;
             }
             let now = clock.now();
-            if Feature::GrowingLeases.is_at(transactor.context.level()) {
-                let age =
-                    |node: &NodeId| now.saturating_since(*renewed_at.get(node).unwrap_or(&began));
-                slots.retain(|node, count| age(node) + LEASE / 4 > lease_for(*count) / 4);
-            }
+            let age = |node: &NodeId| now.saturating_since(*renewed_at.get(node).unwrap_or(&began));
+            slots.retain(|node, count| age(node) + LEASE / 4 > lease_for(*count) / 4);
             if !slots.is_empty() {
                 renewed_at.extend(slots.keys().map(|node| (*node, now)));
                 let mut envelopes = self.envelopes(&SlotRequest::Renew);

@@ -25,7 +25,6 @@ use crate::peer::wire::forwarding::ProposedCommit;
 use crate::peer::wire::transaction::Writes;
 use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
 use crate::resp::errors;
-use crate::types::level::Feature;
 use crate::types::{Db, Key, NodeId, Slot, WallMillis, WriteId};
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY, SLOTS_PER_YIELD};
@@ -96,7 +95,7 @@ impl Attempt<'_, '_> {
         // held. Those locks are kept until the commit has been decided.
         let mut envelopes = Vec::with_capacity(leases.len() + locks.len());
         for (&slot, &node) in &leases {
-            let prepare = writes.get(&slot).map(|writes| self.prepare_request(home, writes, now));
+            let prepare = writes.get(&slot).map(|writes| Self::prepare_request(home, writes, now));
             if matches!(prepare, Some(SlotRequest::Tombstones { .. })) {
                 writes.remove(&slot);
             }
@@ -109,10 +108,7 @@ impl Attempt<'_, '_> {
                 && self.was_locked_last(only.slot));
 
         let mut participants: Vec<Slot> = writes.keys().copied().collect();
-        if participants.is_empty()
-            && !messages.is_empty()
-            && self.transactor.context.has_transactions()
-        {
+        if participants.is_empty() && !messages.is_empty() {
             // A commit without participants would release its locks at once.
             participants.push(home);
         }
@@ -162,12 +158,12 @@ impl Attempt<'_, '_> {
     }
 
     /// Returns the request of the prepare step for a written slot other than the home.
-    fn prepare_request(&self, home: Slot, own: &SlotWrites, now: WallMillis) -> SlotRequest {
+    fn prepare_request(home: Slot, own: &SlotWrites, now: WallMillis) -> SlotRequest {
         let writes = own.view(now).encode();
-        if !own.needs_intent() && Feature::EarlyTombstones.is_at(self.transactor.context.level()) {
-            SlotRequest::Tombstones { writes }
-        } else {
+        if own.needs_intent() {
             SlotRequest::Prepare { home, writes }
+        } else {
+            SlotRequest::Tombstones { writes }
         }
     }
 

@@ -22,8 +22,9 @@ use crate::cluster::program::scripts::{NODE_STOPPING, stop_error};
 use crate::cluster::program::steps::{declared_keys, walks_values};
 use crate::command::transaction::has_script;
 use crate::command::{Id, OwnedCommand};
-use crate::peer::wire::legacy::{needs_many_slots, outcome_of};
-use crate::peer::wire::operation::{OperationOutcome, OperationReply};
+use crate::peer::wire::operation::{
+    OperationOutcome, OperationReply, needs_many_slots, outcome_of,
+};
 use crate::resp::{Encoder, Proto, errors};
 use crate::ring::slot_of;
 use crate::script::Stop;

@@ -9,7 +9,6 @@ use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response};
 use crate::peer::wire::usage::{MissCurve, PrefixCounts, PrefixReport, UsageQuery, UsageReport};
 use crate::store::CensusEntry;
-use crate::types::level::Feature;
 use crate::types::{FigureId, Figures, NodeId};
 use crate::usage::{DEPTH_MAX, LargestValues, PrefixTally, hot_keys};
 
@@ -106,19 +105,16 @@ impl UsageCollector {
     }
 
     /// Collects the reports of all live members, including this node. A peer's report is `None` if
-    /// the peer sent none in time, or if the cluster level is too low to ask it.
+    /// the peer sent none in time.
     pub(in crate::cluster) async fn gather_usage(
         self: Arc<Self>,
         query: UsageQuery,
     ) -> Vec<(NodeId, Option<UsageReport>)> {
         let view = self.context.view();
-        let may_ask = Feature::UsageRequests.is_at(self.context.level());
         let request = Request::Usage(query).encode();
         let ask = |node| {
-            let call =
-                may_ask.then(|| self.calls.peers.call(node, request.clone(), REPORT_TIMEOUT));
+            let call = self.calls.peers.call(node, request.clone(), REPORT_TIMEOUT);
             async move {
-                let Some(call) = call else { return (node, None) };
                 match call.await.as_deref().map(Response::decode) {
                     Ok(Some(Response::Usage(report))) => (node, Some(report)),
                     _ => (node, None),

@@ -16,7 +16,6 @@ use crate::command::table::Id;
 use crate::command::table::parse::streams;
 use crate::command::table::spec::CommandSpec;
 use crate::resp::Proto;
-use crate::types::level::Feature;
 
 /// The maximum number of entries that one command delivers to a consumer from each stream. The
 /// limit exists because the command blocks other clients while it runs.
@@ -348,7 +347,6 @@ impl Delivery<'_> {
     fn record(&self, call: &mut Call<'_, '_>, no_ack: bool) -> CommandResult {
         let now = call.keyspace.now().0;
         let Self { key, member, new, redelivered } = self;
-        let may_index = Feature::ConsumerIndex.is_at(call.keyspace.cluster_level());
         call.keyspace.change_stream(key, |stream| {
             let Some(mut group) = stream.view().group(member.group) else { return };
             let progress = stream.view().progress();
@@ -366,9 +364,7 @@ impl Delivery<'_> {
                 }
             }
             stream.set_group(member.group, group);
-            if may_index {
-                stream.index_if_long(group.number);
-            }
+            stream.index_if_long(group.number);
         })
     }
 }

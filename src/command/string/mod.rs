@@ -24,7 +24,6 @@ use crate::command::number::parse_integer;
 use crate::command::string::conditional::{Comparison, Operator};
 use crate::command::string::float::Number;
 use crate::types::WallMillis;
-use crate::types::level::Feature;
 
 /// A consistent combination of `SET` options. Parsing the options does not validate the expiry's
 /// argument.
@@ -150,7 +149,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
         None
     };
     // The primary must be able to tell this write from an unconditional one, also in a draft.
-    if options.condition.is_some() && Feature::Exclusions.is_at(call.keyspace.cluster_level()) {
+    if options.condition.is_some() {
         call.keyspace.begins(Id::SetNx);
     }
     let refused = match options.condition {

@@ -203,7 +203,6 @@ struct AcceptedPeer {
     recv: RecvStream,
     from: Caller,
     purpose: Purpose,
-    protocol: u16,
 }
 
 /// Performs the TLS handshake and answers the hello. The error is the cause of the failure, as text
@@ -246,7 +245,7 @@ async fn handshake(
     } else {
         from
     };
-    Ok(AcceptedPeer { registered, send, recv, from, purpose: hello.purpose, protocol })
+    Ok(AcceptedPeer { registered, send, recv, from, purpose: hello.purpose })
 }
 
 fn check_hello(
@@ -270,7 +269,7 @@ async fn serve_connection(
     serve: Arc<dyn Serve>,
     sockets: &LaneSockets,
 ) {
-    let AcceptedPeer { registered, send, recv, from, purpose, protocol } = accepted;
+    let AcceptedPeer { registered, send, recv, from, purpose } = accepted;
     match purpose {
         Purpose::Relay { to, is_bulk } => {
             let request = RelayRequest { connection: registered.connection(), from, to, is_bulk };
@@ -279,9 +278,7 @@ async fn serve_connection(
         Purpose::Lane | Purpose::Relayed { is_bulk: false, .. } => {
             let connection = registered.connection();
             let _socket = sockets.steer(connection.remote_address());
-            answer::LaneServer::new(&context, connection, from, serve, protocol)
-                .run(send, recv)
-                .await;
+            answer::LaneServer::new(&context, connection, from, serve).run(send, recv).await;
         }
         Purpose::Address => {
             let connection = registered.connection();

@@ -1,7 +1,7 @@
 //! Decides whether to keep waiting for a peer that is late.
 //!
-//! From cluster level 3, a timeout ends a wait only if the peer is *silent*. Shortly before the
-//! timeout, a *check* begins to look for signs of life:
+//! A timeout ends a wait only if the peer is *silent*. Shortly before the timeout, a *check* begins
+//! to look for signs of life:
 //!
 //! - Data on any stream of the connection. To cause some, the check opens and ends an empty stream,
 //!   an *echo*, which the peer ends too.
@@ -156,9 +156,6 @@ impl PeerTimer {
         let context = &self.context;
         let deadline = context.clock.now() + limit;
         tokio::time::sleep(limit.saturating_sub(CHECK_LEAD)).await;
-        if !context.checks_liveness() {
-            return tokio::time::sleep(deadline.saturating_since(context.clock.now())).await;
-        }
         let mut check = LivenessCheck::new(self.node, context.clock.now());
         loop {
             let is_silent = check.is_silent(context, self.lane.as_ref());
@@ -184,8 +181,7 @@ impl Context {
     /// Requests a heartbeat, and returns whether a peer has reported being busy within `span`.
     pub(super) fn was_busy(&self, node: NodeId, span: Duration) -> bool {
         let now = self.clock.now();
-        self.checks_liveness()
-            && self.vitals.request(node, now).busy.is_some_and(|at| now < at + span)
+        self.vitals.request(node, now).busy.is_some_and(|at| now < at + span)
     }
 }
 

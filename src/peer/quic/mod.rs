@@ -51,7 +51,6 @@ use crate::runtime::net::Net;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::{Latch, TaskGroup};
 use crate::tls::{self, ConfigError, Credentials, IdentityError, Possession, Proof, Secret};
-use crate::types::level::Feature;
 use crate::types::{ClusterName, NodeId, WallMillis};
 
 mod accept;
@@ -209,13 +208,6 @@ struct Context {
     relay_dials: Semaphore,
     /// A latch that is released when the transport closes.
     closed: Latch,
-}
-
-impl Context {
-    /// Returns whether the cluster level has heartbeats, roll calls and relays.
-    fn checks_liveness(&self) -> bool {
-        Feature::LivenessChecks.is_at(self.directory.level())
-    }
 }
 
 /// A node's QUIC transport: its peer port, and the lanes of its threads.

@@ -59,7 +59,7 @@ impl Dialer {
         purpose: Purpose,
     ) -> Option<OutgoingConnection> {
         let context = &self.context;
-        let _turn = context.relay_dials.try_acquire().ok().filter(|_| context.checks_liveness())?;
+        let _turn = context.relay_dials.try_acquire().ok()?;
         let mut relays = context.directory.relays(to);
         for _ in 0..RELAYS_TRIED.min(relays.len()) {
             let index = usize::try_from(context.rng.below(relays.len() as u64)).ok()?;

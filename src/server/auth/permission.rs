@@ -12,7 +12,6 @@ use crate::server::sentinel::is_sentinel_port_command;
 use crate::server::session::Session;
 use crate::server::session::queue::TransactionQueue;
 use crate::types::Db;
-use crate::types::level::Feature;
 
 /// The reason why a request was not started.
 pub(in crate::server) enum Rejection {
@@ -28,9 +27,6 @@ pub(in crate::server) enum Rejection {
     Denied(&'static CommandSpec, AclDenial),
     /// The cluster level is too low for the command. The text is the error reply.
     Level(String),
-    /// The request is a script of a user with limited rights, and the cluster level is so low that
-    /// some node may be unable to enforce those rights in a script.
-    LimitedScript,
     /// The node sees no majority of its cluster.
     Minority(&'static CommandSpec),
     /// The node has not joined a cluster yet.
@@ -54,7 +50,6 @@ impl Rejection {
                 row.name
             )),
             Self::Level(error) | Self::Moved(error) => reply.error(error),
-            Self::LimitedScript => reply.error(errors::NOPERM_SCRIPT),
             Self::Minority(_) => reply.error(errors::MINORITY),
             Self::Loading { .. } => reply.error(errors::LOADING),
             Self::PubSubOnly(row) => reply.error(errors::not_allowed_while_subscribed(row.name)),
@@ -79,7 +74,7 @@ pub(in crate::server) fn admit(
     row: Option<&'static CommandSpec>,
     args: &[&[u8]],
     session: &Session,
-    cluster_level: impl Fn() -> u16,
+    cluster_level: impl FnOnce() -> u16,
 ) -> Result<&'static CommandSpec, Rejection> {
     let row = match row {
         Some(row) => row,
@@ -98,14 +93,14 @@ pub(in crate::server) fn admit(
     if session.is_pubsub_only() && !row.flags.has(Flags::WHILE_LISTENING) {
         return Err(Rejection::PubSubOnly(row));
     }
-    parse::check_level(row, args, &cluster_level).map_err(Rejection::Level)?;
+    row.check_level(cluster_level).map_err(Rejection::Level)?;
     if session.is_unrestricted || row.flags.has(Flags::NO_AUTH) {
         return Ok(row);
     }
     if !session.authenticated {
         return Err(Rejection::Unauthenticated);
     }
-    session.check_rights(row, args, cluster_level).map(|()| row)
+    session.check_rights(row, args).map(|()| row)
 }
 
 /// Checks a request to a node that has not joined a cluster yet. A client may set up its
@@ -142,22 +137,17 @@ pub(in crate::server) fn admit_in_minority(
 }
 
 impl Session {
-    /// Checks a request against the rights of the user. `level` returns the cluster level.
+    /// Checks a request against the rights of the user.
     pub(in crate::server) fn check_rights(
         &self,
         row: &'static CommandSpec,
         args: &[&[u8]],
-        level: impl FnOnce() -> u16,
     ) -> Result<(), Rejection> {
         if self.is_unrestricted {
             return Ok(());
         }
         let checked = self.user.check(row, args, self.request_db());
-        checked.map_err(|it| Rejection::Denied(row, it.reason))?;
-        if row.runs == Runs::Script && !Feature::RestrictedScripts.is_at(level()) {
-            return Err(Rejection::LimitedScript);
-        }
-        Ok(())
+        checked.map_err(|it| Rejection::Denied(row, it.reason))
     }
 
     /// Returns the database in which the next request would run, taking into account a `SELECT`
@@ -183,37 +173,5 @@ impl Session {
     /// Returns the encoded rights for a script, or `None` if the user is unrestricted.
     pub(in crate::server) fn script_rights(&self) -> Option<Vec<u8>> {
         (!self.is_unrestricted).then(|| self.user.encoded_rights(self.db))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::config::Config;
-    use crate::server::LiveSettings;
-    use crate::server::auth::acl::Users;
-
-    /// A node that supports only cluster level 1 would run the script without checking the user's
-    /// rights.
-    #[test]
-    fn at_level_one_only_users_who_may_do_everything_run_scripts() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("users.acl");
-        std::fs::write(&file, "user app on nopass ~app:* +@all\n").unwrap();
-        let mut config = Config::on_loopback("a".parse().unwrap(), folder.path().to_owned()).client;
-        config.acl_file = Some(file);
-        let users = Arc::new(Users::read(&config).unwrap());
-        let live = LiveSettings { config, users, users_version: 0, tls: None };
-        let mut session = Session::new(&live);
-        for name in ["eval", "evalsha", "eval_ro", "evalsha_ro"] {
-            let args: [&[u8]; 3] = [name.as_bytes(), b"text", b"0"];
-            session.become_user(live.users.default_user(), &live);
-            assert!(admit(None, &args, &session, || 1).is_ok());
-            session.become_user(live.users.get("app").unwrap(), &live);
-            assert!(matches!(admit(None, &args, &session, || 1), Err(Rejection::LimitedScript)));
-            assert!(admit(None, &args, &session, || 2).is_ok());
-        }
     }
 }

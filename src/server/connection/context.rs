@@ -22,7 +22,6 @@ use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
 use crate::types::WallMillis;
-use crate::types::level::Feature;
 
 /// A blocking command, such as `BLPOP`, that has no reply yet.
 pub(super) struct BlockedCommand {
@@ -112,8 +111,7 @@ impl<B: Backend> RequestContext<'_, B> {
     #[inline]
     pub(super) fn writer_context(&self, row: &CommandSpec) -> Option<OperationContext> {
         let writer = Some(self.session.tracking.as_ref()?.tag_for(row)?);
-        let is_understood = Feature::Annotations.is_at(self.backend.level());
-        is_understood.then(|| OperationContext { writer, ..OperationContext::default() })
+        Some(OperationContext { writer, ..OperationContext::default() })
     }
 
     /// Returns the context of a command in a `MULTI`. All its writes share one tag, so if it has a
@@ -123,44 +121,30 @@ impl<B: Backend> RequestContext<'_, B> {
         row: &CommandSpec,
         args: &[&[u8]],
         has_script: bool,
-        reports_lookups: bool,
     ) -> Option<OperationContext> {
         let is_script = row.runs == Runs::Script;
-        let context = if is_script && reports_lookups {
+        let context = if is_script {
             Some(self.script_context())
-        } else if is_script {
-            self.rights_context()
         } else {
             self.writer_context(row).filter(|_| !has_script)
         };
-        if reports_lookups && (is_script || is_counted(row, args)) {
+        if is_script || is_counted(row, args) {
             return Some(OperationContext { wants_lookup: true, ..context.unwrap_or_default() });
         }
         context
     }
 
-    /// Returns the context of a script, if its user has limited rights or its writes need a tag.
-    pub(super) fn rights_context(&self) -> Option<OperationContext> {
-        let rights = self.session.script_rights().map(|rights| Some(rights.into()));
-        let tag = self.session.tracking.as_ref().and_then(Tracking::tag_for_script);
-        let context = OperationContext {
-            rights: rights.into_iter().collect(),
-            writer: tag.filter(|_| Feature::ContinuousEvents.is_at(self.backend.level())),
-            ..OperationContext::default()
-        };
-        (!context.is_empty()).then_some(context)
-    }
-
-    /// Returns the context of a script. It asks for a trace if the cluster level allows that.
+    /// Returns the context of a script: its user's rights if they are limited, the tag of its
+    /// writes, and the request for a trace.
     pub(super) fn script_context(&self) -> OperationContext {
-        let mut context = self.rights_context().unwrap_or_default();
-        let feature =
-            if context.is_restricted() { Feature::TypedOperations } else { Feature::Annotations };
-        if feature.is_at(self.backend.level()) {
-            let needs_commands = self.session.tracking.is_some() || self.server.monitors.any();
-            context.trace = Some(if needs_commands { TRACED_BYTES_MAX } else { 0 });
+        let rights = self.session.script_rights().map(|rights| Some(rights.into()));
+        let needs_commands = self.session.tracking.is_some() || self.server.monitors.any();
+        OperationContext {
+            rights: rights.into_iter().collect(),
+            writer: self.session.tracking.as_ref().and_then(Tracking::tag_for_script),
+            trace: Some(if needs_commands { TRACED_BYTES_MAX } else { 0 }),
+            ..OperationContext::default()
         }
-        context
     }
 
     /// Runs a command about the connection or the node.

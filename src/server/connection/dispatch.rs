@@ -200,14 +200,8 @@ impl<B: Backend> RequestContext<'_, B> {
     fn run_script(&mut self, call: &CommandCall<'_>, target: ReplyTarget) -> Route {
         let CommandCall { row, args, .. } = *call;
         let context = self.script_context();
-        let mut review = ScriptReview::default();
-        match &self.session.tracking {
-            Some(tracking) if context.trace.is_some() => {
-                review.keys = Some(tracking.begin_script(row, args));
-            }
-            Some(tracking) => tracking.record(row, args),
-            None => {}
-        }
+        let keys = self.session.tracking.as_ref().map(|tracking| tracking.begin_script(row, args));
+        let mut review = ScriptReview { keys, ..ScriptReview::default() };
         match self.backend.start_script(
             call,
             &context,

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::command::lookups::Lookups;
 use crate::command::script_trace::ScriptTrace;
-use crate::resp::elements;
 use crate::server::Server;
 use crate::server::backend::ReplyDetails;
 use crate::server::lookups::Read;
@@ -42,7 +41,7 @@ impl Review {
                 reply.truncate(length);
             }
             Self::Transaction(transaction) => {
-                transaction.count_lookups(reply, lookups);
+                reply.truncate(lookups.add_trailer(reply));
                 transaction.report_scripts(server, session);
             }
             Self::Script(script) => script.apply(server, session),
@@ -52,8 +51,6 @@ impl Review {
 
 /// The data about an `EXEC` that the connection examines.
 pub(super) struct TransactionReview {
-    /// The position of each read whose hits have to be estimated.
-    pub(super) estimated: Vec<(usize, Read)>,
     /// Whether the client caches what the transaction reads.
     pub(super) is_cached: bool,
     /// The commands of all its scripts.
@@ -61,16 +58,6 @@ pub(super) struct TransactionReview {
 }
 
 impl TransactionReview {
-    fn count_lookups(&self, reply: &mut Bytes, lookups: &mut Lookups) {
-        if self.estimated.is_empty() {
-            return reply.truncate(lookups.add_trailer(reply));
-        }
-        let replies = elements(reply).unwrap_or_default();
-        for (position, read) in &self.estimated {
-            read.estimate(replies.get(*position).map_or(&[], |reply| reply), lookups);
-        }
-    }
-
     fn report_scripts(&self, server: &Server, session: &Session) {
         let Some(trace) = &self.trace else { return };
         if let Some(tracking) = session.tracking.as_ref().filter(|_| self.is_cached) {
@@ -84,7 +71,7 @@ impl TransactionReview {
 /// The data about a script that the connection examines.
 #[derive(Default)]
 pub(super) struct ScriptReview {
-    /// The declared keys, if the client uses tracking and the script was asked for a trace.
+    /// The declared keys, if the client uses tracking.
     pub(super) keys: Option<ScriptKeys>,
     pub(super) details: ReplyDetails,
 }

@@ -21,13 +21,11 @@ use crate::server::backend::OperationReply;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
 use crate::server::connection::review::{Review, TransactionReview};
-use crate::server::lookups::Read;
 use crate::server::session::queue::TransactionQueue;
 use crate::server::session::tracking::Tracking;
 use crate::server::stats::Route;
 use crate::server::{Backend, Queued, Transaction, WatchedKey};
 use crate::types::Db;
-use crate::types::level::Feature;
 
 impl<B: Backend> RequestContext<'_, B> {
     /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
@@ -105,12 +103,10 @@ impl<B: Backend> RequestContext<'_, B> {
         let mut commands = Vec::with_capacity(queue.commands.len());
         let mut contexts = BTreeMap::new();
         let has_script = queue.commands.iter().any(|(row, _)| row.runs == Runs::Script);
-        let reports_lookups = Feature::TypedOperations.is_at(self.backend.level());
-        let mut estimated = Vec::new();
         for (row, args) in queue.commands {
             let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
-            let refused = self.session.check_rights(row, &borrowed, || self.backend.level()).err();
+            let refused = self.session.check_rights(row, &borrowed).err();
             self.show_to_monitors(row, &borrowed);
             if let Some(tracking) = &self.session.tracking {
                 tracking.record(row, &borrowed);
@@ -134,9 +130,7 @@ impl<B: Backend> RequestContext<'_, B> {
                 // `EXEC` has already cleared the watched keys.
                 None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
                 None => {
-                    let read = Read::of(row, &borrowed).filter(|_| !reports_lookups);
-                    estimated.extend(read.map(|read| (commands.len(), read)));
-                    let context = self.queued_context(row, &borrowed, has_script, reports_lookups);
+                    let context = self.queued_context(row, &borrowed, has_script);
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     Queued::Command { row, db: self.session.db, args }
                 }
@@ -156,7 +150,7 @@ impl<B: Backend> RequestContext<'_, B> {
             reply = self.restore_db_on_abort(reply, db);
         }
         let is_cached = self.session.tracking.as_ref().is_some_and(Tracking::is_cached);
-        let review = TransactionReview { estimated, is_cached, trace: None };
+        let review = TransactionReview { is_cached, trace: None };
         self.replies.push_detailed(reply, Review::Transaction(Box::new(review)), wanted);
         self.hold_until_tracked();
         (Route::Proxied, after)

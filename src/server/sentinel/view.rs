@@ -39,7 +39,7 @@ pub struct SentinelNode {
     pub id: NodeId,
     /// Its client port; `None` if other hosts cannot reach it.
     pub client: Option<SocketAddr>,
-    /// Its other ports; `None` if its release does not answer `SENTINEL`.
+    /// Its other ports; `None` if they are not known yet.
     pub ports: Option<OptionalPorts>,
 }
 

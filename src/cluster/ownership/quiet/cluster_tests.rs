@@ -45,7 +45,7 @@ struct Fleet {
 
 impl Fleet {
     /// Starts nodes that have their roles and copies, and lets them run some rounds.
-    async fn start(size: u128, level: u16) -> Self {
+    async fn start(size: u128) -> Self {
         let members: Vec<_> = (0..size).map(|node| (node, Phase::Active)).collect();
         let mut fleet = Self {
             nodes: Vec::new(),
@@ -55,9 +55,7 @@ impl Fleet {
         };
         let clock = clock();
         for me in (0..size).map(NodeId) {
-            let mut table = table_of(me, &members);
-            table.level.current = level;
-            let table = Arc::new(table);
+            let table = Arc::new(table_of(me, &members));
             let shared = node_by(Arc::clone(&clock), Arc::clone(&table));
             shared.publish(table);
             fleet.add(shared);
@@ -101,13 +99,13 @@ impl Fleet {
 #[tokio::test(start_paused = true)]
 async fn an_idle_node_makes_two_calls_a_second_at_any_size() {
     for size in [3, 12] {
-        assert_eq!(Fleet::start(size, 2).await.calls_per_second().await, 2, "{size} nodes");
+        assert_eq!(Fleet::start(size).await.calls_per_second().await, 2, "{size} nodes");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_copy_learns_the_new_primary_from_the_reports() {
-    let fleet = Fleet::start(3, 2).await;
+    let fleet = Fleet::start(3).await;
     let view = fleet.nodes[0].view();
     let [new, old] = [1, 2].map(NodeId);
     let mut slots = Slot::all().filter(|it| view.placement.replica_set(*it).eq([new, old]));
@@ -120,15 +118,9 @@ async fn a_node_without_a_copy_learns_the_new_primary_from_the_reports() {
     assert_eq!([moved, unmoved].map(|it| hints.get(it)), [Some((new, 0)), Some((new, 1))]);
 }
 
-/// Quiet rounds depend on alarms, which nodes do not send at cluster level 1.
-#[tokio::test(start_paused = true)]
-async fn all_rounds_are_full_at_level_one() {
-    assert_eq!(Fleet::start(5, 1).await.calls_per_second().await, 4);
-}
-
 #[tokio::test(start_paused = true)]
 async fn all_nodes_learn_of_changed_reports_and_figures_within_a_round() {
-    let fleet = Fleet::start(7, 2).await;
+    let fleet = Fleet::start(7).await;
     let (first, others) = fleet.nodes.split_first().unwrap();
     let mut figures = Figures::default();
     figures.set(FigureId::MINORITY, 1);
@@ -150,7 +142,7 @@ async fn all_nodes_learn_of_changed_reports_and_figures_within_a_round() {
 
 #[tokio::test(start_paused = true)]
 async fn a_fenced_node_of_a_quiet_cluster_claims_its_slots_again() {
-    let fleet = Fleet::start(5, 2).await;
+    let fleet = Fleet::start(5).await;
     let roles = fleet.nodes[0].primary_slots();
     fleet.nodes[0].roles.fence_off(FenceReason::Late);
     sleep(Duration::from_millis(100)).await;
@@ -163,7 +155,7 @@ async fn a_fenced_node_of_a_quiet_cluster_claims_its_slots_again() {
 /// silent member. Those nodes must learn of the problem by an alarm.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_notice_a_member_that_falls_silent() {
-    let fleet = Fleet::start(9, 2).await;
+    let fleet = Fleet::start(9).await;
     (1..9).for_each(|other| fleet.network.cut(NodeId(0), NodeId(other)));
     sleep(Duration::from_secs(2)).await;
     for other in &fleet.nodes[1..] {

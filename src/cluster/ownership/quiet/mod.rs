@@ -28,7 +28,6 @@ use crate::cluster::view::View;
 use crate::limits::REPORT_TIMEOUT;
 use crate::peer::wire::message::{Request, RoundNotice, SlotReport};
 use crate::runtime::tasks::lock;
-use crate::types::level::Feature;
 use crate::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
 
 use super::{Ownership, Reconciler};
@@ -130,8 +129,7 @@ impl Ownership {
     /// Checks those conditions for quiet rounds that the change counters in [`Revisions`] do not
     /// cover.
     fn has_no_problem(&self, view: &View) -> bool {
-        Feature::QuietRounds.is_at(view.table.level.current)
-            && self.clocks.agree()
+        self.clocks.agree()
             && self.links.unresponsive(view).is_empty()
             && !self.has_weak_exclusions()
             && self.replication.lagging(view).is_empty()

@@ -34,7 +34,6 @@ use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::resp::Encoder;
 use crate::store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
-use crate::types::level::Feature;
 use crate::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis, WriterTag,
@@ -281,9 +280,7 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Reports that expired fields of a hash were removed. No client counts as the writer.
     pub(in crate::cluster) fn note_fields_expired(&self, name: &[u8]) {
-        let is_known = Feature::ContinuousEvents.is_at(self.cluster_level());
-        let event = if is_known { Event::HExpired } else { Event::HDel };
-        self.primary.observers.events.note(event, self.place(name).stored());
+        self.primary.observers.events.note(Event::HExpired, self.place(name).stored());
     }
 
     /// Records a keyspace event, unless its write was skipped after a shortage.
@@ -360,8 +357,7 @@ impl<'a> SlotKeyspace<'a> {
         if entry.version().term < self.term.counter {
             let unchanged = Edit { at: 0, part: &[], expires_at: entry.expires_at() };
             let place = self.place(name);
-            let first =
-                watch::last_change(self.shard, &place, self.seen(name), self.cluster_level());
+            let first = watch::last_change(self.shard, &place, self.seen(name));
             self.edit(name, &unchanged, false).expect("a transaction's write is never refused");
             self.shard.begin_span(&place, self.seen(name), first);
         }
@@ -531,10 +527,6 @@ impl Keyspace for SlotKeyspace<'_> {
         self.primary.context.options.max_value()
     }
 
-    fn cluster_level(&self) -> u16 {
-        self.primary.context.view.load().table.level.current
-    }
-
     fn begins(&mut self, command: Id) {
         self.command = command;
     }
@@ -582,12 +574,11 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn begin_watch(&mut self, name: &[u8]) -> WatchedState {
         let place = self.place(name);
-        let level = self.cluster_level();
-        watch::begin(self.shard, &place, self.now, level)
+        watch::begin(self.shard, &place, self.now)
     }
 
     fn is_unchanged_since(&self, name: &[u8], watched: WatchedState) -> bool {
-        watch::is_unchanged(self.shard, &self.place(name), watched, self.now, self.cluster_level())
+        watch::is_unchanged(self.shard, &self.place(name), watched, self.now)
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {

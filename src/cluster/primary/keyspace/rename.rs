@@ -4,7 +4,6 @@ use crate::collections::HashRef;
 use crate::command::Keyspace;
 use crate::peer::wire::replication::ReplicationOp;
 use crate::store::EditOutcome;
-use crate::types::level::Feature;
 use crate::types::{BodyRef, Db, Kind, RenameRef, Version};
 
 use super::{SlotKeyspace, event};
@@ -17,8 +16,7 @@ impl SlotKeyspace<'_> {
         let length = entry.value_len();
         let is_timed = matches!(entry.body(), BodyRef::Collection(Kind::Hash, blocks)
             if HashRef::new(blocks, 0, self.now).is_timed());
-        let sends_whole = self.is_replicated
-            && !(self.can_send_delta(length, 0) && Feature::Renames.is_at(self.cluster_level()));
+        let sends_whole = self.is_replicated && !self.can_send_delta(length, 0);
         if sends_whole && self.reserve_transient(length).is_err() {
             return false;
         }

@@ -22,7 +22,6 @@ use crate::peer::wire::summary::{SummaryEntry, SummaryVersion};
 use crate::pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
 use crate::runtime::clock::{sleep_until, within};
 use crate::runtime::tasks::{self, BoxFuture, Stop, lock};
-use crate::types::level::Feature;
 use crate::types::{Instant, NodeId, Phase};
 
 use super::Publisher;
@@ -69,8 +68,8 @@ impl Summaries {
 impl Publisher {
     /// Returns the peers that may have a subscriber for a channel. Renews the leases that are due.
     pub(super) fn recipients(self: &Arc<Self>, view: &View, channel: &[u8]) -> Vec<NodeId> {
-        if !Feature::Summaries.is_at(view.table.level.current) || view.peers().next().is_none() {
-            return view.peers().collect();
+        if view.peers().next().is_none() {
+            return Vec::new();
         }
         let now = self.context.clock.now();
         let Routing { recipients, skipped, renewals } =

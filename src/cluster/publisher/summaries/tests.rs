@@ -45,21 +45,18 @@ struct Cluster {
     network: MemoryNetwork,
     clock: Arc<SimulatedClock>,
     tasks: TaskGroup,
-    level: u16,
     nodes: Vec<ClusterHandle>,
     requests: Arc<AtomicUsize>,
     mailbox: Arc<Mailbox>,
 }
 
 impl Cluster {
-    /// Starts three nodes. At cluster level 2, the publisher then holds a lease on the summaries of
-    /// both other nodes.
-    async fn publishing(level: u16) -> Self {
+    /// Starts three nodes. The publisher then holds a lease on the summaries of both other nodes.
+    async fn publishing() -> Self {
         let mut cluster = Self {
             network: MemoryNetwork::new(),
             clock: clock(),
             tasks: TaskGroup::new(),
-            level,
             nodes: Vec::new(),
             requests: Arc::default(),
             mailbox: Arc::new(Mailbox::new(1, usize::MAX)),
@@ -71,8 +68,7 @@ impl Cluster {
     }
 
     fn start(&self, node: NodeId, generation: Generation) -> ClusterHandle {
-        let mut table = table_of(node, &MEMBERS);
-        table.level.current = self.level;
+        let table = table_of(node, &MEMBERS);
         let shared = node_with(Arc::clone(&self.clock), Arc::new(table), |options| {
             options.generation = generation;
         });
@@ -124,7 +120,7 @@ impl Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn messages_go_only_to_nodes_with_subscribers() {
-    let cluster = Cluster::publishing(2).await;
+    let cluster = Cluster::publishing().await;
     assert_eq!(cluster.requests_for("news", 10).await, 0);
     assert!(cluster.subscribe(ChannelKind::Pattern, "ne*").await < RETRY_PAUSE);
     assert_eq!(cluster.publish("news").await, ":1\r\n");
@@ -147,14 +143,8 @@ async fn messages_go_only_to_nodes_with_subscribers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_message_goes_to_every_node_at_level_one() {
-    let cluster = Cluster::publishing(1).await;
-    assert_eq!(cluster.requests_for("news", 100).await, 200);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_subscription_outwaits_the_lease_of_a_publisher_that_is_cut_off() {
-    let cluster = Cluster::publishing(2).await;
+    let cluster = Cluster::publishing().await;
     cluster.network.cut(NodeId(0), NodeId(1));
     // The second subscriber finds the channel in the summary, but must wait too, because the
     // publisher has not confirmed that entry.
@@ -171,7 +161,7 @@ async fn a_subscription_outwaits_the_lease_of_a_publisher_that_is_cut_off() {
 
 #[tokio::test(start_paused = true)]
 async fn an_announcement_is_repeated_after_a_short_cut() {
-    let mut cluster = Cluster::publishing(2).await;
+    let mut cluster = Cluster::publishing().await;
     cluster.network.remove(NodeId(0));
     let publisher = cluster.nodes[PUBLISHER].clone();
     let rejoin = async {
@@ -187,7 +177,7 @@ async fn an_announcement_is_repeated_after_a_short_cut() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_node_outwaits_the_leases_that_it_has_forgotten() {
-    let mut cluster = Cluster::publishing(2).await;
+    let mut cluster = Cluster::publishing().await;
     cluster.network.remove(NodeId(1));
     cluster.nodes[SUBSCRIBER] = cluster.start(NodeId(1), Generation(2));
     cluster.subscribe(ChannelKind::Plain, "news").await;
@@ -204,7 +194,7 @@ fn take(mailbox: &Mailbox, bytes: usize) -> Vec<Bytes> {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_node_delays_publishers_once_and_gets_later_messages_in_order() {
-    let cluster = Cluster::publishing(2).await;
+    let cluster = Cluster::publishing().await;
     // This creates the links, which record whether a peer answers.
     let shared = &cluster.nodes[PUBLISHER].shared;
     shared.publish(Arc::clone(&shared.context.view().table));
@@ -227,10 +217,13 @@ async fn a_silent_node_delays_publishers_once_and_gets_later_messages_in_order()
 #[tokio::test(start_paused = true)]
 async fn large_messages_wait_for_a_subscriber_only_while_it_reads() {
     for node in [PUBLISHER, SUBSCRIBER] {
-        let cluster = Cluster::publishing(1).await;
+        let cluster = Cluster::publishing().await;
         let mailbox = Arc::new(Mailbox::new(2, 100_000));
         let channels = &cluster.nodes[node].shared.observers.channels;
         channels.listen(ChannelKind::Plain, &Bytes::from("news"), &mailbox);
+        if let Some(publishers) = cluster.nodes[node].await_publishers() {
+            publishers.await;
+        }
         let text = vec![b'x'; 10_000];
         let reading = async {
             for _ in 0..30 {

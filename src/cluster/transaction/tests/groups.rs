@@ -6,7 +6,7 @@ use super::*;
 
 /// Returns a cluster in which these nodes never seem to have stalled.
 pub(super) async fn ticking(nodes: &[usize]) -> Cluster {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     for node in nodes {
         let shared = Arc::clone(&cluster.nodes[*node].shared);
         // All nodes have the same seed, and must not draw the same ids for their calls.

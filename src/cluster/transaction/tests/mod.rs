@@ -109,18 +109,12 @@ const fn lost_if(is_lost: bool) -> Fate {
 
 impl Cluster {
     fn new() -> Self {
-        Self::at_level(2)
-    }
-
-    fn at_level(level: u16) -> Self {
         let network = MemoryNetwork::new();
         let clock = clock();
         let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));
         let members: Vec<_> = (0..NODES).map(|node| (node, Phase::Active)).collect();
         let start = |(to, (node, _)): (usize, &(u128, Phase))| {
-            let mut table = table_of(NodeId(*node), &members);
-            table.level.current = level;
-            let table = Arc::new(table);
+            let table = Arc::new(table_of(NodeId(*node), &members));
             let shared = node_with(Arc::clone(&clock), Arc::clone(&table), |options| {
                 options.acks_shortfall = AcksShortfall::Error;
             });
@@ -476,7 +470,6 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
             call.row,
             operation_of(&call, slot),
             &NO_CONTEXT,
-            || 2,
         )));
     }
     let last = format!("\0{{{}}}999", cluster.keys[1]);

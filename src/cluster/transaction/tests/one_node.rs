@@ -5,9 +5,7 @@ use crate::cluster::locks::snapshot_read::ledger_age;
 use super::*;
 
 fn one_node() -> Cluster {
-    let mut table = table_of(NodeId(0), &[(0, Phase::Active)]);
-    table.level.current = 4;
-    let table = Arc::new(table);
+    let table = Arc::new(table_of(NodeId(0), &[(0, Phase::Active)]));
     let shared = node_with(clock(), Arc::clone(&table), |_| {});
     shared.publish(table);
     let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));

@@ -27,7 +27,7 @@ impl Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn commands_fail_at_once_when_all_copies_have_been_away_for_a_timeout() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let shared = &cluster.nodes[0].shared;
     let timeout = shared.context.options.op_timeout;
     cluster.filter(|_, to, _| lost_if(to == HOME || to == REPLICA));
@@ -46,7 +46,7 @@ async fn commands_fail_at_once_when_all_copies_have_been_away_for_a_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_follows_no_hint_to_an_excluded_node() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let slot = cluster.slot(HOME);
     let [primary, replica] = [HOME, REPLICA].map(|node| NodeId(node as u128));
     cluster.exclude(HOME);

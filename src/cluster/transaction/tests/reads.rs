@@ -7,7 +7,7 @@ const READ: &str = "return redis.call('get', KEYS[1]) .. redis.call('get', KEYS[
 #[tokio::test(start_paused = true)]
 async fn a_read_with_one_slot_at_another_node_waits_for_one_answer() {
     for node in [HOME, PARTICIPANT] {
-        let cluster = Cluster::at_level(3);
+        let cluster = Cluster::new();
         cluster.increment().await;
         let mut rounds = 0;
         cluster.filter(move |from, _, request| {
@@ -22,7 +22,7 @@ async fn a_read_with_one_slot_at_another_node_waits_for_one_answer() {
 /// The read locks its own slot, and loses that lock before the other slot grants its lock.
 #[tokio::test(start_paused = true)]
 async fn a_read_that_loses_its_first_lock_runs_again() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     cluster.increment().await;
     let primary = Arc::clone(&cluster.nodes[HOME].shared);
     let slot = cluster.slot(HOME);

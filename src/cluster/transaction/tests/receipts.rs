@@ -9,9 +9,9 @@ use super::*;
 
 const REPLICA: usize = HOME + TO_REPLICA;
 
-/// Returns a cluster that keeps receipts, and whose replicas follow their primaries.
+/// Returns a cluster whose replicas follow their primaries.
 async fn settled() -> Cluster {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     cluster.run(0, &["del", "A", "B"]).await;
     tokio::time::sleep(MOMENT).await;
     cluster

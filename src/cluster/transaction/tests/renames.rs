@@ -25,7 +25,7 @@ async fn commit_without_finish(cluster: &Cluster, command: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn the_next_primary_finishes_a_rename() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let new = commit_without_finish(&cluster, "'rename', KEYS[2], KEYS[3]").await;
     cluster.fail_over(PARTICIPANT);
     assert!(cluster.has_values(["1", ""]).await);
@@ -34,7 +34,7 @@ async fn the_next_primary_finishes_a_rename() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rename_leaves_a_later_value_of_its_source() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let new = commit_without_finish(&cluster, "'rename', KEYS[2], KEYS[3]").await;
     let source = Key::new(Db::default(), cluster.keys[1].as_bytes());
     let later = Version { term: 2, clock: 1, origin: 1 };
@@ -48,7 +48,7 @@ async fn a_rename_leaves_a_later_value_of_its_source() {
 async fn a_flush_waits_for_a_value_that_is_leaving_its_database() {
     let moves = "'move', KEYS[2], 1) redis.call('select', 1) redis.call('move', KEYS[2], 2";
     for (db, expected) in [(Some(0), LENGTH), (Some(1), LENGTH), (Some(2), ZERO), (None, ZERO)] {
-        let cluster = Cluster::at_level(4);
+        let cluster = Cluster::new();
         commit_without_finish(&cluster, moves).await;
         assert!(ledger_len(&cluster, PARTICIPANT) < 500);
         assert_eq!(flush(&cluster, db).await, expected == ZERO, "{db:?}");
@@ -67,7 +67,7 @@ async fn flush(cluster: &Cluster, db: Option<u8>) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_misses_the_finish_keeps_a_moved_value_through_two_flushes() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let fill =
         format!("{NAMES} for db = 3, 4 do call('select', db) call('setrange', b, 9000, 1) end");
     cluster.run(0, &["eval", &fill, "1", "B"]).await;
@@ -112,7 +112,7 @@ async fn a_replica_that_misses_the_finish_keeps_the_value_when_its_source_is_rep
     );
     for script in scripts {
         for later in [&["set", "B", "later"][..], &["del", "B"]] {
-            let cluster = Cluster::at_level(4);
+            let cluster = Cluster::new();
             cluster.run(0, &["rpush", "B", &item]).await;
             finish_without_replica(&cluster, script).await;
             assert!(!cluster.run(PARTICIPANT, later).await.starts_with(b"-"));
@@ -129,7 +129,7 @@ async fn a_replica_that_misses_the_finish_keeps_the_value_when_its_source_is_rep
 
 #[tokio::test(start_paused = true)]
 async fn a_repair_that_is_interrupted_leaves_the_old_key_of_a_renamed_value() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let item = "x".repeat(30_000);
     for _ in 0..10 {
         cluster.run(PARTICIPANT, &["rpush", "B", &item]).await;

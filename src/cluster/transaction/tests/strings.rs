@@ -4,8 +4,8 @@ use super::*;
 
 /// Runs a script whose `KEYS[2]` is 512 KiB of `x`. Returns the reply, and the block numbers of
 /// each fetch.
-async fn fetches_of(level: u16, script: &str) -> (Bytes, Vec<Vec<u32>>) {
-    let cluster = Cluster::at_level(level);
+async fn fetches_of(script: &str) -> (Bytes, Vec<Vec<u32>>) {
+    let cluster = Cluster::new();
     let stored = cluster.run(PARTICIPANT, &["set", "B", &"x".repeat(512 << 10)]).await;
     assert_eq!(stored, "+OK\r\n");
     let fetches = Arc::new(Mutex::new(Vec::new()));
@@ -25,11 +25,10 @@ async fn fetches_of(level: u16, script: &str) -> (Bytes, Vec<Vec<u32>>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bits_need_only_their_chunks_from_level_three() {
+async fn bits_need_only_their_chunks() {
     let script =
         "return redis.call('setbit', KEYS[2], 1, 0) + redis.call('getbit', KEYS[2], 81921)";
-    assert_eq!(fetches_of(2, script).await, (":2\r\n".into(), vec![vec![0]]));
-    assert_eq!(fetches_of(3, script).await, (":2\r\n".into(), vec![vec![1, 11]]));
+    assert_eq!(fetches_of(script).await, (":2\r\n".into(), vec![vec![1, 11]]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,7 +37,7 @@ async fn the_description_of_a_string_needs_no_fetch() {
                       redis.call(name, KEYS[2])
                   end
                   redis.call('expire', KEYS[2], 99) return redis.call('strlen', KEYS[2])";
-    assert_eq!(fetches_of(3, script).await, (":524288\r\n".into(), vec![]));
+    assert_eq!(fetches_of(script).await, (":524288\r\n".into(), vec![]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,7 +48,7 @@ async fn a_chain_of_reads_ends_with_the_whole_string() {
                  if redis.call('getbit', KEYS[2], i * {step} * 8192 + 1) == 0 then return 0 end
              end return 1"
         );
-        let (reply, fetches) = fetches_of(3, &script).await;
+        let (reply, fetches) = fetches_of(&script).await;
         assert_eq!(reply, ":1\r\n");
         assert_eq!(fetches.concat(), expected);
     }
@@ -57,7 +56,7 @@ async fn a_chain_of_reads_ends_with_the_whole_string() {
 
 #[tokio::test(start_paused = true)]
 async fn edits_during_a_sync_send_a_string_once_to_a_copy_that_lacks_it() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     cluster.run(PARTICIPANT, &["set", "B", &"x".repeat(100_000)]).await;
     let slot = cluster.slot(PARTICIPANT);
     let [primary, replica] = [0, TO_REPLICA].map(|it| &cluster.nodes[PARTICIPANT + it].shared);

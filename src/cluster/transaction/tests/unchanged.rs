@@ -22,7 +22,7 @@ async fn a_write_that_changes_nothing_needs_no_intent() {
         ("xadd B 1 f v", "xtrim B maxlen 9,xdel B 2"),
         ("pfadd B a", "pfadd B a"),
     ] {
-        let cluster = Cluster::at_level(3);
+        let cluster = Cluster::new();
         cluster.run(0, &setup.split(' ').collect::<Vec<_>>()).await;
         for command in commands.split(',') {
             let has_intent = Arc::new(Mutex::new(false));
@@ -40,22 +40,20 @@ async fn a_write_that_changes_nothing_needs_no_intent() {
 
 #[tokio::test(start_paused = true)]
 async fn deleting_a_missing_key_overrules_a_value_that_only_the_replica_has() {
-    for level in [2, 3] {
-        let cluster = Cluster::at_level(level);
-        cluster.run(0, &["set", "B", "old"]).await;
-        let slot = cluster.slot(PARTICIPANT);
-        let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
-        let store = &cluster.nodes[PARTICIPANT].shared.context.store;
-        store.lock(slot).remove(slot, key.stored(), Version::MAX);
-        assert_eq!(increment_with(&cluster, "del B").await, ":1\r\n");
-        cluster.fail_over(PARTICIPANT);
-        assert!(cluster.has_values(["1", ""]).await);
-    }
+    let cluster = Cluster::new();
+    cluster.run(0, &["set", "B", "old"]).await;
+    let slot = cluster.slot(PARTICIPANT);
+    let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
+    let store = &cluster.nodes[PARTICIPANT].shared.context.store;
+    store.lock(slot).remove(slot, key.stored(), Version::MAX);
+    assert_eq!(increment_with(&cluster, "del B").await, ":1\r\n");
+    cluster.fail_over(PARTICIPANT);
+    assert!(cluster.has_values(["1", ""]).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_live_key_is_deleted_only_by_the_commit() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     cluster.run(0, &["set", "B", "7"]).await;
     cluster.filter(|_, _, request| lost_if(is_commit(request)));
     crate::runtime::clock::within(MOMENT, increment_with(&cluster, "del B")).await;
@@ -64,7 +62,7 @@ async fn a_live_key_is_deleted_only_by_the_commit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watched_key_keeps_its_version_until_the_commit() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     let node = &cluster.nodes[0];
     let db = Db::default();
     let [counter, missing] = cluster.keys.clone().map(Bytes::from);

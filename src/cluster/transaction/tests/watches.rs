@@ -77,7 +77,7 @@ impl Cluster {
 #[tokio::test(start_paused = true)]
 async fn a_key_that_was_created_and_has_vanished_has_changed() {
     for commands in ["set B 1", "set B 1,del B", "rpush B a,lpop B"] {
-        let cluster = Cluster::at_level(3);
+        let cluster = Cluster::new();
         let earlier = cluster.watch_key().await;
         cluster.run_all(commands).await;
         cluster.vanish(&cluster.keys[1]);
@@ -93,7 +93,7 @@ async fn a_key_that_was_created_and_has_vanished_has_changed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_was_synced_after_the_watch_assumes_a_change() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     let watched = cluster.watch_key().await;
     let slot = cluster.slot(PARTICIPANT);
     cluster.fail_over(PARTICIPANT);
@@ -105,27 +105,25 @@ async fn a_copy_that_was_synced_after_the_watch_assumes_a_change() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_writes_stay_silent_among_many_removals() {
-    for level in [2, 3] {
-        for (setup, silent) in [
-            ("get B", "del B,del B"),
-            ("xadd B 1 f v,xgroup create B g 0", "xreadgroup group g c streams B >,xack B g 1"),
-        ] {
-            let cluster = Cluster::at_level(level);
-            cluster.run_all(setup).await;
-            let watched = cluster.watch_key().await;
-            cluster.run_all(silent).await;
-            for name in (0..5_000).map(|number| cluster.neighbour(number)) {
-                cluster.run(PARTICIPANT, &["del", &name]).await;
-                cluster.vanish(&name);
-            }
-            assert_eq!(cluster.commits(&watched).await, COMMITTED, "level {level}: {silent}");
+    for (setup, silent) in [
+        ("get B", "del B,del B"),
+        ("xadd B 1 f v,xgroup create B g 0", "xreadgroup group g c streams B >,xack B g 1"),
+    ] {
+        let cluster = Cluster::new();
+        cluster.run_all(setup).await;
+        let watched = cluster.watch_key().await;
+        cluster.run_all(silent).await;
+        for name in (0..5_000).map(|number| cluster.neighbour(number)) {
+            cluster.run(PARTICIPANT, &["del", &name]).await;
+            cluster.vanish(&name);
         }
+        assert_eq!(cluster.commits(&watched).await, COMMITTED, "{silent}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_aborted_attempt_after_a_failover_is_no_change() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     cluster.run_all("rpush B a").await;
     let watched = cluster.watch_key().await;
     cluster.fail_over(PARTICIPANT);
@@ -153,7 +151,7 @@ async fn a_silent_write_of_the_same_group_is_no_change() {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_that_a_repair_has_brought_is_a_change() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     let watched = cluster.watch_key().await;
     let slot = cluster.slot(PARTICIPANT);
     let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
@@ -169,7 +167,7 @@ async fn a_value_that_a_repair_has_brought_is_a_change() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_does_not_follow_a_wrong_clock() {
-    let cluster = Cluster::at_level(3);
+    let cluster = Cluster::new();
     let slot = cluster.slot(PARTICIPANT);
     let context = &cluster.nodes[PARTICIPANT].shared.context;
     let future = crate::hlc::reading_at(context.wall().saturating_add(3_600_000));

@@ -1,7 +1,7 @@
-//! The format of `DUMP` payloads at cluster level 1.
+//! Reads the `DUMP` payloads that were written at cluster level 1.
 //!
-//! It holds the items of a value, not its blocks, because the block layout depends on the cluster's
-//! hash seed. Sizes are in bytes:
+//! A payload holds the items of a value, not its blocks, because the block layout depends on the
+//! cluster's hash seed. Sizes are in bytes:
 //!
 //! ```text
 //! version (1) │ type (1) │ items, each after its length (4) │ hash of all preceding bytes (8)
@@ -9,44 +9,14 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::collections::{
-    HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef,
-};
-use crate::command::keyspace::Value;
+use crate::collections::{HashMut, ListMut, SetMut, SortedMut};
 use crate::command::memory_keyspace::OwnedEntry;
-use crate::types::{BlocksMut, BlocksRef, Kind, OwnBlocks, WallMillis, put_block};
+use crate::types::{BlocksMut, BlocksRef, Kind, OwnBlocks, WallMillis};
 
 /// The version of the format.
 const VERSION: u8 = 1;
 /// The flag in the type byte that marks a hash in which an expiry time follows each field's value.
 const TIMED: u8 = 0x80;
-
-/// Appends the items of a collection to `out`, each prefixed with its length.
-fn items(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis, out: &mut Vec<u8>) {
-    match kind {
-        Kind::Hash => {
-            let hash = HashRef::new(blocks, seed, now);
-            for (field, value) in hash.iter() {
-                put_block(out, field);
-                put_block(out, value);
-                if hash.is_timed()
-                    && let Some(ends_at) = hash.ends_at(field)
-                {
-                    put_block(out, &ends_at.map_or(0, |at| at.0).to_le_bytes());
-                }
-            }
-        }
-        Kind::Set => SetRef::new(blocks, seed).iter().for_each(|member| put_block(out, member)),
-        // A stream is stored as a list of encoded elements.
-        Kind::List | Kind::Stream => {
-            ListRef::new(blocks).from(0).for_each(|element| put_block(out, element));
-        }
-        Kind::Sorted => SortedRef::new(blocks, seed).from(0).for_each(|(member, score)| {
-            put_block(out, member);
-            put_block(out, &score.to_le_bytes());
-        }),
-    }
-}
 
 /// Rebuilds a collection from its dumped items. Returns `None` if they are malformed or empty.
 fn value_of(
@@ -72,6 +42,7 @@ fn value_of(
             Kind::Set => {
                 SetMut::new(&mut blocks, seed).add(item);
             }
+            // A stream is stored as a list of encoded elements.
             Kind::List | Kind::Stream => ListMut::new(&mut blocks).push_back(item),
             Kind::Sorted => {
                 let score = f64::from_le_bytes(items.next()?.try_into().ok()?);
@@ -85,25 +56,8 @@ fn value_of(
     (!crate::collections::is_empty(blocks.view())).then_some(blocks)
 }
 
-pub(super) fn encode(value: Value<'_>, seed: u64, now: WallMillis) -> Vec<u8> {
-    let mut out = vec![VERSION];
-    match value {
-        Value::String(value) => {
-            out.push(0);
-            put_block(&mut out, value);
-        }
-        Value::Collection(kind, blocks) => {
-            let is_timed = kind == Kind::Hash && HashRef::new(blocks, seed, now).is_timed();
-            out.push(kind.number() | if is_timed { TIMED } else { 0 });
-            items(kind, blocks, seed, now, &mut out);
-        }
-    }
-    out.extend_from_slice(&xxh3_64(&out).to_le_bytes());
-    out
-}
-
-/// Decodes the output of [`encode`]. Returns `None` if the version, hash or type is wrong, or a
-/// collection's items are incomplete or absent. Scores and stream elements are not validated.
+/// Decodes a payload. Returns `None` if the version, hash or type is wrong, or a collection's items
+/// are incomplete or absent. Stream elements are not validated.
 pub(super) fn decode(dump: &[u8], seed: u64, now: WallMillis) -> Option<OwnedEntry> {
     let (body, sum) = dump.split_last_chunk()?;
     let [VERSION, kind, items @ ..] = body else { return None };

@@ -1,9 +1,7 @@
 //! `DUMP` and `RESTORE`.
 //!
-//! A payload has the format of Redis, which `encode` writes and `decode` reads. At cluster level 1,
-//! `DUMP` writes Chickadee's own format instead (submodule `level_one`): nodes of the first release
-//! read only that format, and they fetch values from their peers with `DUMP`. `RESTORE` reads both
-//! formats at every level.
+//! A payload has the format of Redis, which `encode` writes and `decode` reads. `RESTORE` also
+//! reads Chickadee's own format (submodule `level_one`), which backups from cluster level 1 have.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -20,7 +18,6 @@ use crate::command::key::transfer::store;
 use crate::command::memory_keyspace::OwnedEntry;
 use crate::command::number::parse_integer;
 use crate::command::table::Id;
-use crate::types::level::Feature;
 use crate::types::{Kind, WallMillis};
 
 const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name already exists.");
@@ -51,17 +48,13 @@ pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let seed = call.keyspace.seed();
     let now = call.keyspace.now();
-    let level = call.keyspace.cluster_level();
     // A backup dumps every key. If that counted as an access, it would change what is evicted.
     let Some(value) = call.keyspace.peek(key).map(|entry| entry.value) else {
         call.reply.null();
         return Ok(());
     };
-    let payload = if Feature::RedisDumps.is_at(level) {
-        encode::encode(value, seed, now, call.reply.room()).ok_or(CommandError::ReplyTooLong)?
-    } else {
-        level_one::encode(value, seed, now)
-    };
+    let payload =
+        encode::encode(value, seed, now, call.reply.room()).ok_or(CommandError::ReplyTooLong)?;
     call.reply.bulk(payload);
     Ok(())
 }
@@ -129,8 +122,7 @@ pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
         None => decode::decode(payload, seed, now, call.keyspace.max_value_size())?,
     };
     if owned.kind == Some(Kind::Hash) {
-        let may_index = Feature::ExpiryIndex.is_at(call.keyspace.cluster_level());
-        let mut hash = HashMut::new(&mut owned.blocks, seed, now).indexing(may_index);
+        let mut hash = HashMut::new(&mut owned.blocks, seed, now).indexing();
         if hash.view().is_timed() {
             hash.create_index();
         }

@@ -1,12 +1,13 @@
 //! Tests of `DUMP` and `RESTORE`: format versions, size limits, and payloads that no real server
 //! would write. `tests/nodes/export.rs` tests ordinary payloads against real servers.
 
+use crate::collections::ListRef;
 use crate::command::{MemoryKeyspace, OwnedEntries, execute, table};
 use crate::rdb::format::{TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
 use crate::rdb::seal_payload;
 use crate::rdb::write::{Dialect, put_length, put_scored, put_string};
 use crate::resp::{Encoder, Proto, Reply};
-use crate::types::{Db, WallMillis};
+use crate::types::{BlocksMut as _, Db, WallMillis, put_block};
 
 use super::*;
 
@@ -97,35 +98,50 @@ fn a_hash_needs_the_newer_format_only_while_a_field_expires() {
     assert_eq!(version_after("hpersist k fields 1 a"), 10);
 }
 
+fn level_one_payload(kind: u8, items: &[&[u8]]) -> Vec<u8> {
+    let mut body = vec![1, kind];
+    for item in items {
+        put_block(&mut body, item);
+    }
+    let sum = xxhash_rust::xxh3::xxh3_64(&body);
+    body.extend_from_slice(&sum.to_le_bytes());
+    body
+}
+
 #[test]
 fn a_payload_of_level_one_converts_to_the_same_value() {
-    for lines in [
-        &["set k value"][..],
-        &["rpush k a 1 c"],
-        &["hset k a 1 b 2", "hexpire k 100 fields 1 a"],
-        &["xadd k 1-1 a 1", "xgroup create k g 0", "xreadgroup group g ada streams k >"],
-    ] {
+    let written_by = |lines: &[&str]| {
         let mut entries = OwnedEntries::new();
         for line in lines {
             run(&mut entries, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
-        let old = level_one::encode(entries.values().next().unwrap().view().value, 3, NOW);
+        entries
+    };
+    let stream = ["xadd k 1-1 a 1", "xgroup create k g 0", "xreadgroup group g ada streams k >"];
+    let stored = written_by(&stream);
+    let records: Vec<_> =
+        ListRef::new(stored.values().next().unwrap().blocks.view()).from(0).collect();
+    let timed_hash = Kind::Hash.number() | 0x80;
+    let expiry = (NOW.0 + 100_000).to_le_bytes();
+    for (lines, old) in [
+        (&["set k value"][..], level_one_payload(0, &[b"value"])),
+        (&["rpush k a 1 c"], level_one_payload(Kind::List.number(), &[b"a", b"1", b"c"])),
+        (
+            &["hset k a 1 b 2", "hexpire k 100 fields 1 a"],
+            level_one_payload(timed_hash, &[b"a", b"1", &expiry, b"b", b"2", &[0; 8]]),
+        ),
+        (&stream, level_one_payload(Kind::Stream.number(), &records)),
+    ] {
         let new = convert_level_one(&old).unwrap();
         assert_eq!(convert_level_one(&new), None);
-        assert_eq!(run(&mut entries, &[b"dump", b"k"]), Reply::Bulk(new), "{lines:?}");
+        assert_eq!(run(&mut written_by(lines), &[b"dump", b"k"]), Reply::Bulk(new), "{lines:?}");
     }
 }
 
 #[test]
 fn a_payload_of_level_one_with_a_nan_score_is_refused() {
-    let with_score = |score: f64| {
-        let mut body = vec![1, Kind::Sorted.number()];
-        crate::types::put_block(&mut body, b"a");
-        crate::types::put_block(&mut body, &score.to_le_bytes());
-        let sum = xxhash_rust::xxh3::xxh3_64(&body);
-        body.extend_from_slice(&sum.to_le_bytes());
-        body
-    };
+    let with_score =
+        |score: f64| level_one_payload(Kind::Sorted.number(), &[b"a", &score.to_le_bytes()]);
     assert!(convert_level_one(&with_score(f64::INFINITY)).is_some());
     assert!(refusal(&with_score(f64::NAN)).starts_with("ERR "));
 }

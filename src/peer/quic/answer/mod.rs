@@ -27,12 +27,11 @@ use crate::runtime::clock::within;
 use crate::runtime::tasks::{self, BoxFuture};
 use crate::runtime::wake::when_woken;
 use crate::types::Instant;
-use crate::types::level::Feature;
 
 use super::Context;
 use super::driver::{Connection, RecvStream, SendStream};
 use super::endpoint::close;
-use super::freshness::{Freshness, Timeliness};
+use super::freshness::Freshness;
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::roll_call::RollCall;
 use super::stream::{self, ReadError};
@@ -85,8 +84,6 @@ pub(super) async fn serve_stream(
 /// The server side of one lane.
 pub(super) struct LaneServer {
     timer: Arc<PeerTimer>,
-    /// Whether the caller answers roll calls and understands shipments.
-    has_roll_calls: bool,
     context: Arc<Context>,
     connection: Connection,
     from: Caller,
@@ -122,7 +119,6 @@ impl LaneServer {
         connection: &Connection,
         from: Caller,
         serve: Arc<dyn Serve>,
-        protocol: u16,
     ) -> Self {
         Self {
             context: Arc::clone(context),
@@ -133,7 +129,6 @@ impl LaneServer {
                 write_turn: Semaphore::new(1).into(),
             }
             .into(),
-            has_roll_calls: Feature::LivenessChecks.is_at(protocol),
             connection: connection.clone(),
             from,
             serve,
@@ -147,10 +142,7 @@ impl LaneServer {
         let Self { connection, from, .. } = &self;
         let _noticed_by_the_first_write = send.set_priority(URGENT);
         let mut reader = Reader {
-            session: self
-                .has_roll_calls
-                .then(|| Arc::clone(&self.serve).open_session(*from))
-                .flatten(),
+            session: Arc::clone(&self.serve).open_session(*from),
             shipments: Shipments::new(connection.rtt(), Arc::clone(&self.outbox).into()),
             roll: None,
             frames: BytesMut::new(),
@@ -184,7 +176,7 @@ impl LaneServer {
         let clock = &*self.context.clock;
         let mut roll = RollCall::ask(&self.connection, clock).await.ok_or(ReadError::CutOff)?;
         let now = clock.now();
-        let is_recent = self.freshness.check(now, roll.stamp, SIGN_HOLDS / 2) == Timeliness::InTime;
+        let is_recent = self.freshness.is_in_time(now, roll.stamp, SIGN_HOLDS / 2);
         if is_recent || self.context.vitals.has_kept_waiting(self.from.node, roll.valid_until, now)
         {
             roll.extend(now);
@@ -306,31 +298,23 @@ impl LaneServer {
 
             let payload = buffer.get(HEADER_LEN..header.frame_len());
             if let (Some(payload), FrameKind::Request) = (payload, header.kind) {
-                let mut timeliness = self.freshness.check(now, header.sent, header.budget);
-                if timeliness != Timeliness::InTime && self.has_roll_calls {
-                    let roll = reader.roll.as_ref();
-                    timeliness = match roll.and_then(|roll| roll.is_awaited(&header, now)) {
-                        Some(true) => Timeliness::InTime,
-                        Some(false) => Timeliness::Late,
-                        None => return Ok(BufferRemainder::LateRequest),
+                let is_awaited = if self.freshness.is_in_time(now, header.sent, header.budget) {
+                    Some(true)
+                } else {
+                    reader.roll.as_ref().and_then(|roll| roll.is_awaited(&header, now))
+                };
+                let Some(is_awaited) = is_awaited else { return Ok(BufferRemainder::LateRequest) };
+                if is_awaited {
+                    let budget = header.budget.saturating_sub(now.saturating_since(received));
+                    let answer = match &mut reader.session {
+                        Some(session) => session.serve(header.id, payload, budget),
+                        None => Some(self.serve.serve(self.from, payload, budget)),
                     };
-                }
-                let budget = header.budget.saturating_sub(now.saturating_since(received));
-                match timeliness {
-                    Timeliness::InTime => {
-                        let answer = match &mut reader.session {
-                            Some(session) => session.serve(header.id, payload, budget),
-                            None => Some(self.serve.serve(self.from, payload, budget)),
-                        };
-                        if let Some(answer) = answer {
-                            self.answer(header.id, answer, reader);
-                        }
+                    if let Some(answer) = answer {
+                        self.answer(header.id, answer, reader);
                     }
-                    Timeliness::Late => self.context.metrics.stale.increment(1),
-                    Timeliness::Stale => {
-                        self.context.metrics.stale.increment(1);
-                        return Err(ReadError::Stale);
-                    }
+                } else {
+                    self.context.metrics.stale.increment(1);
                 }
             } else {
                 self.end_shipment(&header, reader);

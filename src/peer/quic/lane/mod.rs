@@ -492,10 +492,7 @@ impl Lane {
             while out.len() < LANE_FLUSH_MAX
                 && let Some(mut call) = state.pop()
             {
-                if call.deadline <= now
-                    && self.context.checks_liveness()
-                    && call.deadline > self.context.expired_up_to(now, false)
-                {
+                if call.deadline <= now && call.deadline > self.context.expired_up_to(now, false) {
                     // The call was queued behind other work, and the peer is not silent.
                     call.deadline = now + SIGN_HOLDS;
                 }

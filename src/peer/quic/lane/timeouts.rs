@@ -24,11 +24,7 @@ impl Lane {
         let mut check = None;
         loop {
             let now = self.context.clock.now();
-            let wake = if self.context.checks_liveness() {
-                self.check_peer(&mut check, now)
-            } else {
-                self.expire(now)
-            };
+            let wake = self.check_peer(&mut check, now);
             let wake = wake.map_or(now + SWEEP_NEVER, |next| next.max(now + SWEEP_MIN));
             tokio::select! {
                 biased;
@@ -64,16 +60,11 @@ impl Lane {
         let mut late = Vec::new();
         let mut state = self.lock();
         let unsent_calls = state.take_expired(limit, self.context.clock.now());
-        // Without liveness checks, waiting for capacity is no evidence against the peer.
-        let is_busy = !self.context.checks_liveness()
-            && state.connection.is_some()
-            && unsent_calls.iter().any(|it| state.waiting.is_full_for(it, state.in_flight.len()));
-        let error = if is_busy { CallError::Busy } else { unsent() };
         let next = state.in_flight.expire(limit, &mut late);
         let next = state.waiting.calls().map(|call| call.deadline).chain(next).min();
         state.armed = next;
         drop(state);
-        self.expired(unsent_calls.into_iter().map(|call| call.waiter), &error);
+        self.expired(unsent_calls.into_iter().map(|call| call.waiter), &unsent());
         self.expired(late, &CallError::TimedOut);
         next
     }
@@ -86,12 +77,10 @@ impl Lane {
                 Err(error) => return error.into(),
             };
             let now = self.context.clock.now();
-            // Below level 3 a call ends at its deadline, so no late one may run.
-            let waits = self.context.checks_liveness();
             let answer = {
                 let mut state = self.lock();
                 state.promised_until = now + SIGN_HOLDS;
-                encode_answer(stamp(now), state.in_flight.ids().filter(|_| waits))
+                encode_answer(stamp(now), state.in_flight.ids())
             };
             if send.set_priority(URGENT).is_ok() {
                 let _peer_may_not_need_it = send.write(answer.into()).await;

@@ -1,15 +1,15 @@
-//! Tests of level 3: calls to a peer whose thread is blocked, and calls through a relay.
+//! Tests of calls to a peer whose thread is blocked, and of calls through a relay.
 
 use super::*;
 
 const RELAY: NodeId = NodeId(3);
 const BUDGET: Duration = Duration::from_millis(250);
 
-struct LevelThree(Arc<Addresses>);
+struct WithRelay(Arc<Addresses>);
 
-impl Directory for LevelThree {
+impl Directory for WithRelay {
     fn level(&self) -> u16 {
-        3
+        self.0.level()
     }
 
     fn locate(&self, node: NodeId) -> Option<SocketAddr> {
@@ -21,8 +21,8 @@ impl Directory for LevelThree {
     }
 }
 
-fn at_level_three(node: NodeId, addresses: &Arc<Addresses>) -> TransportOptions {
-    let directory = Arc::new(LevelThree(Arc::clone(addresses)));
+fn options_with_relay(node: NodeId, addresses: &Arc<Addresses>) -> TransportOptions {
+    let directory = Arc::new(WithRelay(Arc::clone(addresses)));
     TransportOptions { directory, ..options(node, 1, addresses) }
 }
 
@@ -69,9 +69,9 @@ impl BlockedPeer {
             release: released.into(),
         });
         let (thread, address) =
-            run_on_thread(at_level_three(PEER, &addresses), Arc::clone(&server) as _);
+            run_on_thread(options_with_relay(PEER, &addresses), Arc::clone(&server) as _);
         addresses.set(PEER, address);
-        let caller = Transport::bind(at_level_three(CALLER, &addresses)).unwrap();
+        let caller = Transport::bind(options_with_relay(CALLER, &addresses)).unwrap();
         let peer = Self { caller, server, release, _thread: thread };
         drop(peer.call("wait", LONG_BUDGET));
         until(|| !peer.seen().is_empty()).await;
@@ -122,7 +122,7 @@ async fn a_call_that_timed_out_at_a_silent_peer_never_runs() {
 async fn a_broken_link_is_relayed_until_it_works_again() {
     let known = Arc::default();
     let start =
-        |node| run_on_thread(at_level_three(node, &known), Arc::new(ScriptedServer::default()));
+        |node| run_on_thread(options_with_relay(node, &known), Arc::new(ScriptedServer::default()));
     let (_peer, peer_address) = start(PEER);
     let (_relay, relay_address) = start(RELAY);
     known.set(PEER, peer_address);
@@ -130,7 +130,7 @@ async fn a_broken_link_is_relayed_until_it_works_again() {
     let addresses = Arc::new(Addresses::default());
     addresses.set(RELAY, relay_address);
     addresses.set(PEER, black_hole.local_addr().unwrap());
-    let caller = Transport::bind(at_level_three(CALLER, &addresses)).unwrap();
+    let caller = Transport::bind(options_with_relay(CALLER, &addresses)).unwrap();
     let peers = caller.peers(0).unwrap();
     let call = |request: Bytes| peers.call(PEER, request, LONG_BUDGET);
 
