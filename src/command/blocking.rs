@@ -14,9 +14,9 @@ use crate::command::error::CommandError;
 use crate::command::sorted_set::score::parse_score;
 use crate::command::stream::id::parse_id;
 use crate::command::stream::read::{OptionArgs, ReadOptions, entries_after};
-use crate::command::table::Id;
 use crate::command::table::parse::{keys, streams};
 use crate::command::table::spec::{CommandSpec, Flags, Group};
+use crate::command::table::{Id, Property};
 use crate::types::{BlocksRef, Kind};
 
 /// A *wait marker* says what a client that is blocked on a stream waits for. A marker that starts
@@ -42,12 +42,8 @@ pub(crate) fn popped_keys<'s, 'a>(
     row: &CommandSpec,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
-    let count = match row.id {
-        Id::LPop | Id::RPop | Id::LMove | Id::RPopLPush | Id::ZPopMin | Id::ZPopMax => 1,
-        Id::LMPop | Id::ZMPop => usize::MAX,
-        _ => 0,
-    };
-    keys(row, args).take(count)
+    let sources = if row.id.has(Property::MovesItem) { 1 } else { usize::MAX };
+    keys(row, args).take(if row.id.has(Property::Pops) { sources } else { 0 })
 }
 
 /// Returns the wait marker for a stream key: either the id after which entries are awaited, or the
@@ -114,7 +110,13 @@ pub(crate) fn timeout(row: &CommandSpec, args: Args<'_>) -> Result<Option<Durati
 /// Returns whether the command can be tried on one key at a time. `BLMOVE` and `BRPOPLPUSH` cannot,
 /// because they move an element between two keys.
 pub(crate) fn may_split(row: &CommandSpec) -> bool {
-    !matches!(row.id, Id::BLMove | Id::BRPopLPush)
+    !row.id.has(Property::MovesItem)
+}
+
+/// Returns whether a blocked client keeps waiting if a key gets a value of another type. A group
+/// consumer must learn that its stream is gone, and a list move that its destination is no list.
+pub(crate) fn waits_despite_wrong_type(row: &CommandSpec) -> bool {
+    may_split(row) && row.id != Id::XReadGroup
 }
 
 /// Returns an equivalent command in which each option of a valid stream read occurs at most once.
@@ -158,7 +160,8 @@ fn for_key<'a>(row: &CommandSpec, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]
     }
 }
 
-fn has_timeout_first(row: &CommandSpec) -> bool {
+/// Returns whether the timeout and the number of keys precede the keys, and options follow them.
+pub(crate) fn has_timeout_first(row: &CommandSpec) -> bool {
     matches!(row.id, Id::BLMPop | Id::BZMPop)
 }
 

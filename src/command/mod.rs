@@ -11,7 +11,8 @@
 //!
 //! # Adding a command
 //!
-//! These steps are for a command on keys. `STRLEN` is a short example to follow.
+//! These steps are for a command on keys. `STRLEN` and `APPEND` are short examples to follow. No
+//! step changes the product code of `cluster`.
 //!
 //! 1. Write a `fn(&mut Call) -> CommandResult` in the module of its family, such as `string` or
 //!    `list`. Take the arguments with `Call::all` or `Call::first`, access the data through
@@ -22,19 +23,25 @@
 //!    `COMMAND` and the manual all read that row. Mark a write `REPEATABLE` only if running it
 //!    twice has the same result and reply. Replication needs no code: it sends the resulting
 //!    changes, not the command.
-//! 3. Give the row the next number after the highest one in `table/mod.rs`, and add it to the test
-//!    `the_numbers_of_commands_that_travel_stay`. The number determines the cluster level that the
-//!    command needs: each level has a range of 1000 numbers. Do not add a command to a level once
-//!    `tests/releases/fixtures` has a release that supports that level: that release would not know
-//!    the command. `table/lookup.rs` has upper limits for a command's number, the number of rows,
-//!    and the length of a name.
-//! 4. If the command writes, choose its keyspace notification in
-//!    `cluster/primary/keyspace/event.rs`. A new event is declared in `types/event.rs`.
-//! 5. Test it in `tests.rs`, and against Redis in `tests/nodes/oracle`. There, `users.rs` compares
-//!    the key flags of commands with Redis 7.0. If a later 7.x release introduced the command, add
-//!    it to that file's `excused` list.
-//! 6. Regenerate the manual page with `UPDATE=1 cargo test --test checks commands_page`. If the
-//!    command differs from Redis, first add a note to `tests/checks/commands_page.rs`.
+//! 3. Give the row the first free number of the level that no release supports yet: level 5 begins
+//!    at 4000. The command is refused until the cluster has reached that level. Add it, in table
+//!    order, to the test `the_numbers_of_commands_that_travel_stay`.
+//! 4. If the command writes, name its keyspace event in the row, or the table does not compile.
+//!    Choose an existing [`Event`](crate::types::Event): a new variant would break the library's
+//!    interface. Then read `Property` in `table/behavior.rs`, and list those that apply.
+//! 5. Most commands skip this step. If options decide which keys the command uses, or whether it
+//!    writes, add that to `table/parse.rs`. A command that blocks needs `blocking.rs`. One that
+//!    pads a value needs `work.rs` and `parse::offset`, and one that extends a string in place
+//!    needs `CommandSpec::lengthens`. A `COUNTED` write names its destination in `lookups.rs`.
+//! 6. Test it in `tests.rs`. Add an example to `cost_tests/table.rs` of `cluster`, or list the
+//!    command there as `LINEAR`.
+//! 7. If Redis has the command, compare the two in `tests/nodes/oracle`. A write of Redis 7.0 also
+//!    goes into `notifications.rs`, and a command of Redis 8 or Valkey into `newer.rs`. One that
+//!    Redis 7.0 lacks needs a later version in its row. If that is a 7.x, add the command to
+//!    `excused` in `users.rs`.
+//! 8. Regenerate the manual page with `UPDATE=1 cargo test --test checks commands_page`. If the
+//!    command differs from Redis, first add a note to `tests/checks/commands_page.rs`. Add a line
+//!    to `CHANGELOG.md`.
 //!
 //! A command about the connection or the node has a row without a function, with `Connection` or
 //! `Node` as its route. Its implementation goes in `server/commands`.
@@ -47,6 +54,7 @@
 //! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
 //! - `function`: the description of a function that a library registers (`FUNCTION LOAD`).
+//! - `work`: the estimated work of a command.
 //! - `rights`: ACL permissions.
 //! - `owned`: a command that owns its arguments.
 //! - `lookups`: the hits and misses of reads.
@@ -78,6 +86,7 @@ mod stream;
 mod string;
 pub mod table;
 pub mod transaction;
+pub(crate) mod work;
 
 pub use call::Call;
 pub use error::CommandError;
@@ -88,8 +97,8 @@ pub use keyspace::{EntryStats, EntryView, Keyspace, Value};
 pub use memory_keyspace::{MemoryKeyspace, OwnedEntries, OwnedEntry};
 pub(crate) use owned::OwnedCommand;
 pub use pubsub::ChannelCommand;
-pub(crate) use table::Id;
 pub use table::spec::{CommandSpec, Flags, Merge, Runs};
+pub(crate) use table::{Id, Property};
 pub use transaction::WatchedState;
 // The paths that earlier releases used for modules that have moved.
 pub use {pubsub as channel, table::spec as row};

@@ -9,6 +9,32 @@
 //! | `facts` | compares the settings with those of the cluster |
 //! | [`describe`] | generates the example file and the manual pages |
 //! | [`keys`], [`log_filter`] | names of settings for other modules; the parser of `log.level` |
+//! | `tunables` | the settings that `CONFIG SET` overrides |
+//!
+//! # Adding a setting
+//!
+//! `client.tcp_keepalive` is a short example to follow.
+//!
+//! 1. Add a field to the struct of its section in this file. A struct that is `Copy` must stay so:
+//!    put a field that is not `Copy` into [`Config`] itself.
+//! 2. Give the field a placeholder in `blank` or `blank_client` in `load/mod.rs`. A field of
+//!    [`ClientConfig`] also needs a value in `tests/support/memory_backend.rs`.
+//! 3. Add a row to `settings.rs`, among those of its section. It has either a `default`, spelled as
+//!    `config show` prints it, or a `fallback`. The environment variable, the flag, the example
+//!    file and the man page follow from the row. A rule between settings goes into `relations.rs`.
+//! 4. Use the field. `server` reads section `client` from `live().config`. The other parts get
+//!    their options from `node`, most of them in `bootstrap.rs`. Code that needs the setting's name
+//!    takes it from a constant in `keys.rs`.
+//! 5. If a reload should apply it, give the row `Change::Reload`, and pass the value on in
+//!    `apply_settings` of `node`. That function already passes section `client` to `server`.
+//! 6. If Redis has the same parameter, report it to `CONFIG GET` in `commands/config.rs` of
+//!    `server`. `CONFIG SET` also needs `tunables.rs`, and `overrides.rs` of `node`.
+//! 7. Run `UPDATE=1 cargo test --lib config::describe`. It rewrites the manual's `settings.md`, and
+//!    `deploy/helm/files/settings.txt`, without which the chart refuses the setting.
+//! 8. Test the setting's effect, and add a line to `CHANGELOG.md`.
+//!
+//! A setting that all nodes share (`Change::Forming`) is also a field of [`ClusterFacts`]. Nodes
+//! send and store those, so a new one needs new encodings, behind a cluster level.
 
 pub mod describe;
 mod facts;

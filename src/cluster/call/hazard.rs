@@ -1,31 +1,15 @@
-//! Tells which commands can be slow, and identifies a command for the quarantine.
+//! Makes slow commands yield, and identifies a command for the quarantine.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::command::{CommandSpec, Flags, Id};
+use crate::command::work::may_be_slow;
+use crate::command::{CommandSpec, Id, Property};
 use crate::limits::INLINE_SOURCE_MAX;
 use crate::peer::quarantine::thread::{self, CommandGuard};
 use crate::peer::wire::message::SlotOperation;
 
 /// The bytes at each end of an argument that count for a fingerprint.
 const HASHED_BYTES: usize = 128;
-
-/// Returns whether the work of a command can grow with the stored values, and not only with its
-/// arguments.
-#[inline]
-pub(in crate::cluster) fn may_be_slow(row: &CommandSpec) -> bool {
-    match row.id {
-        Id::Set | Id::SetEx | Id::PSetEx | Id::MSet | Id::MSetNx | Id::MSetEx | Id::Del => false,
-        Id::Digest | Id::Move | Id::RenameNx => true,
-        _ => !row.flags.has(Flags::FAST),
-    }
-}
-
-/// Returns whether a command is so frequent and simple that it is neither hashed nor timed.
-#[inline]
-pub(in crate::cluster) const fn is_plain(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::Get | Id::Set)
-}
 
 /// Returns whether a command has to wait until this thread has yielded. A pipeline of slow commands
 /// would otherwise get its node stuck, although none of them hangs.
@@ -69,7 +53,7 @@ pub(in crate::cluster) fn enter_operation(
     row: &CommandSpec,
     run: &SlotOperation<'_>,
 ) -> Option<CommandGuard> {
-    if is_plain(row) {
+    if row.id.has(Property::Plain) {
         thread::enter(|| (u64::from(row.id.wire()) << 32) | (u64::from(run.slot.get()) << 16))
     } else {
         enter(row, &run.args)

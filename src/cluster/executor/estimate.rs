@@ -6,18 +6,14 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::call::args_len;
-use crate::cluster::call::hazard::may_be_slow;
 use crate::command::Id;
-use crate::command::number::parse_integer;
 use crate::command::table::parse;
-use crate::command::table::spec::Group;
-use crate::command::transaction::{Step, steps};
+use crate::command::transaction::steps;
+use crate::command::work::{may_be_slow, padding_of, work_of};
 use crate::types::Db;
 
 /// The most work in place, in bytes of visited items. The slowest commands take seconds for it.
 const IN_PLACE_WORK_MAX: usize = 32 * 1024 * 1024;
-/// How much faster bytes are copied than items are visited.
-const COPY_SPEEDUP: usize = 64;
 
 /// Returns whether an `EXEC` may take much longer than its slowest command. `stored` returns the
 /// size of a key's value.
@@ -32,7 +28,7 @@ pub(super) fn may_be_long(args: &[&[u8]], stored: impl Fn(Db, &[u8]) -> usize) -
     let mut largest = 0;
     for step in commands() {
         let keys = || parse::keys(step.row, step.args);
-        let mut bytes = growth_of(step);
+        let mut bytes = args_len(step.args).saturating_add(padding_of(step.row, step.args));
         all_bytes = all_bytes.saturating_add(bytes);
         for name in keys() {
             bytes = bytes.saturating_add(*sizes.entry((step.db, name)).or_insert_with(|| {
@@ -45,7 +41,7 @@ pub(super) fn may_be_long(args: &[&[u8]], stored: impl Fn(Db, &[u8]) -> usize) -
             // Any of its keys may receive the items of the others.
             sizes.extend(keys().map(|name| ((step.db, name), bytes.min(all_bytes))));
         }
-        let work = work_of(step, bytes);
+        let work = work_of(step.row, step.args, bytes);
         total = total.saturating_add(work);
         largest = largest.max(work);
         if total - largest > IN_PLACE_WORK_MAX || total == usize::MAX {
@@ -53,35 +49,6 @@ pub(super) fn may_be_long(args: &[&[u8]], stored: impl Fn(Db, &[u8]) -> usize) -
         }
     }
     false
-}
-
-/// Returns the magnitude of the number that follows the key.
-fn number_of(args: &[&[u8]]) -> usize {
-    let number = args.get(2).and_then(|text| parse_integer(text).ok()).unwrap_or(0);
-    usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
-}
-
-/// Returns the bytes that a command may add to its values.
-fn growth_of(Step { row, args, .. }: Step<'_, '_>) -> usize {
-    let padding = match row.id {
-        Id::SetRange => number_of(args),
-        Id::SetBit => number_of(args) / 8,
-        _ => 0,
-    };
-    args_len(args).saturating_add(padding)
-}
-
-/// Returns the work of a command whose values have `bytes` bytes.
-fn work_of(Step { row, args, .. }: Step<'_, '_>, bytes: usize) -> usize {
-    match (row.id, row.group) {
-        _ if !may_be_slow(row) => 0,
-        (Id::SetBit | Id::SetRange | Id::LMove | Id::RPopLPush, _) => 0,
-        (Id::Lcs, _) => bytes.saturating_mul(bytes) / COPY_SPEEDUP,
-        (Id::SRandMember | Id::HRandField | Id::ZRandMember, _) => bytes.max(number_of(args)),
-        (Id::Rename | Id::RenameNx | Id::Copy | Id::Move, _)
-        | (_, Group::String | Group::Bitmap) => bytes / COPY_SPEEDUP,
-        _ => bytes,
-    }
 }
 
 #[cfg(test)]

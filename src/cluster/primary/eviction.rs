@@ -14,7 +14,7 @@ use crate::cluster::link::group::Group;
 use crate::cluster::observers::Observers;
 use crate::command::table::parse;
 use crate::command::transaction::{self, Step};
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Id, Property};
 use crate::peer::wire::message::SlotOperation;
 use crate::peer::wire::replication::{Item, ReplicationOp};
 use crate::store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard, Store};
@@ -106,8 +106,7 @@ pub(in crate::cluster) fn needs_memory(row: &CommandSpec, run: &SlotOperation<'_
 /// cannot be evicted. Unless its bytes count as free, a value of half the budget could never be
 /// overwritten.
 fn replaced_len(shard: &Shard, row: &CommandSpec, run: &SlotOperation<'_>) -> usize {
-    let replaces = matches!(row.id, Id::Set | Id::SetEx | Id::PSetEx | Id::GetSet);
-    let name = run.args.get(1).filter(|_| replaces);
+    let name = run.args.get(1).filter(|_| row.id.has(Property::ReplacesValue));
     let stored = name.and_then(|name| shard.look(&shard.place(run.slot, run.db, name)));
     stored.map_or(0, EntryRef::charged)
 }

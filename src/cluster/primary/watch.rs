@@ -4,27 +4,10 @@
 //! have had a value after that time.
 
 use crate::cluster::observers::field_expiry::is_visible;
-use crate::command::{Id, WatchedState};
+use crate::command::WatchedState;
 use crate::hlc::DRAG_MAX_MILLIS;
 use crate::store::{EntryRef, KeyPlace, Shard};
 use crate::types::{Kind, Version, WallMillis};
-
-/// Returns whether a command's edits of an existing collection do not count for `WATCH`.
-pub(in crate::cluster) const fn is_silent(command: Id) -> bool {
-    matches!(
-        command,
-        Id::XSetId
-            | Id::XReadGroup
-            | Id::XAck
-            | Id::XClaim
-            | Id::XAutoClaim
-            | Id::XGroupCreate
-            | Id::XGroupSetId
-            | Id::XGroupDestroy
-            | Id::XGroupCreateConsumer
-            | Id::XGroupDelConsumer
-    )
-}
 
 /// Returns the state of a key that has this entry.
 pub(in crate::cluster) fn state_of(entry: Option<EntryRef<'_>>, now: WallMillis) -> WatchedState {

@@ -8,7 +8,7 @@ use crate::cluster::call::args_len;
 use crate::cluster::call::program::Program;
 use crate::command::table::parse::reads_other_keys;
 use crate::command::transaction::{Step, steps};
-use crate::command::{Flags, Id, OwnedCommand};
+use crate::command::{Flags, OwnedCommand, Property};
 use crate::peer::wire::operation::OperationReply;
 use crate::types::{Slot, WallMillis};
 
@@ -65,8 +65,9 @@ pub(in crate::cluster) fn fits_group(whole: Step<'_, '_>) -> bool {
     whole.args.len() <= MEMBER_ARGS_MAX
         && args_len(whole.args) <= MEMBER_BYTES_MAX
         && !whole.row.flags.has(Flags::BLOCKING)
-        && !steps(whole.row, whole.db, whole.args)
-            .any(|step| step.row.id == Id::Lcs || reads_other_keys(step.row, step.args))
+        && !steps(whole.row, whole.db, whole.args).any(|step| {
+            step.row.id.has(Property::Quadratic) || reads_other_keys(step.row, step.args)
+        })
 }
 
 /// Returns the work of a program's commands that read several stored values whole, if it has any.

@@ -4,7 +4,7 @@
 //! job and record it elsewhere. Redis also accepts a removal that finds nothing. Here, that would
 //! let producers use up the memory that the workers need.
 
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Property};
 use crate::peer::wire::transaction::Change;
 
 /// Whether the current command may use the store's overdraft.
@@ -19,8 +19,8 @@ pub(super) enum Overdraft {
 impl Overdraft {
     /// Notes a command that is about to run.
     pub(super) fn note_command(&mut self, row: &CommandSpec) {
-        let moves = matches!(row.id, Id::LMove | Id::RPopLPush);
-        if *self == Self::Undecided && row.needs_memory() && !moves {
+        let pops = row.id.has(Property::Pops);
+        if *self == Self::Undecided && row.needs_memory() && !pops {
             *self = Self::Denied;
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::command::pubsub::is_message;
 use crate::command::table::parse;
 use crate::command::transaction::{Step, steps};
-use crate::command::{CommandSpec, Flags, Id, Runs, WatchedState};
+use crate::command::{CommandSpec, Flags, Id, Property, Runs, WatchedState};
 use crate::peer::wire::operation::OperationContext;
 use crate::peer::wire::transaction::LockMode;
 use crate::resp::{Encoder, errors};
@@ -32,7 +32,7 @@ pub(in crate::cluster) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, Loc
         if step.row.is_write() && !is_read_only(step.row) {
             mode = LockMode::Exclusive;
         }
-        let replaces = matches!(step.row.id, Id::Del | Id::Unlink)
+        let replaces = step.row.id.has(Property::RemovesKeys)
             || step.row.is_write() && parse::is_repeatable(step.row, step.args);
         for name in parse::keys(step.row, step.args) {
             *keys.entry(Key::new(step.db, name)).or_insert(false) |= !replaces;
@@ -45,7 +45,8 @@ pub(in crate::cluster) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, Loc
 /// assumed of all such commands, except scripts and those that block, or that move or pop elements.
 fn is_walk(&Step { row, args, .. }: &Step<'_, '_>) -> bool {
     let moves_elements = row.flags.has(Flags::BLOCKING)
-        || matches!(row.id, Id::LMove | Id::RPopLPush | Id::SMove | Id::LMPop | Id::ZMPop);
+        || row.id.has(Property::MovesItem)
+        || row.id.has(Property::Pops);
     row.runs == Runs::Slot
         && !moves_elements
         && (parse::keys(row, args).nth(1).is_some() || parse::reads_other_keys(row, args))

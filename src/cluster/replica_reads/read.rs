@@ -11,10 +11,9 @@ use crate::cluster::call::operation::{Operation, ReplyTo};
 use crate::cluster::locks::snapshot_read::ledger_age;
 use crate::cluster::primary::keyspace::SlotKeyspace;
 use crate::cluster::roles::route::Target;
-use crate::cluster::usage::hooks::is_introspection;
 use crate::cluster::view::View;
 use crate::command::table::parse::{keys, only_key};
-use crate::command::{CommandSpec, Flags, Id, Runs};
+use crate::command::{CommandSpec, Flags, Property, Runs};
 use crate::config::ReadPolicy;
 use crate::peer::wire::reads::{ReadSample, ReportedRead};
 use crate::runtime::tasks::lock;
@@ -44,8 +43,8 @@ impl ReplicaReader {
             && row.flags.has(Flags::READONLY)
             && !row.is_write()
             && !row.flags.has(Flags::BLOCKING)
-            && !is_introspection(row)
-            && row.id != Id::SortRo
+            && !row.id.has(Property::Introspection)
+            && !row.id.has(Property::PrimaryOnly)
     }
 
     fn has_leases(&self, view: &View) -> bool {

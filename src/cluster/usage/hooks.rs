@@ -7,7 +7,7 @@ use crate::cluster::call::args_len;
 use crate::cluster::call::operation::Operation;
 use crate::cluster::observers::field_expiry::is_visible;
 use crate::command::table::parse;
-use crate::command::{CommandSpec, Flags, Id, transaction};
+use crate::command::{CommandSpec, Flags, Property, transaction};
 use crate::limits::READ_AHEAD_MAX;
 use crate::peer::wire::reads::{ReadSample, ReportedRead};
 use crate::store::{Access, EntryRef, KeyPlace, RemovedEntry, Shard};
@@ -33,16 +33,6 @@ struct KeyAccess<'a> {
     /// Its share of the bytes of the request and the reply. If `None`, the size of the stored value
     /// is used.
     bytes: Option<usize>,
-}
-
-/// Returns whether a command is one of the few that examine a key's metadata and are excluded from
-/// sampling. Tools send such commands for every key, so their samples would displace those of real
-/// traffic.
-pub(in crate::cluster) const fn is_introspection(row: &CommandSpec) -> bool {
-    matches!(
-        row.id,
-        Id::ObjectFreq | Id::ObjectEncoding | Id::ObjectRefCount | Id::MemoryUsage | Id::Watch
-    )
 }
 
 fn saturating_u32(number: usize) -> u32 {
@@ -88,16 +78,17 @@ impl Usage {
         let weight = self.recorder.operation_sampler().offer(draw, now);
         let mut bytes = weight.map_or(0, |_| args_len(&run.args) + reply_len);
         let observe = |row: &CommandSpec, db, name: &[u8], weight, bytes| {
-            let is_read = row.flags.has(Flags::READONLY) || row.id == Id::GetEx;
+            let is_read = row.flags.has(Flags::READONLY) || row.id.has(Property::SampledAsRead);
             let access = KeyAccess { slot: run.slot, db, name, is_read, now, weight, bytes };
             self.observe_access(shard, access);
         };
-        if let Some(name) = parse::only_key(row, &run.args).filter(|_| !is_introspection(row)) {
+        let is_sampled = |row: &CommandSpec| !row.id.has(Property::Introspection);
+        if let Some(name) = parse::only_key(row, &run.args).filter(|_| is_sampled(row)) {
             return observe(row, run.db, name, weight, Some(bytes));
         }
         let keys = || {
             let steps = transaction::steps(row, run.db, &run.args);
-            let steps = steps.filter(|step| !is_introspection(step.row));
+            let steps = steps.filter(|step| is_sampled(step.row));
             steps.flat_map(|step| parse::keys(step.row, step.args).map(move |name| (step, name)))
         };
         let mut stride = 1;

@@ -126,13 +126,6 @@ impl TrimOptions {
     }
 }
 
-/// Returns whether a request of `XTRIM` or `XADD` has `KEEPREF`, `DELREF` or `ACKED`. These options
-/// decide what happens to entries that consumer groups still refer to.
-pub(in crate::command) fn names_references(command: Id, args: Args<'_>) -> bool {
-    let options = TrimOptions::parse(command, args.get(2..).unwrap_or_default());
-    options.is_ok_and(|(options, _)| options.references.is_some())
-}
-
 impl Trim {
     /// Removes the entries, and returns their number.
     pub(super) fn apply(self, stream: &mut StreamMut<'_>) -> usize {

@@ -1,10 +1,10 @@
 //! Lookup of commands by name and by number.
 
 use crate::command::table::spec::{CommandSpec, Runs};
-use crate::command::table::{Id, ROWS, TABLE};
+use crate::command::table::{Id, NUMBERS, ROWS, TABLE};
 use crate::types::Event;
 
-/// The number of buckets in [`INDEX`]. Four times as many buckets as rows keep probe runs short.
+/// The number of buckets in [`INDEX`]. Most of them stay empty, which keeps probe runs short.
 const BUCKETS: usize = 1024;
 
 /// The number of bytes of a name that fit into its [`suffix`].
@@ -37,7 +37,7 @@ static SUFFIXES: [u64; COUNT] = {
 };
 
 /// Row index + 1 by hash of the name, with linear probing. 0 marks an empty bucket.
-static INDEX: [u8; BUCKETS] = {
+static INDEX: [u16; BUCKETS] = {
     let mut index = [0; BUCKETS];
     let mut row = 0;
     while row < TABLE.len() {
@@ -45,15 +45,15 @@ static INDEX: [u8; BUCKETS] = {
         while index[bucket] != 0 {
             bucket = (bucket + 1) % BUCKETS;
         }
-        #[expect(clippy::cast_possible_truncation, reason = "asserted below: fewer than 256 rows")]
-        let number = row as u8 + 1;
+        #[expect(clippy::cast_possible_truncation, reason = "asserted below: fewer than 512 rows")]
+        let number = row as u16 + 1;
         index[bucket] = number;
         row += 1;
     }
     index
 };
 
-const _: () = assert!(TABLE.len() < BUCKETS / 4 && TABLE.len() < 255);
+const _: () = assert!(TABLE.len() < BUCKETS / 2);
 
 /// The length of the longest command name. Longer names are rejected without a lookup.
 const NAME_MAX: usize = 20;
@@ -88,17 +88,14 @@ const VALKEY_SENTINEL_NAMES: [(&[u8], Id); 3] = [
 /// The number of commands, not counting subcommands.
 pub(crate) const COUNT: usize = TABLE.len();
 
-/// An exclusive upper bound on the command numbers in the table.
-const NUMBERS: usize = 2000;
-
 /// Row index + 1 by command number, or 0 if unused. A subcommand maps to the row of its parent
 /// command.
-static ROW_BY_NUMBER: [u8; NUMBERS] = {
+static ROW_BY_NUMBER: [u16; NUMBERS] = {
     let mut rows = [0; NUMBERS];
     let mut row = 0;
     while row < TABLE.len() {
-        #[expect(clippy::cast_possible_truncation, reason = "asserted above: fewer than 256 rows")]
-        let index = row as u8 + 1;
+        #[expect(clippy::cast_possible_truncation, reason = "asserted above: fewer than 512 rows")]
+        let index = row as u16 + 1;
         rows[TABLE[row].id as usize] = index;
         let mut sub = 0;
         while sub < TABLE[row].subcommands.len() {
@@ -121,26 +118,9 @@ pub(crate) fn by_wire(wire: u16) -> Option<&'static CommandSpec> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
-/// The commands that have a second number, each with that number. `peer::wire::legacy` uses them.
-pub(crate) const ALIASES: [(Id, Id); 8] = [
-    (Id::Eval, Id::EvalLimited),
-    (Id::EvalSha, Id::EvalShaLimited),
-    (Id::EvalRo, Id::EvalRoLimited),
-    (Id::EvalShaRo, Id::EvalShaRoLimited),
-    (Id::FCall, Id::FCallLimited),
-    (Id::FCallRo, Id::FCallRoLimited),
-    (Id::MGet, Id::MGetAged),
-    (Id::Exists, Id::ExistsAged),
-];
-
 /// Returns the spec of the command or subcommand with this number.
 pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
-    let index =
-        ROW_BY_NUMBER.get(usize::from(number)).and_then(|index| usize::from(*index).checked_sub(1));
-    let Some(index) = index else {
-        let (command, _) = ALIASES.iter().find(|(_, alias)| alias.wire() == number)?;
-        return by_number(command.wire());
-    };
+    let index = usize::from(*ROW_BY_NUMBER.get(usize::from(number))?).checked_sub(1)?;
     let row = ROWS.get(index)?;
     let is_it = |row: &&CommandSpec| row.id.wire() == number;
     Some(row).filter(is_it).or_else(|| row.subcommands.iter().find(is_it))
@@ -152,10 +132,10 @@ impl Id {
         by_number(self.wire()).expect("BUG: a command without a row")
     }
 
-    /// Returns the keyspace notification for a key that the command writes. Most events are named
-    /// after their command; the fallback is `set`.
+    /// Returns the keyspace event that has the command's name, or else `set`. The event that the
+    /// command sends is in its row, and may differ.
     pub fn event(self) -> Event {
-        Event::named(self.row().name).unwrap_or(Event::Set)
+        by_number(self.wire()).and_then(|row| Event::named(row.name)).unwrap_or(Event::Set)
     }
 }
 

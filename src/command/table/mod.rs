@@ -4,10 +4,10 @@
 //! that release, and tests compare them with it. Client libraries that route by `COMMAND` therefore
 //! behave as they do with Redis. As an exception, `ZRANK` and `ZREVRANK` have the arity of 7.2.
 //!
-//! A command's number travels between nodes, so it never changes. A new command takes an unused
-//! number in the range of the cluster level that introduces it. The range of level 2 begins at
-//! 1000. A command that involves no other node (route `Connection` or `Node`) runs at every level,
-//! whatever its number. The internal commands at the end of [`Id`] have numbers too.
+//! A command's number travels between nodes, so it never changes. Each cluster level has a range
+//! of 1000 numbers, and a new command takes one of the level that introduces it. The range of level
+//! 5 begins at 4000. A command that involves no other node (route `Connection` or `Node`) runs at
+//! every level, whatever its number.
 //!
 //! # The columns of a row
 //!
@@ -27,9 +27,24 @@
 //!
 //! Optional tips for clients follow in `[…]`, and subcommands in `{…}`.
 //!
-//! `spec` defines the types of a row, `lookup` finds a row by name or number, and `parse` finds the
-//! keys of a request.
+//! # Events and properties
+//!
+//! After its flags, a write on keys names the [`Event`] of the values that it writes. Whatever the
+//! row says, a change of a key's expiry alone sends `expire` or `persist`.
+//!
+//! | example | meaning |
+//! |---|---|
+//! | `=> LPush` | a written value sends `lpush`, and a removed key `del` |
+//! | `=> MoveTo / MoveFrom` | a removed key sends the second event |
+//! | `=> none` | a written value sends no event |
+//! | `=> delegated` | before each write, the function passes another command to `Keyspace::begins` |
+//!
+//! Any row may then list variants of `Property`, as in `=> SPop [EmptiesByRemoval, Random]`.
+//!
+//! `spec` and `behavior` define the types of a row, `lookup` finds a row by name or number, and
+//! `parse` finds the keys of a request.
 
+mod behavior;
 pub(super) mod lookup;
 pub mod parse;
 pub mod spec;
@@ -39,13 +54,16 @@ use crate::command::key::{self, dump, object, sort, transfer};
 use crate::command::sorted_set::{self, combine, geo, geo_search, range};
 use crate::command::stream::{self, delete, group, info, read, trim};
 use crate::command::string::{self, bit_field, bits, conditional, hyperloglog, lcs};
+use crate::command::table::behavior::Behavior;
 use crate::command::table::spec::{
     CommandSpec, Flags, Group, Keys, Merge, Runs, flags_of, level_of,
 };
 use crate::command::{list, set, transaction};
+use crate::types::Event;
 
+pub(crate) use crate::command::table::behavior::Property;
 pub(crate) use crate::command::table::lookup::{
-    ALIASES, COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index,
+    COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index,
 };
 
 const RO: &[&str] = &["RO"];
@@ -130,16 +148,29 @@ macro_rules! keys {
     };
 }
 
+macro_rules! event {
+    (none) => {
+        None
+    };
+    (delegated) => {
+        None
+    };
+    ($event:ident) => {
+        Some(Event::$event)
+    };
+}
+
 macro_rules! commands {
     ($(
         $wire:literal $id:ident $name:literal $arity:literal, $runs:ident $(($function:path))?,
-        $keys:ident $($access:ident $(then $others:ident)?)?, $($flag:ident)|+,
+        $keys:ident $($access:ident $(then $others:ident)?)?, $($flag:ident)|+
+        $(=> $event:ident $(/ $removal:ident)?)? $([$($property:ident),+])?,
         $group:ident $since:literal $summary:literal $([$($tip:literal),+])?
         $({$(
             $sub_wire:literal $sub_id:ident $sub_name:literal $sub_arity:literal,
             $sub_runs:ident $(($sub_function:path))? $($sub_keys:ident $sub_access:ident)?,
-            $($sub_flag:ident)|+, $sub_since:literal $sub_summary:literal
-            $([$($sub_tip:literal),+])?;
+            $($sub_flag:ident)|+ $(=> $sub_event:ident)? $([$($sub_property:ident),+])?,
+            $sub_since:literal $sub_summary:literal $([$($sub_tip:literal),+])?;
         )+})?;
     )+) => {
         /// Every command and subcommand. The numbers are part of the protocol between nodes.
@@ -149,7 +180,7 @@ macro_rules! commands {
         #[repr(u16)]
         pub enum Id {
             $($id = $wire, $($($sub_id = $sub_wire,)+)?)+
-            // Second numbers of other commands: see `ALIASES`.
+            // Reserved numbers. They have no row, and are refused.
             EvalLimited = 1000,
             EvalShaLimited = 1001,
             EvalRoLimited = 1002,
@@ -197,27 +228,55 @@ macro_rules! commands {
                 )+)?],
             },
         )+];
+
+        /// An exclusive upper bound on the numbers of commands.
+        const NUMBERS: usize = highest(&[$($wire, $($($sub_wire,)+)?)+]) + 1;
+
+        /// The events and properties of each command, by its number.
+        static BEHAVIORS: [Behavior; NUMBERS] = {
+            let mut all = [Behavior::USUAL; NUMBERS];
+            $(
+                all[$wire] = Behavior::USUAL
+                    $(.on_write(event!($event)) $(.on_removal(Event::$removal))?)?
+                    $($(.with(Property::$property))+)?;
+                $($(
+                    all[$sub_wire] = Behavior::USUAL
+                        $(.on_write(event!($sub_event)))?
+                        $($(.with(Property::$sub_property))+)?;
+                )+)?
+            )+
+            all
+        };
     };
 }
 
 commands! {
-    1 Get "get" 2, Slot(string::get), one RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE,
+    1 Get "get" 2, Slot(string::get), one RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE
+        [Plain],
         String "1.0.0" "Reads a string; null if the key is missing";
-    2 Set "set" -3, Slot(string::set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
+    2 Set "set" -3, Slot(string::set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
+        => Set [Plain, NeverSlow, ReplacesValue, CarriedOver, ReportsExpiry],
         String "1.0.0" "Writes a string, optionally under a condition or with an expiry";
-    3 SetEx "setex" 4, Slot(string::set_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
+    3 SetEx "setex" 4, Slot(string::set_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
+        => Set [NeverSlow, ReplacesValue, CarriedOver, ReportsExpiry],
         String "2.0.0" "Writes a string that lives for the given seconds";
-    4 PSetEx "psetex" 4, Slot(string::pset_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
+    4 PSetEx "psetex" 4, Slot(string::pset_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
+        => Set [NeverSlow, ReplacesValue, CarriedOver, ReportsExpiry],
         String "2.6.0" "Writes a string that lives for the given milliseconds";
-    5 SetNx "setnx" 3, Slot(string::set_nx), one OW_INSERT, WRITE | DENYOOM | FAST | STRING,
+    5 SetNx "setnx" 3, Slot(string::set_nx), one OW_INSERT, WRITE | DENYOOM | FAST | STRING
+        => Set [ReportsExpiry],
         String "1.0.0" "Writes a string unless the key is taken; 1 if it wrote";
-    6 GetSet "getset" 3, Slot(string::get_set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING | COUNTED,
+    6 GetSet "getset" 3, Slot(string::get_set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING | COUNTED
+        => Set [ReplacesValue, CarriedOver],
         String "1.0.0" "Swaps a string for a new one, and replies with what it replaced";
-    7 GetDel "getdel" 2, Slot(string::get_del), one RW_ACCESS_DELETE, WRITE | FAST | STRING | COUNTED,
+    7 GetDel "getdel" 2, Slot(string::get_del), one RW_ACCESS_DELETE, WRITE | FAST | STRING | COUNTED
+        => Del [CarriedOver],
         String "6.2.0" "Takes a string: replies with it, and leaves no key behind";
-    8 GetEx "getex" -2, Slot(string::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | STRING | COUNTED,
+    8 GetEx "getex" -2, Slot(string::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | STRING | COUNTED
+        => Expire [SampledAsRead],
         String "6.2.0" "Reads a string, and can change or clear its expiry in the same step";
-    9 Append "append" 3, Slot(string::append), one RW_INSERT, WRITE | DENYOOM | FAST | STRING,
+    9 Append "append" 3, Slot(string::append), one RW_INSERT, WRITE | DENYOOM | FAST | STRING
+        => Append,
         String "2.0.0" "Extends a string at its end, and replies with the new size";
     10 StrLen "strlen" 2, Slot(string::strlen), one RO, READONLY | FAST | STRING,
         String "2.2.0" "Counts a string's bytes; 0 for a missing key";
@@ -225,44 +284,59 @@ commands! {
         String "2.4.0" "Reads a string's bytes between two offsets, both included";
     12 Substr "substr" 4, Slot(string::get_range), one RO_ACCESS, READONLY | STRING,
         String "1.0.0" "Another name for GETRANGE";
-    13 SetRange "setrange" 4, Slot(string::set_range), one RW_UPDATE, WRITE | DENYOOM | STRING,
+    13 SetRange "setrange" 4, Slot(string::set_range), one RW_UPDATE, WRITE | DENYOOM | STRING
+        => SetRange [PointAccess],
         String "2.2.0" "Writes bytes into a string at an offset, filling any gap with zeros";
-    14 Incr "incr" 2, Slot(string::incr), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
+    14 Incr "incr" 2, Slot(string::incr), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING
+        => IncrBy,
         String "1.0.0" "Adds 1 to a counter, which starts at 0";
-    15 Decr "decr" 2, Slot(string::decr), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
+    15 Decr "decr" 2, Slot(string::decr), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING
+        => IncrBy,
         String "1.0.0" "Subtracts 1 from a counter, which starts at 0";
-    16 IncrBy "incrby" 3, Slot(string::incr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
+    16 IncrBy "incrby" 3, Slot(string::incr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING
+        => IncrBy,
         String "1.0.0" "Adds a whole amount to a counter, which starts at 0";
-    17 DecrBy "decrby" 3, Slot(string::decr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
+    17 DecrBy "decrby" 3, Slot(string::decr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING
+        => IncrBy,
         String "1.0.0" "Subtracts a whole amount from a counter, which starts at 0";
-    18 IncrByFloat "incrbyfloat" 3, Slot(string::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING,
+    18 IncrByFloat "incrbyfloat" 3, Slot(string::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING
+        => IncrByFloat,
         String "2.6.0" "Adds an amount that may have a fraction to a counter";
-    19 MGet "mget" -2, Array(string::mget), all RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE,
+    19 MGet "mget" -2, Array(string::mget), all RO_ACCESS, READONLY | FAST | STRING | LOOKS_UP_ONCE
+        [SnapshotRead],
         String "1.0.0" "Reads several strings, with a null for each key that holds none"
         ["request_policy:multi_shard"];
-    20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE,
+    20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
+        => Set [NeverSlow, CarriedOver],
         String "1.0.1" "Writes several strings, atomically within each slot"
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
-    21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING,
+    21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING
+        => Set [NeverSlow],
         String "1.0.1" "Writes several strings, or nothing if any of their keys is taken"
         ["request_policy:multi_shard", "response_policy:agg_min"];
-    1040 MSetEx "msetex" -4, Slot(string::mset_ex), counted_pairs OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | STRING,
+    1040 MSetEx "msetex" -4, Slot(string::mset_ex), counted_pairs OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | STRING
+        => Set [NeverSlow, ReportsExpiry],
         String "8.4.0" "Writes several strings under one condition and with one expiry"
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
-    1041 DelEx "delex" -2, Slot(conditional::del_ex), one RW_DELETE, WRITE | FAST | STRING,
+    1041 DelEx "delex" -2, Slot(conditional::del_ex), one RW_DELETE, WRITE | FAST | STRING => Del,
         String "8.4.0"
         "Deletes a key, optionally after comparing its string or that string's digest";
-    1042 DelIfEq "delifeq" 3, Slot(conditional::del_if_eq), one RM_DELETE, WRITE | FAST | STRING,
+    1042 DelIfEq "delifeq" 3, Slot(conditional::del_if_eq), one RM_DELETE, WRITE | FAST | STRING
+        => Del,
         String "9.0.0" "Deletes a string if it equals the argument";
-    1043 Digest "digest" 2, Slot(conditional::digest), one RO_ACCESS, READONLY | FAST | STRING,
+    1043 Digest "digest" 2, Slot(conditional::digest), one RO_ACCESS, READONLY | FAST | STRING
+        [MayBeSlow],
         String "8.4.0" "Hashes a string to the 16 hex digits that IFDEQ and IFDNE compare";
-    22 Del "del" -2, Sum(key::del), all RM_DELETE, WRITE | KEYSPACE,
+    22 Del "del" -2, Sum(key::del), all RM_DELETE, WRITE | KEYSPACE
+        => Del [NeverSlow, RemovesKeys, CarriedOver],
         Generic "1.0.0" "Deletes keys, atomically within each slot, and counts those it found"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
-    23 Unlink "unlink" -2, Sum(key::del), all RM_DELETE, WRITE | FAST | KEYSPACE,
+    23 Unlink "unlink" -2, Sum(key::del), all RM_DELETE, WRITE | FAST | KEYSPACE
+        => Del [RemovesKeys, CarriedOver],
         Generic "4.0.0" "Has the same effect as DEL"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
-    24 Exists "exists" -2, Sum(key::exists), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
+    24 Exists "exists" -2, Sum(key::exists), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE
+        [SnapshotRead],
         Generic "1.0.0" "Counts how many of the named keys are present"
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     25 Touch "touch" -2, Sum(key::touch), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
@@ -280,28 +354,33 @@ commands! {
         Generic "7.0.0" "Reports when a key will expire, in seconds since 1970";
     30 PExpireTime "pexpiretime" 2, Slot(key::pexpire_time), one RO_ACCESS, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE,
         Generic "7.0.0" "Reports when a key will expire, in milliseconds since 1970";
-    31 Expire "expire" -3, Slot(key::expire), one RW_UPDATE, WRITE | FAST | KEYSPACE,
+    31 Expire "expire" -3, Slot(key::expire), one RW_UPDATE, WRITE | FAST | KEYSPACE => Expire,
         Generic "1.0.0" "Makes a key expire the given seconds from now";
-    32 PExpire "pexpire" -3, Slot(key::pexpire), one RW_UPDATE, WRITE | FAST | KEYSPACE,
+    32 PExpire "pexpire" -3, Slot(key::pexpire), one RW_UPDATE, WRITE | FAST | KEYSPACE => Expire,
         Generic "2.6.0" "Makes a key expire the given milliseconds from now";
-    33 ExpireAt "expireat" -3, Slot(key::expire_at), one RW_UPDATE, WRITE | FAST | KEYSPACE,
+    33 ExpireAt "expireat" -3, Slot(key::expire_at), one RW_UPDATE, WRITE | FAST | KEYSPACE
+        => Expire,
         Generic "1.2.0" "Makes a key expire at an instant, in seconds since 1970";
-    34 PExpireAt "pexpireat" -3, Slot(key::pexpire_at), one RW_UPDATE, WRITE | FAST | KEYSPACE,
+    34 PExpireAt "pexpireat" -3, Slot(key::pexpire_at), one RW_UPDATE, WRITE | FAST | KEYSPACE
+        => Expire,
         Generic "2.6.0" "Makes a key expire at an instant, in milliseconds since 1970";
-    35 Persist "persist" 2, Slot(key::persist), one RW_UPDATE, WRITE | FAST | KEYSPACE,
+    35 Persist "persist" 2, Slot(key::persist), one RW_UPDATE, WRITE | FAST | KEYSPACE => Persist,
         Generic "2.2.0" "Cancels a key's expiry; 1 if it had one";
     42 Object "object" -2, Node, none, NONE,
         Generic "2.2.3" "Groups the subcommands that describe one key" {
-        281 ObjectEncoding "object|encoding" 3, Slot(object::encoding) second RO, READONLY | KEYSPACE,
+        281 ObjectEncoding "object|encoding" 3, Slot(object::encoding) second RO, READONLY | KEYSPACE
+            [Introspection],
             "2.2.3" "Names the encoding that Redis would choose for this value"
             ["nondeterministic_output"];
-        282 ObjectFreq "object|freq" 3, Slot(object::freq) second RO, READONLY | KEYSPACE,
+        282 ObjectFreq "object|freq" 3, Slot(object::freq) second RO, READONLY | KEYSPACE
+            [Introspection],
             "4.0.0" "Rates how busy a key is, from a sample of recent operations"
             ["nondeterministic_output"];
         283 ObjectIdleTime "object|idletime" 3, Slot(object::idle_time) second RO, READONLY | KEYSPACE,
             "2.2.3" "Fails for an existing key, because access times are not tracked"
             ["nondeterministic_output"];
-        284 ObjectRefCount "object|refcount" 3, Slot(object::ref_count) second RO, READONLY | KEYSPACE,
+        284 ObjectRefCount "object|refcount" 3, Slot(object::ref_count) second RO, READONLY | KEYSPACE
+            [Introspection],
             "2.2.3" "Replies with 1 for any existing key"
             ["nondeterministic_output"];
         285 ObjectHelp "object|help" 2, Node, LOADING | STALE | KEYSPACE,
@@ -318,7 +397,8 @@ commands! {
         591 MemoryPurge "memory|purge" 2, Node, NONE,
             "4.0.0" "Has no effect, because unused memory is released automatically"
             ["request_policy:all_shards", "response_policy:all_succeeded"];
-        291 MemoryUsage "memory|usage" -3, Slot(object::memory_usage) second RO, READONLY,
+        291 MemoryUsage "memory|usage" -3, Slot(object::memory_usage) second RO, READONLY
+            [Introspection],
             "4.0.0" "Reports how many bytes one copy of a key occupies";
         292 MemoryHelp "memory|help" 2, Node, LOADING | STALE,
             "4.0.0" "Lists what MEMORY can do";
@@ -344,7 +424,8 @@ commands! {
     41 FlushAll "flushall" -1, Keyspace, none, WRITE | KEYSPACE | DANGEROUS,
         Server "1.0.0" "Empties all 16 databases, slot by slot"
         ["request_policy:all_shards", "response_policy:all_succeeded"];
-    44 Watch "watch" -2, Transaction(transaction::watch), all RO, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY,
+    44 Watch "watch" -2, Transaction(transaction::watch), all RO, NOSCRIPT | LOADING | STALE | FAST | ALLOW_BUSY
+        [Introspection],
         Transactions "2.2.0" "Makes the next EXEC abort if one of these keys changes first";
     45 Exec "exec" 1, Transaction(transaction::exec), none, NOSCRIPT | LOADING | STALE | SKIP_SLOWLOG,
         Transactions "1.2.0" "Runs the queued commands, and replies with their results";
@@ -722,20 +803,20 @@ commands! {
         ["nondeterministic_output"];
     126 Role "role" 1, Node, none, NOSCRIPT | LOADING | STALE | FAST | ADMIN_CATEGORY,
         Server "2.8.12" "Calls this node a master without replicas, except on the sentinel port";
-    400 HSet "hset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    400 HSet "hset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH => HSet,
         Hash "2.0.0" "Writes fields into a hash, and counts the new ones";
-    401 HSetNx "hsetnx" 4, Slot(hash::set_nx), one RW_INSERT, WRITE | DENYOOM | FAST | HASH,
+    401 HSetNx "hsetnx" 4, Slot(hash::set_nx), one RW_INSERT, WRITE | DENYOOM | FAST | HASH => HSet,
         Hash "2.0.0" "Writes a field unless the hash already has it; 1 if it wrote";
     402 HGet "hget" 3, Slot(hash::get), one RO_ACCESS, READONLY | FAST | HASH | LOOKS_UP_ONCE,
         Hash "2.0.0" "Reads one field; null if the hash lacks it";
-    403 HMSet "hmset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    403 HMSet "hmset" -4, Slot(hash::set), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH => HSet,
         Hash "2.0.0" "Like HSET, but replies with OK";
     404 HMGet "hmget" -3, Slot(hash::mget), one RO_ACCESS, READONLY | FAST | HASH | LOOKS_UP_ONCE,
         Hash "2.0.0" "Reads several fields, with a null for each that the hash lacks";
     405 HGetAll "hgetall" 2, Slot(hash::get_all), one RO_ACCESS, READONLY | HASH | LOOKS_UP_ONCE,
         Hash "2.0.0" "Reads a whole hash, as pairs of name and value"
             ["nondeterministic_output_order"];
-    406 HDel "hdel" -3, Slot(hash::del), one RW_DELETE, WRITE | FAST | HASH,
+    406 HDel "hdel" -3, Slot(hash::del), one RW_DELETE, WRITE | FAST | HASH => HDel,
         Hash "2.0.0" "Deletes the named fields, and counts those that the hash had";
     407 HLen "hlen" 2, Slot(hash::len), one RO, READONLY | FAST | HASH,
         Hash "2.0.0" "Counts a hash's fields";
@@ -749,23 +830,29 @@ commands! {
     411 HVals "hvals" 2, Slot(hash::values), one RO_ACCESS, READONLY | HASH,
         Hash "2.0.0" "Lists a hash's values without their field names"
             ["nondeterministic_output_order"];
-    412 HIncrBy "hincrby" 4, Slot(hash::incr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    412 HIncrBy "hincrby" 4, Slot(hash::incr_by), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HIncrBy,
         Hash "2.0.0" "Adds a whole amount to a counter in a hash";
-    413 HIncrByFloat "hincrbyfloat" 4, Slot(hash::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    413 HIncrByFloat "hincrbyfloat" 4, Slot(hash::incr_by_float), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HIncrByFloat,
         Hash "2.6.0" "Adds an amount that may have a fraction to a counter in a hash";
-    414 HRandField "hrandfield" -2, Slot(hash::rand_field), one RO_ACCESS, READONLY | HASH,
+    414 HRandField "hrandfield" -2, Slot(hash::rand_field), one RO_ACCESS, READONLY | HASH [Random],
         Hash "6.2.0" "Samples a hash's fields; a negative count allows repeats"
             ["nondeterministic_output"];
     415 HScan "hscan" -3, Slot(hash::scan), one RO_ACCESS, READONLY | HASH,
         Hash "2.8.0" "Reads a hash a page at a time, until the cursor is 0 again"
             ["nondeterministic_output"];
-    580 HExpire "hexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    580 HExpire "hexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HExpire,
         Hash "7.4.0" "Makes fields expire the given seconds from now";
-    581 HPExpire "hpexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    581 HPExpire "hpexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HExpire,
         Hash "7.4.0" "Makes fields expire the given milliseconds from now";
-    582 HExpireAt "hexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    582 HExpireAt "hexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HExpire,
         Hash "7.4.0" "Makes fields expire at an instant, in seconds since 1970";
-    583 HPExpireAt "hpexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    583 HPExpireAt "hpexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HExpire,
         Hash "7.4.0" "Makes fields expire at an instant, in milliseconds since 1970";
     584 HTtl "httl" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
         Hash "7.4.0" "Reports the seconds that each named field has left";
@@ -775,17 +862,21 @@ commands! {
         Hash "7.4.0" "Reports when each named field will expire, in seconds since 1970";
     587 HPExpireTime "hpexpiretime" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
         Hash "7.4.0" "Reports when each named field will expire, in milliseconds since 1970";
-    588 HPersist "hpersist" -5, Slot(field_expiry::persist), one RW_UPDATE, WRITE | FAST | HASH,
+    588 HPersist "hpersist" -5, Slot(field_expiry::persist), one RW_UPDATE, WRITE | FAST | HASH
+        => HPersist,
         Hash "7.4.0" "Cancels the expiry of the named fields";
-    1044 HGetDel "hgetdel" -5, Slot(with_expiry::get_del), one RW_ACCESS_DELETE, WRITE | FAST | HASH,
+    1044 HGetDel "hgetdel" -5, Slot(with_expiry::get_del), one RW_ACCESS_DELETE, WRITE | FAST | HASH
+        => delegated,
         Hash "8.0.0" "Takes fields out of a hash, and replies with what they held";
-    1045 HGetEx "hgetex" -5, Slot(with_expiry::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | HASH,
+    1045 HGetEx "hgetex" -5, Slot(with_expiry::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | HASH
+        => delegated,
         Hash "8.0.0" "Reads fields, and can change or clear their expiry in the same step";
-    1046 HSetEx "hsetex" -6, Slot(with_expiry::set_ex), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH,
+    1046 HSetEx "hsetex" -6, Slot(with_expiry::set_ex), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+        => HSet,
         Hash "8.0.0" "Writes fields under one condition and with one expiry";
-    420 SAdd "sadd" -3, Slot(set::add), one RW_INSERT, WRITE | DENYOOM | FAST | SET,
+    420 SAdd "sadd" -3, Slot(set::add), one RW_INSERT, WRITE | DENYOOM | FAST | SET => SAdd,
         Set "1.0.0" "Puts members into a set, and counts the new ones";
-    421 SRem "srem" -3, Slot(set::rem), one RW_DELETE, WRITE | FAST | SET,
+    421 SRem "srem" -3, Slot(set::rem), one RW_DELETE, WRITE | FAST | SET => SRem,
         Set "1.0.0" "Deletes the named members, and counts those that the set had";
     422 SMembers "smembers" 2, Slot(set::members), one RO_ACCESS, READONLY | SET | LOOKS_UP_ONCE,
         Set "1.0.0" "Reads a whole set, in no defined order"
@@ -796,13 +887,16 @@ commands! {
         Set "6.2.0" "Like SISMEMBER, with one answer for each argument";
     425 SCard "scard" 2, Slot(set::card), one RO, READONLY | FAST | SET,
         Set "1.0.0" "Counts a set's members";
-    426 SPop "spop" -2, Slot(set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SET,
+    426 SPop "spop" -2, Slot(set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SET
+        => SPop [EmptiesByRemoval, Random],
         Set "1.0.0" "Takes arbitrary members out of a set, and replies with them"
             ["nondeterministic_output"];
-    427 SRandMember "srandmember" -2, Slot(set::rand_member), one RO_ACCESS, READONLY | SET,
+    427 SRandMember "srandmember" -2, Slot(set::rand_member), one RO_ACCESS, READONLY | SET
+        [Random],
         Set "1.0.0" "Samples a set's members; a negative count allows repeats"
             ["nondeterministic_output"];
-    428 SMove "smove" 4, Slot(set::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | FAST | SET,
+    428 SMove "smove" 4, Slot(set::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | FAST | SET
+        => SAdd [FreesSource, MovesItem],
         Set "1.0.0" "Transfers a member between two sets in one step";
     429 SScan "sscan" -3, Slot(set::scan), one RO_ACCESS, READONLY | SET,
         Set "2.8.0" "Reads a set a page at a time, until the cursor is 0 again"
@@ -810,31 +904,34 @@ commands! {
     430 SInter "sinter" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
         Set "1.0.0" "Lists the members that all the named sets share"
             ["nondeterministic_output_order"];
-    431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
+    431 SInterStore "sinterstore" -3, Slot(set::combine_store), all RW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED
+        => SInterStore,
         Set "1.0.0" "Replaces a key with the result of SINTER, and replies with its size";
     432 SInterCard "sintercard" -3, Slot(set::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SET,
         Set "7.0.0" "Counts the members that all the named sets share, up to a limit";
     433 SUnion "sunion" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
         Set "1.0.0" "Lists the members that occur in any of the named sets"
             ["nondeterministic_output_order"];
-    434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
+    434 SUnionStore "sunionstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED
+        => SUnionStore,
         Set "1.0.0" "Replaces a key with the result of SUNION, and replies with its size";
     435 SDiff "sdiff" -2, Slot(set::combine), all RO_ACCESS, READONLY | SET,
         Set "1.0.0" "Lists the members that only the first of the named sets has"
             ["nondeterministic_output_order"];
-    436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED,
+    436 SDiffStore "sdiffstore" -3, Slot(set::combine_store), all OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SET | COUNTED
+        => SDiffStore,
         Set "1.0.0" "Replaces a key with the result of SDIFF, and replies with its size";
-    440 LPush "lpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
+    440 LPush "lpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST => LPush,
         List "1.0.0" "Puts items at a list's head, and replies with the new length";
-    441 RPush "rpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
+    441 RPush "rpush" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST => RPush,
         List "1.0.0" "Puts items at a list's tail, and replies with the new length";
-    442 LPushX "lpushx" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
+    442 LPushX "lpushx" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST => LPush,
         List "2.2.0" "Like LPUSH, but never creates the list";
-    443 RPushX "rpushx" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST,
+    443 RPushX "rpushx" -3, Slot(list::push), one RW_INSERT, WRITE | DENYOOM | FAST | LIST => RPush,
         List "2.2.0" "Like RPUSH, but never creates the list";
-    444 LPop "lpop" -2, Slot(list::pop), one RW_ACCESS_DELETE, WRITE | FAST | LIST,
+    444 LPop "lpop" -2, Slot(list::pop), one RW_ACCESS_DELETE, WRITE | FAST | LIST => LPop [Pops],
         List "1.0.0" "Takes items from a list's head";
-    445 RPop "rpop" -2, Slot(list::pop), one RW_ACCESS_DELETE, WRITE | FAST | LIST,
+    445 RPop "rpop" -2, Slot(list::pop), one RW_ACCESS_DELETE, WRITE | FAST | LIST => RPop [Pops],
         List "1.0.0" "Takes items from a list's tail";
     446 LLen "llen" 2, Slot(list::len), one RO, READONLY | FAST | LIST,
         List "1.0.0" "Counts a list's items";
@@ -842,37 +939,47 @@ commands! {
         List "1.0.0" "Reads a list's items between two positions, both included";
     448 LIndex "lindex" 3, Slot(list::index), one RO_ACCESS, READONLY | LIST,
         List "1.0.0" "Reads the item at a position; negative positions count from the tail";
-    449 LSet "lset" 4, Slot(list::set), one RW_UPDATE, WRITE | DENYOOM | LIST,
+    449 LSet "lset" 4, Slot(list::set), one RW_UPDATE, WRITE | DENYOOM | LIST => LSet,
         List "1.0.0" "Replaces the item at a position that the list already has";
-    450 LInsert "linsert" 5, Slot(list::insert), one RW_INSERT, WRITE | DENYOOM | LIST,
+    450 LInsert "linsert" 5, Slot(list::insert), one RW_INSERT, WRITE | DENYOOM | LIST => LInsert,
         List "2.2.0" "Puts an item next to the first one that equals the pivot";
-    451 LRem "lrem" 4, Slot(list::rem), one RW_DELETE, WRITE | LIST,
+    451 LRem "lrem" 4, Slot(list::rem), one RW_DELETE, WRITE | LIST => LRem,
         List "1.0.0" "Deletes items equal to the argument: all, or a count from either end";
-    452 LTrim "ltrim" 4, Slot(list::trim), one RW_DELETE, WRITE | LIST,
+    452 LTrim "ltrim" 4, Slot(list::trim), one RW_DELETE, WRITE | LIST => LTrim [EmptiesByRemoval],
         List "1.0.0" "Keeps only a list's items between two positions";
     453 LPos "lpos" -3, Slot(list::pos), one RO_ACCESS, READONLY | LIST,
         List "6.0.6" "Searches a list for an item, and reports where it occurs";
-    454 LMove "lmove" 5, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST,
+    454 LMove "lmove" 5, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST
+        => delegated [PointAccess, MovesItem, Pops],
         List "6.2.0" "Transfers an item between the chosen ends of two lists in one step";
-    455 RPopLPush "rpoplpush" 3, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST,
+    455 RPopLPush "rpoplpush" 3, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | LIST
+        => delegated [PointAccess, MovesItem, Pops],
         List "1.2.0" "Like LMOVE with RIGHT LEFT";
-    456 LMPop "lmpop" -4, Slot(list::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | LIST,
+    456 LMPop "lmpop" -4, Slot(list::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | LIST
+        => delegated [Pops],
         List "7.0.0" "Takes items from the first of the named lists that has any";
-    457 BLPop "blpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
+    457 BLPop "blpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST
+        => LPop,
         List "2.0.0" "Takes the head of the first list that has one, waiting up to a timeout";
-    458 BRPop "brpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST,
+    458 BRPop "brpop" -3, Slot(list::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | LIST
+        => RPop,
         List "2.0.0" "Takes the tail of the first list that has one, waiting up to a timeout";
-    459 BLMove "blmove" 6, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
+    459 BLMove "blmove" 6, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST
+        => delegated [MovesItem],
         List "6.2.0" "Like LMOVE, but waits up to a timeout for an item";
-    460 BRPopLPush "brpoplpush" 4, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST,
+    460 BRPopLPush "brpoplpush" 4, Slot(list::transfer), two RW_ACCESS_DELETE then RW_INSERT, WRITE | DENYOOM | NOSCRIPT | BLOCKING | LIST
+        => delegated [MovesItem],
         List "2.2.0" "Like BLMOVE with RIGHT LEFT";
-    461 BLMPop "blmpop" -5, Slot(list::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | LIST,
+    461 BLMPop "blmpop" -5, Slot(list::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | LIST
+        => delegated,
         List "7.0.0" "Like LMPOP, but waits up to a timeout for an item";
-    470 ZAdd "zadd" -4, Slot(sorted_set::add), one RW_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET,
+    470 ZAdd "zadd" -4, Slot(sorted_set::add), one RW_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET
+        => ZAdd,
         SortedSet "1.2.0" "Writes members with their scores, optionally under a condition";
-    471 ZIncrBy "zincrby" 4, Slot(sorted_set::add), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET,
+    471 ZIncrBy "zincrby" 4, Slot(sorted_set::add), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | SORTED_SET
+        => ZIncr,
         SortedSet "1.2.0" "Adds an amount to a member's score, which starts at 0";
-    472 ZRem "zrem" -3, Slot(sorted_set::rem), one RW_DELETE, WRITE | FAST | SORTED_SET,
+    472 ZRem "zrem" -3, Slot(sorted_set::rem), one RW_DELETE, WRITE | FAST | SORTED_SET => ZRem,
         SortedSet "1.2.0" "Deletes the named members, and counts those that the sorted set had";
     473 ZCard "zcard" 2, Slot(sorted_set::card), one RO, READONLY | FAST | SORTED_SET,
         SortedSet "1.2.0" "Counts a sorted set's members";
@@ -887,7 +994,8 @@ commands! {
     478 ZRange "zrange" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
         SortedSet "1.2.0"
         "Reads the members between two ranks, scores or names, in either direction";
-    479 ZRangeStore "zrangestore" -5, Slot(range::get_store), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SORTED_SET | COUNTED,
+    479 ZRangeStore "zrangestore" -5, Slot(range::get_store), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | SORTED_SET | COUNTED
+        => ZRangeStore,
         SortedSet "6.2.0" "Replaces a key with the result of ZRANGE, and replies with its size";
     480 ZRevRange "zrevrange" -4, Slot(range::get), one RO_ACCESS, READONLY | SORTED_SET,
         SortedSet "1.2.0" "Like ZRANGE with REV";
@@ -903,19 +1011,26 @@ commands! {
         SortedSet "2.0.0" "Counts the members between two scores";
     486 ZLexCount "zlexcount" 4, Slot(range::count), one RO_ACCESS, READONLY | FAST | SORTED_SET,
         SortedSet "2.8.9" "Counts the members between two names, where all scores are equal";
-    487 ZRemRangeByRank "zremrangebyrank" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET,
+    487 ZRemRangeByRank "zremrangebyrank" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET
+        => ZRemRangeByRank [EmptiesByRemoval],
         SortedSet "2.0.0" "Deletes the members between two ranks";
-    488 ZRemRangeByScore "zremrangebyscore" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET,
+    488 ZRemRangeByScore "zremrangebyscore" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET
+        => ZRemRangeByScore [EmptiesByRemoval],
         SortedSet "1.2.0" "Deletes the members between two scores";
-    489 ZRemRangeByLex "zremrangebylex" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET,
+    489 ZRemRangeByLex "zremrangebylex" 4, Slot(range::rem), one RW_DELETE, WRITE | SORTED_SET
+        => ZRemRangeByLex [EmptiesByRemoval],
         SortedSet "2.8.9" "Deletes the members between two names, where all scores are equal";
-    490 ZPopMin "zpopmin" -2, Slot(sorted_set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SORTED_SET,
+    490 ZPopMin "zpopmin" -2, Slot(sorted_set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SORTED_SET
+        => ZPopMin [Pops],
         SortedSet "5.0.0" "Takes members from a sorted set's low end";
-    491 ZPopMax "zpopmax" -2, Slot(sorted_set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SORTED_SET,
+    491 ZPopMax "zpopmax" -2, Slot(sorted_set::pop), one RW_ACCESS_DELETE, WRITE | FAST | SORTED_SET
+        => ZPopMax [Pops],
         SortedSet "5.0.0" "Takes members from a sorted set's high end";
-    492 ZMPop "zmpop" -4, Slot(sorted_set::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | SORTED_SET,
+    492 ZMPop "zmpop" -4, Slot(sorted_set::mpop), counted_first RW_ACCESS_DELETE, WRITE | MOVABLE_KEYS | SORTED_SET
+        => delegated [Pops],
         SortedSet "7.0.0" "Takes members from one end of the first sorted set that has any";
-    493 ZRandMember "zrandmember" -2, Slot(sorted_set::rand_member), one RO_ACCESS, READONLY | SORTED_SET,
+    493 ZRandMember "zrandmember" -2, Slot(sorted_set::rand_member), one RO_ACCESS, READONLY | SORTED_SET
+        [Random],
         SortedSet "6.2.0" "Samples a sorted set's members; a negative count allows repeats"
             ["nondeterministic_output"];
     494 ZScan "zscan" -3, Slot(sorted_set::scan), one RO_ACCESS, READONLY | SORTED_SET,
@@ -927,40 +1042,55 @@ commands! {
         SortedSet "6.2.0" "Lists the members that all sources share, with their scores combined";
     497 ZDiff "zdiff" -3, Slot(combine::combine), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
         SortedSet "6.2.0" "Lists the members that only the first source has, in order of score";
-    498 ZUnionStore "zunionstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
+    498 ZUnionStore "zunionstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED
+        => ZUnionStore,
         SortedSet "2.0.0" "Replaces a key with the result of ZUNION, and replies with its size";
-    499 ZInterStore "zinterstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
+    499 ZInterStore "zinterstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED
+        => ZInterStore,
         SortedSet "2.0.0" "Replaces a key with the result of ZINTER, and replies with its size";
-    500 ZDiffStore "zdiffstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED,
+    500 ZDiffStore "zdiffstore" -4, Slot(combine::combine_store), target_counted OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SORTED_SET | COUNTED
+        => ZDiffStore,
         SortedSet "6.2.0" "Replaces a key with the result of ZDIFF, and replies with its size";
     501 ZInterCard "zintercard" -3, Slot(combine::inter_card), counted_first RO_ACCESS, READONLY | MOVABLE_KEYS | SORTED_SET,
         SortedSet "7.0.0" "Counts the members that ZINTER would list, up to a limit";
-    502 BZPopMin "bzpopmin" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
+    502 BZPopMin "bzpopmin" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET
+        => ZPopMin,
         SortedSet "5.0.0" "Takes one member from a sorted set's low end, waiting up to a timeout";
-    503 BZPopMax "bzpopmax" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET,
+    503 BZPopMax "bzpopmax" -3, Slot(sorted_set::blocking_pop), but_last RW_ACCESS_DELETE, WRITE | NOSCRIPT | BLOCKING | FAST | SORTED_SET
+        => ZPopMax,
         SortedSet "5.0.0" "Takes one member from a sorted set's high end, waiting up to a timeout";
-    504 BZMPop "bzmpop" -5, Slot(sorted_set::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | SORTED_SET,
+    504 BZMPop "bzmpop" -5, Slot(sorted_set::blocking_mpop), counted RW_ACCESS_DELETE, WRITE | BLOCKING | MOVABLE_KEYS | SORTED_SET
+        => delegated,
         SortedSet "7.0.0" "Like ZMPOP, but waits up to a timeout for a member";
-    510 Rename "rename" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_UPDATE, WRITE | KEYSPACE,
+    510 Rename "rename" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_UPDATE, WRITE | KEYSPACE
+        => RenameTo / RenameFrom [CopiesValue, FreesSource, TracedOnOneKey],
         Generic "1.0.0" "Puts a value and its expiry under another name, replacing what was there";
-    511 RenameNx "renamenx" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_INSERT, WRITE | FAST | KEYSPACE,
+    511 RenameNx "renamenx" 3, Slot(transfer::rename), two RW_ACCESS_DELETE then OW_INSERT, WRITE | FAST | KEYSPACE
+        => RenameTo / RenameFrom [MayBeSlow, CopiesValue, FreesSource, TracedOnOneKey],
         Generic "1.0.0" "Like RENAME, but does nothing if the new name is taken";
-    512 Copy "copy" -3, Slot(transfer::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE | COUNTED,
+    512 Copy "copy" -3, Slot(transfer::copy), two RO_ACCESS then OW_UPDATE, WRITE | DENYOOM | KEYSPACE | COUNTED
+        => CopyTo [CopiesValue],
         Generic "6.2.0" "Duplicates a value and its expiry under another name or database";
-    1004 Move "move" 3, Slot(transfer::move_to_db), one RW_ACCESS_UPDATE, WRITE | FAST | KEYSPACE,
+    1004 Move "move" 3, Slot(transfer::move_to_db), one RW_ACCESS_UPDATE, WRITE | FAST | KEYSPACE
+        => MoveTo / MoveFrom [MayBeSlow, CopiesValue, FreesSource, Untraced],
         Generic "1.0.0" "Changes a key's database, unless its name is taken there";
-    513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS | COUNTED,
+    513 Sort "sort" -2, Slot(sort::sort), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS | COUNTED
+        => SortStore,
         Generic "1.0.0" "Orders a collection's items by number, by text or by other keys";
-    514 SortRo "sort_ro" -2, Slot(sort::sort), one RO_ACCESS, READONLY | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS,
+    514 SortRo "sort_ro" -2, Slot(sort::sort), one RO_ACCESS, READONLY | MOVABLE_KEYS | SET | SORTED_SET | LIST | DANGEROUS
+        [PrimaryOnly],
         Generic "7.0.0" "Like SORT, without STORE";
     515 Dump "dump" 2, Slot(dump::dump), one RO_ACCESS, READONLY | KEYSPACE,
         Generic "2.6.0" "Encodes a value as an RDB payload for RESTORE"
             ["nondeterministic_output"];
-    516 Restore "restore" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | KEYSPACE | DANGEROUS,
+    516 Restore "restore" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | KEYSPACE | DANGEROUS
+        => Restore,
         Generic "2.6.0" "Decodes a DUMP payload of Chickadee, Redis or Valkey into a key";
-    1300 RestoreAsking "restore-asking" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | ASKING | KEYSPACE | DANGEROUS,
+    1300 RestoreAsking "restore-asking" -4, Slot(dump::restore), one OW_UPDATE, WRITE | DENYOOM | ASKING | KEYSPACE | DANGEROUS
+        => delegated,
         Server "3.0.0" "Like RESTORE, under the name that a migrating Redis Cluster sends";
-    520 SetBit "setbit" 4, Slot(bits::set_bit), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
+    520 SetBit "setbit" 4, Slot(bits::set_bit), one RW_ACCESS_UPDATE, WRITE | DENYOOM
+        => SetBit [PointAccess],
         Bitmap "2.2.0" "Writes one bit of a string, and replies with the bit that it replaced";
     521 GetBit "getbit" 3, Slot(bits::get_bit), one RO_ACCESS, READONLY | FAST,
         Bitmap "2.2.0" "Reads one bit of a string; 0 beyond its end";
@@ -968,22 +1098,25 @@ commands! {
         Bitmap "2.6.0" "Reports how many bits are 1, in a whole string or a span of it";
     523 BitPos "bitpos" -3, Slot(bits::bit_pos), one RO_ACCESS, READONLY,
         Bitmap "2.8.7" "Reports the offset at which a 0 or a 1 first occurs among a string's bits";
-    524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED,
+    524 BitOp "bitop" -4, Slot(bits::combine), behind_first OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED
+        => Set,
         Bitmap "2.6.0" "Replaces a key with the AND, OR, XOR or NOT of strings";
-    525 BitField "bitfield" -2, Slot(bit_field::run), one RW_ACCESS_UPDATE, WRITE | DENYOOM,
+    525 BitField "bitfield" -2, Slot(bit_field::run), one RW_ACCESS_UPDATE, WRITE | DENYOOM
+        => SetBit,
         Bitmap "3.2.0" "Reads, writes and adds to integers that are packed into a string";
     526 BitFieldRo "bitfield_ro" -2, Slot(bit_field::run), one RO_ACCESS, READONLY | FAST,
         Bitmap "6.0.0" "Like BITFIELD, with only GET";
-    527 Lcs "lcs" -3, Slot(lcs::lcs), two RO_ACCESS, READONLY | STRING,
+    527 Lcs "lcs" -3, Slot(lcs::lcs), two RO_ACCESS, READONLY | STRING [Quadratic],
         String "7.0.0" "Compares two strings for the most bytes that both have in the same order";
-    528 PfAdd "pfadd" -2, Slot(hyperloglog::add), one RW_INSERT, WRITE | DENYOOM | FAST,
+    528 PfAdd "pfadd" -2, Slot(hyperloglog::add), one RW_INSERT, WRITE | DENYOOM | FAST => PfAdd,
         HyperLogLog "2.8.9" "Records items in a HyperLogLog; 1 if that changed it";
     529 PfCount "pfcount" -2, Slot(hyperloglog::count), all RW_ACCESS, READONLY,
         HyperLogLog "2.8.9"
         "Estimates how many distinct items the named HyperLogLogs have recorded";
-    530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_INSERT then RO_ACCESS, WRITE | DENYOOM | COUNTED,
+    530 PfMerge "pfmerge" -2, Slot(hyperloglog::merge), all RW_ACCESS_INSERT then RO_ACCESS, WRITE | DENYOOM | COUNTED
+        => PfAdd,
         HyperLogLog "2.8.9" "Makes a HyperLogLog also cover the items that others have recorded";
-    531 GeoAdd "geoadd" -5, Slot(geo::add), one RW_UPDATE, WRITE | DENYOOM,
+    531 GeoAdd "geoadd" -5, Slot(geo::add), one RW_UPDATE, WRITE | DENYOOM => ZAdd,
         Geo "3.2.0" "Writes named places into a sorted set, with their coordinates as scores";
     532 GeoDist "geodist" -4, Slot(geo::distance), one RO_ACCESS, READONLY,
         Geo "3.2.0" "Measures how far apart two places are";
@@ -993,17 +1126,21 @@ commands! {
         Geo "3.2.0" "Reads the coordinates of each named place";
     535 GeoSearch "geosearch" -7, Slot(geo_search::search), one RO_ACCESS, READONLY,
         Geo "6.2.0" "Lists the places within a radius or a rectangle around a centre";
-    536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED,
+    536 GeoSearchStore "geosearchstore" -8, Slot(geo_search::search), two OW_UPDATE then RO_ACCESS, WRITE | DENYOOM | COUNTED
+        => GeoSearchStore,
         Geo "6.2.0" "Replaces a key with the result of GEOSEARCH, and replies with its size";
-    537 GeoRadius "georadius" -6, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED,
+    // Redis sends `georadiusstore`, which `Event` lacks.
+    537 GeoRadius "georadius" -6, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED
+        => GeoSearchStore,
         Geo "3.2.0" "Lists or stores the places within a radius of given coordinates";
     538 GeoRadiusRo "georadius_ro" -6, Slot(geo_search::search), one RO_ACCESS, READONLY,
         Geo "3.2.10" "Like GEORADIUS, without STORE and STOREDIST";
-    539 GeoRadiusByMember "georadiusbymember" -5, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED,
+    539 GeoRadiusByMember "georadiusbymember" -5, Slot(geo_search::search), one RO_ACCESS, WRITE | DENYOOM | MOVABLE_KEYS | COUNTED
+        => GeoSearchStore,
         Geo "3.2.0" "Lists or stores the places within a radius of a named place";
     540 GeoRadiusByMemberRo "georadiusbymember_ro" -5, Slot(geo_search::search), one RO_ACCESS, READONLY,
         Geo "3.2.10" "Like GEORADIUSBYMEMBER, without STORE and STOREDIST";
-    545 XAdd "xadd" -5, Slot(stream::add), one RW_UPDATE, WRITE | DENYOOM | FAST,
+    545 XAdd "xadd" -5, Slot(stream::add), one RW_UPDATE, WRITE | DENYOOM | FAST => XAdd,
         Stream "5.0.0"
         "Writes an entry at a stream's end, and replies with its id" ["nondeterministic_output"];
     546 XLen "xlen" 2, Slot(stream::len), one RO, READONLY | FAST,
@@ -1012,44 +1149,53 @@ commands! {
         Stream "5.0.0" "Reads the entries between two ids, oldest first";
     548 XRevRange "xrevrange" -4, Slot(stream::range), one RO_ACCESS, READONLY,
         Stream "5.0.0" "Reads the entries between two ids, newest first";
-    549 XDel "xdel" -3, Slot(stream::del), one RW_DELETE, WRITE | FAST,
+    549 XDel "xdel" -3, Slot(stream::del), one RW_DELETE, WRITE | FAST => XDel [EndsSilence],
         Stream "5.0.0" "Deletes entries by id, and counts those that the stream had";
-    1047 XDelEx "xdelex" -5, Slot(delete::delete), one RW_DELETE, WRITE | FAST,
+    1047 XDelEx "xdelex" -5, Slot(delete::delete), one RW_DELETE, WRITE | FAST => delegated,
         Stream "8.2.0" "Like XDEL, with a choice for entries that groups still refer to";
-    1048 XAckDel "xackdel" -6, Slot(delete::delete), one RW_UPDATE_DELETE, WRITE | FAST,
+    1048 XAckDel "xackdel" -6, Slot(delete::delete), one RW_UPDATE_DELETE, WRITE | FAST
+        => delegated,
         Stream "8.2.0" "Combines XACK and XDELEX in one step";
-    550 XTrim "xtrim" -4, Slot(trim::trim), one RW_DELETE, WRITE,
+    550 XTrim "xtrim" -4, Slot(trim::trim), one RW_DELETE, WRITE => XTrim,
         Stream "5.0.0" "Drops a stream's oldest entries, down to a length or up to an id"
             ["nondeterministic_output"];
     551 XRead "xread" -4, Slot(read::read), streams RO_ACCESS, READONLY | BLOCKING | MOVABLE_KEYS,
         Stream "5.0.0" "Reads the entries after an id in each stream, and can wait for new ones";
-    552 XReadGroup "xreadgroup" -7, Slot(read::read), group_streams RO_ACCESS, WRITE | BLOCKING | MOVABLE_KEYS,
+    552 XReadGroup "xreadgroup" -7, Slot(read::read), group_streams RO_ACCESS, WRITE | BLOCKING | MOVABLE_KEYS
+        => none [Silent, WakesNext, TracedOnOneKey],
         Stream "5.0.0"
         "Hands undelivered entries to a group's consumer, or repeats its pending ones";
-    553 XAck "xack" -4, Slot(group::ack), one RW_UPDATE, WRITE | FAST | COUNTED,
+    553 XAck "xack" -4, Slot(group::ack), one RW_UPDATE, WRITE | FAST | COUNTED => none [Silent],
         Stream "5.0.0" "Tells a group that entries are done, so that they are no longer pending";
     554 XPending "xpending" -3, Slot(group::pending), one RO_ACCESS, READONLY,
         Stream "5.0.0" "Shows what a group has delivered and still awaits an XACK for"
             ["nondeterministic_output"];
-    555 XClaim "xclaim" -6, Slot(group::claim), one RW_UPDATE, WRITE | FAST,
+    555 XClaim "xclaim" -6, Slot(group::claim), one RW_UPDATE, WRITE | FAST => none [Silent],
         Stream "5.0.0" "Reassigns the named pending entries to a consumer, if idle long enough"
             ["nondeterministic_output"];
-    556 XAutoClaim "xautoclaim" -6, Slot(group::auto_claim), one RW_DELETE, WRITE | FAST,
+    556 XAutoClaim "xautoclaim" -6, Slot(group::auto_claim), one RW_DELETE, WRITE | FAST
+        => none [Silent],
         Stream "6.2.0" "Like XCLAIM, but finds the idle entries itself, a page at a time"
             ["nondeterministic_output"];
-    557 XSetId "xsetid" -3, Slot(info::set_id), one RW_UPDATE, WRITE | DENYOOM | FAST,
+    557 XSetId "xsetid" -3, Slot(info::set_id), one RW_UPDATE, WRITE | DENYOOM | FAST
+        => XSetId [Silent],
         Stream "5.0.0" "Overwrites a stream's last id, which new entries must exceed";
     558 XGroup "xgroup" -2, Node, none, NONE,
         Stream "5.0.0" "Groups the subcommands that change a stream's groups and consumers" {
-        561 XGroupCreate "xgroup|create" -5, Slot(group::create) second RW_INSERT, WRITE | DENYOOM,
+        561 XGroupCreate "xgroup|create" -5, Slot(group::create) second RW_INSERT, WRITE | DENYOOM
+            => XGroupCreate [Silent],
             "5.0.0" "Adds a group that reads a stream from after the given id";
-        562 XGroupSetId "xgroup|setid" -5, Slot(group::create) second RW_UPDATE, WRITE,
+        562 XGroupSetId "xgroup|setid" -5, Slot(group::create) second RW_UPDATE, WRITE
+            => XGroupSetId [Silent],
             "5.0.0" "Moves the position from which a group delivers new entries";
-        563 XGroupDestroy "xgroup|destroy" 4, Slot(group::destroy) second RW_DELETE, WRITE,
+        563 XGroupDestroy "xgroup|destroy" 4, Slot(group::destroy) second RW_DELETE, WRITE
+            => XGroupDestroy [Silent, WakesAll],
             "5.0.0" "Drops a group with its consumers and its record of pending entries";
-        564 XGroupCreateConsumer "xgroup|createconsumer" 5, Slot(group::consumer) second RW_INSERT, WRITE | DENYOOM,
+        564 XGroupCreateConsumer "xgroup|createconsumer" 5, Slot(group::consumer) second RW_INSERT, WRITE | DENYOOM
+            => XGroupCreateConsumer [Silent],
             "6.2.0" "Registers a consumer ahead of its first read";
-        565 XGroupDelConsumer "xgroup|delconsumer" 5, Slot(group::consumer) second RW_DELETE, WRITE,
+        565 XGroupDelConsumer "xgroup|delconsumer" 5, Slot(group::consumer) second RW_DELETE, WRITE
+            => XGroupDelConsumer [Silent],
             "5.0.0" "Drops a consumer, and counts the entries that were pending for it";
         566 XGroupHelp "xgroup|help" 2, Node, LOADING | STALE,
             "5.0.0" "Lists what XGROUP can do";
@@ -1071,6 +1217,33 @@ commands! {
 /// The specs of all commands, in table order. Subcommands are nested in their container.
 pub static ROWS: &[CommandSpec] = TABLE;
 
+const fn highest(mut numbers: &[usize]) -> usize {
+    let mut highest = 0;
+    while let [number, rest @ ..] = numbers {
+        if *number > highest {
+            highest = *number;
+        }
+        numbers = rest;
+    }
+    highest
+}
+
+/// Returns whether exactly the writes on keys have the event column.
+const fn have_their_events(mut rows: &[CommandSpec]) -> bool {
+    while let [row, rest @ ..] = rows {
+        let writes_keys = row.flags.has(Flags::WRITE) && row.function.is_some();
+        if writes_keys != BEHAVIORS[row.id as usize].declares_event
+            || !have_their_events(row.subcommands)
+        {
+            return false;
+        }
+        rows = rest;
+    }
+    true
+}
+
+const _: () = assert!(have_their_events(TABLE), "each write on keys, and no other row, has `=>`");
+
 impl Id {
     /// Returns the number that identifies the command between nodes.
     pub const fn wire(self) -> u16 {
@@ -1083,25 +1256,49 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::types::level::OLDEST_LEVEL;
 
-    /// A command added to level 1 could be sent to nodes of the first release, which do not know
-    /// it.
+    /// A command added to a released level could be sent to nodes that do not know it. The figures
+    /// change only together with `OLDEST_LEVEL`, the highest level of the previous release.
     #[test]
-    fn no_command_that_involves_other_nodes_is_added_to_level_one() {
-        let rows = ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-        let travels = |row: &&CommandSpec| !matches!(row.runs, Runs::Connection | Runs::Node);
-        assert_eq!(rows.filter(travels).filter(|row| row.level == 1).count(), 214);
+    fn released_levels_keep_their_numbers() {
+        let first_free = OLDEST_LEVEL * spec::NUMBERS_PER_LEVEL;
+        let released = || (0..first_free).filter(|number| by_number(*number).is_some());
+        assert_eq!(released().count(), 380, "the numbers of new commands begin at {first_free}");
+        assert_eq!(released().map(u32::from).sum::<u32>(), 160_796, "a number has changed");
     }
 
     #[test]
     fn a_command_of_a_higher_level_says_so() {
-        let row = CommandSpec { level: level_of(1000, Runs::Slot), ..*Id::Get.row() };
-        assert_eq!(row.check_level(|| 2), Ok(()));
-        let error = row.check_level(|| 1).unwrap_err();
+        let row = CommandSpec { level: level_of(4000, Runs::Slot), ..*Id::Get.row() };
+        assert_eq!(row.check_level(|| 5), Ok(()));
+        let error = row.check_level(|| 4).unwrap_err();
         assert!(
-            error.starts_with("ERR 'get' needs cluster level 2, and the cluster is at level 1")
+            error.starts_with("ERR 'get' needs cluster level 5, and the cluster is at level 4")
         );
-        assert_eq!(level_of(1000, Runs::Node), 1);
+        assert_eq!(level_of(4000, Runs::Node), 1);
+    }
+
+    #[test]
+    fn a_command_of_a_released_level_always_runs() {
+        let row = CommandSpec { level: level_of(3999, Runs::Slot), ..*Id::Get.row() };
+        assert_eq!(row.check_level(|| 0), Ok(()));
+    }
+
+    #[test]
+    fn a_reserved_number_is_refused() {
+        for number in [1000, 1001, 1002, 1003, 1005, 1006, 1102, 1103] {
+            assert_eq!(by_number(number), None);
+        }
+    }
+
+    #[test]
+    fn a_write_on_keys_needs_its_event() {
+        assert!(!have_their_events(&[CommandSpec { flags: Flags::WRITE, ..*Id::Get.row() }]));
+        assert_eq!(Id::Move.write_event(), Some(Event::MoveTo));
+        assert_eq!(Id::Move.removal_event(), Event::MoveFrom);
+        assert_eq!(Id::XGroupCreate.write_event(), Some(Event::XGroupCreate));
+        assert_eq!(Id::XAck.write_event(), None);
     }
 
     #[test]

@@ -6,7 +6,6 @@ use crate::command::error::CommandError;
 use crate::command::expiry::{Expiry, ExpiryArgument};
 use crate::command::key::sort;
 use crate::command::number::parse_integer;
-use crate::command::stream::trim;
 use crate::command::string::SetOptions;
 use crate::command::string::bit_field;
 use crate::command::table::spec::{CommandSpec, Flags, Keys};
@@ -54,35 +53,6 @@ pub(crate) fn takes(row: &CommandSpec, args: usize) -> bool {
     let first = usize::from(row.keys.first);
     let paired = row.keys.last != -1 || args.saturating_sub(first).is_multiple_of(step);
     row.accepts(args) && paired
-}
-
-/// Returns the error for a client if the cluster's level is too low for the command, or for one of
-/// its options.
-#[inline]
-pub(crate) fn check_level(
-    row: &CommandSpec,
-    args: &[&[u8]],
-    cluster: impl FnOnce() -> u16,
-) -> Result<(), String> {
-    /// The cluster level that introduces the options named below.
-    const NEEDED: u16 = 2;
-    let may_compare = |option: &&[u8]| matches!(option, [b'i' | b'I', ..]);
-    let options = match row.id {
-        Id::Set
-            if args.iter().skip(3).any(may_compare)
-                && SetOptions::parse(args).is_ok_and(|options| options.compares()) =>
-        {
-            "ifeq|ifne|ifdeq|ifdne"
-        }
-        Id::XAdd | Id::XTrim if trim::names_references(row.id, args) => "keepref|delref|acked",
-        _ => return row.check_level(cluster),
-    };
-    match cluster() {
-        level if level < NEEDED => {
-            Err(errors::needs_level(&format!("{} {options}", row.name), NEEDED, level))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Returns each key of a request with its associated arguments (for `MSET`, its value), in order.
@@ -349,27 +319,6 @@ mod tests {
         assert!(found("xread foo 1 streams a 0").is_empty());
         assert!(found("xread streams a b 0").is_empty(), "an id is missing");
         assert!(found("ping a").is_empty());
-    }
-
-    #[test]
-    fn options_that_the_first_release_lacks_need_level_two() {
-        let check = |text: &str, level| {
-            let args = split(text);
-            check_level(resolve(&args).unwrap(), &args, || level)
-        };
-        let newer = [
-            "set k v IFEQ a",
-            "set k v ex 5 ifne a",
-            "xadd s acked * f v",
-            "xtrim s minid 1 delref",
-        ];
-        for text in newer.into_iter().chain(["delex k", "hgetdel h fields 1 a"]) {
-            assert!(check(text, 1).unwrap_err().contains("needs cluster level 2"), "{text}");
-            assert_eq!(check(text, 2), Ok(()));
-        }
-        for text in ["set ifeq ifeq", "set k v ex ifeq", "xadd acked * acked acked"] {
-            assert_eq!(check(text, 1), Ok(()), "{text}");
-        }
     }
 
     #[test]

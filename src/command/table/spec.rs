@@ -3,7 +3,7 @@
 use crate::command::call::Function;
 use crate::command::table::Id;
 use crate::resp::errors;
-use crate::types::level::FIRST_LEVEL;
+use crate::types::level::{FIRST_LEVEL, OLDEST_LEVEL};
 
 /// The name that earlier releases used for [`CommandSpec`].
 #[doc(hidden)]
@@ -19,7 +19,7 @@ pub struct CommandSpec {
     /// The number of arguments, including the name (both names for a subcommand). A negative number
     /// -N means at least N.
     pub arity: i8,
-    /// The command's properties and ACL categories.
+    /// The command's flags and ACL categories.
     pub flags: Flags,
     /// The positions of its keys.
     pub keys: Keys,
@@ -41,8 +41,8 @@ pub struct CommandSpec {
     pub subcommands: &'static [Self],
 }
 
-/// The size of each cluster level's range of command numbers. Level 2 starts at 1000.
-const NUMBERS_PER_LEVEL: u16 = 1000;
+/// The size of each cluster level's range of command numbers. Level 5 starts at 4000.
+pub(super) const NUMBERS_PER_LEVEL: u16 = 1000;
 
 /// Returns the cluster level that a command needs. A command that involves no other node runs at
 /// every level.
@@ -65,7 +65,7 @@ pub(in crate::command) const fn flags_of(id: Id, flags: Flags, runs: Runs) -> Fl
 impl CommandSpec {
     /// Returns the error for a client if the cluster's level is too low for the command.
     pub fn check_level(&self, cluster: impl FnOnce() -> u16) -> Result<(), String> {
-        if self.level == FIRST_LEVEL {
+        if self.level <= OLDEST_LEVEL {
             return Ok(());
         }
         match cluster() {
@@ -187,7 +187,7 @@ impl PartialEq for CommandSpec {
 
 impl Eq for CommandSpec {}
 
-/// The properties of a command, as a bit set.
+/// The flags of a command, as a bit set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(u64);
 

@@ -1,9 +1,8 @@
 //! Edits a collection in place, and records the edits for the replicas.
 
 use crate::cluster::observers::field_expiry::is_visible;
-use crate::cluster::primary::watch::is_silent;
 use crate::collections;
-use crate::command::CommandError;
+use crate::command::{CommandError, Property};
 use crate::peer::wire::replication::ReplicationOp;
 use crate::store::{EditOutcome, EntryRef, KeyPlace, Shard};
 use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
@@ -99,7 +98,7 @@ impl SlotKeyspace<'_> {
         let stamp = self.stamp();
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
         let outcome = self.shard.change(place, expires_at, &mut noting, make_room, stamp);
-        if is_silent(command)
+        if command.has(Property::Silent)
             && let EditOutcome::Done(base, version) = outcome
         {
             self.shard.extend_span(place, base, version);

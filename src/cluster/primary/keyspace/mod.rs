@@ -3,10 +3,9 @@
 //! It stamps versions, reserves memory, and records writes for replication. An edit reports how
 //! much memory it needs. If that is not available and the operation has written nothing yet, the
 //! operation runs again after eviction, provided that `may_repeat` is set. The submodule `change`
-//! edits collections, `rename` moves values, and `event` names the keyspace events.
+//! edits collections, and `rename` moves values.
 
 pub(in crate::cluster) mod change;
-mod event;
 mod provisional;
 mod receipt;
 mod rename;
@@ -14,7 +13,7 @@ mod rename;
 use std::borrow::Cow;
 
 use crate::cluster::call::operation::{Operation, ReplyTo};
-use crate::cluster::call::{hazard, proto_of};
+use crate::cluster::call::proto_of;
 use crate::cluster::fault_injection::{Rule, inject_into};
 use crate::cluster::link::group::Group;
 use crate::cluster::locks::snapshot_read::ledger_age;
@@ -25,8 +24,8 @@ use crate::cluster::view::View;
 use crate::collections;
 use crate::command::lookups::Lookups;
 use crate::command::{
-    self, CommandError, CommandSpec, EntryStats, EntryView, Flags, Id, Keyspace, Value,
-    WatchedState, blocking,
+    self, CommandError, CommandSpec, DROP_EXPIRED_FIELDS, EntryStats, EntryView, Flags, Id,
+    Keyspace, Property, Value, WatchedState, blocking,
 };
 use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
 use crate::peer::quarantine::thread::{Stage, begin_stage};
@@ -191,7 +190,7 @@ impl<'a> SlotKeyspace<'a> {
         run: &SlotOperation<'_>,
         ReplyTo { out, grows, .. }: ReplyTo<'_>,
     ) {
-        if !hazard::is_plain(row) {
+        if !row.id.has(Property::Plain) {
             begin_stage(Stage::Locked);
         }
         inject_into(&run.args);
@@ -238,7 +237,7 @@ impl<'a> SlotKeyspace<'a> {
             let there = self.live(name).and_then(EntryRef::kind);
             // After `XGROUP DESTROY`, report the stream as missing, so that all consumers of the
             // destroyed group wake up.
-            let there = there.filter(|_| self.command != Id::XGroupDestroy);
+            let there = there.filter(|_| !self.command.has(Property::WakesAll));
             let is_taken = blocking::awaited_kind(self.command.row()).is_some();
             self.primary.observers.waits.key_changed(self.place(name).stored(), there, is_taken);
         }
@@ -248,10 +247,10 @@ impl<'a> SlotKeyspace<'a> {
     fn notify_written(&self, name: &[u8]) {
         if self.primary.observers.events.are_wanted() || self.primary.observers.waits.has_waiters()
         {
-            match event::of_write(self.command) {
+            match self.command.write_event() {
                 Some(event) => self.notify(event, name),
                 // `XREADGROUP` has no keyspace event, but must wake the group's next consumer.
-                None if self.command == Id::XReadGroup => self.wake_blocked(name),
+                None if self.command.has(Property::WakesNext) => self.wake_blocked(name),
                 None => {}
             }
         }
@@ -442,11 +441,8 @@ impl<'a> SlotKeyspace<'a> {
     /// better than refusing the operation.
     fn may_exceed_limit(&self, bytes: usize) -> bool {
         let store = &self.primary.context.store;
-        // These commands remove their source under the same lock, so they need hardly any
-        // additional memory in the end.
-        let only_moves = matches!(self.command, Id::Rename | Id::RenameNx | Id::Move | Id::SMove);
         self.is_committed
-            || only_moves
+            || self.command.has(Property::FreesSource)
             || store.evicts() && (self.wrote || !self.may_repeat) && store.could_fit(bytes)
     }
 
@@ -542,11 +538,11 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn announce(&mut self, name: &[u8]) {
         // `XDELEX` and `XACKDEL` write as `XACK`, and announce a deletion afterwards.
-        if self.command == Id::XDel {
+        if self.command.has(Property::EndsSilence) {
             self.shard.end_span(self.place(name).hash());
         }
         if self.primary.observers.events.are_wanted()
-            && let Some(event) = event::of_write(self.command)
+            && let Some(event) = self.command.write_event()
         {
             self.note_event(event, name);
         }
@@ -605,7 +601,7 @@ impl Keyspace for SlotKeyspace<'_> {
         let events = &self.primary.observers.events;
         let is_new_expiry = events.are_wanted()
             && expires_at.is_some()
-            && event::reports_expiry(self.command)
+            && self.command.has(Property::ReportsExpiry)
             && self.live(name).and_then(EntryRef::expires_at) != expires_at;
         self.write(name, BodyRef::String(value), expires_at);
         self.list_if_provisional(name);
@@ -656,7 +652,7 @@ impl Keyspace for SlotKeyspace<'_> {
                 }
                 // Wake no blocked client: the collection is empty, and its removal is reported
                 // next.
-                if let Some(event) = event::of_write(self.command) {
+                if let Some(event) = self.command.write_event() {
                     self.note_event(event, name);
                 }
                 self.remove(name)?;
@@ -736,7 +732,7 @@ impl Keyspace for SlotKeyspace<'_> {
         let was_live = found.is_some_and(|entry| is_visible(entry, self.now));
         // The background sweep uses `HDEL` to remove a hash whose last field has expired. Like an
         // expired key, such a hash needs a tombstone only if the cluster has other members.
-        let is_swept = is_kept && !was_live && self.command == Id::HDel;
+        let is_swept = is_kept && !was_live && self.command == DROP_EXPIRED_FIELDS.id;
         let is_alone = || self.view.is_some_and(|view| view.table.members.len() == 1);
         if self.leaves_tombstones() && !(is_swept && is_alone()) {
             self.shard.trim_tombstones();
@@ -749,10 +745,10 @@ impl Keyspace for SlotKeyspace<'_> {
         }
         self.list_if_provisional(name);
         if was_live {
-            if event::empties_by_removal(self.command) {
+            if self.command.has(Property::EmptiesByRemoval) {
                 self.announce(name);
             }
-            self.notify(event::of_removal(self.command), name);
+            self.notify(self.command.removal_event(), name);
         }
         Ok(was_live)
     }

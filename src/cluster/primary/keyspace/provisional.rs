@@ -1,7 +1,7 @@
 //! Enters an operation's writes into the journal of a node that serves without a majority.
 
 use crate::cluster::primary::keyspace::SlotKeyspace;
-use crate::command::Id;
+use crate::command::{Id, Property};
 
 impl SlotKeyspace<'_> {
     /// Lists a key that the current command has set or removed, unless the result depends on the
@@ -15,18 +15,7 @@ impl SlotKeyspace<'_> {
 
     #[cold]
     fn list_provisional(&mut self, name: &[u8]) {
-        let is_unconditional = matches!(
-            self.command,
-            Id::Set
-                | Id::SetEx
-                | Id::PSetEx
-                | Id::MSet
-                | Id::GetSet
-                | Id::Del
-                | Id::Unlink
-                | Id::GetDel
-        );
-        if is_unconditional && self.shortage.is_none() {
+        if self.command.has(Property::CarriedOver) && self.shortage.is_none() {
             let store = &self.primary.context.store;
             self.is_listed = self.primary.roles.provisional.list(store, self.slot, self.db, name);
         }

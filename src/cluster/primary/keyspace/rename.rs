@@ -6,7 +6,7 @@ use crate::peer::wire::replication::ReplicationOp;
 use crate::store::EditOutcome;
 use crate::types::{BodyRef, Db, Kind, RenameRef, Version};
 
-use super::{SlotKeyspace, event};
+use super::SlotKeyspace;
 
 impl SlotKeyspace<'_> {
     /// Moves a live value to a different key. Returns `false`, and changes nothing, if there is no
@@ -45,7 +45,7 @@ impl SlotKeyspace<'_> {
         } else {
             self.shard.remove(self.slot, from.stored(), Version::MAX);
         }
-        self.notify(event::of_removal(self.command), old);
+        self.notify(self.command.removal_event(), old);
         true
     }
 }

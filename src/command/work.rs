@@ -1,0 +1,50 @@
+//! Estimates the work of one command before it runs, from its row and its arguments.
+
+use crate::command::number::parse_integer;
+use crate::command::table::spec::{CommandSpec, Flags, Group};
+use crate::command::table::{Id, Property};
+
+/// How much faster bytes are copied than items are visited.
+const COPY_SPEEDUP: usize = 64;
+
+/// Returns whether the work of a command can grow with the stored values, and not only with its
+/// arguments.
+#[inline]
+pub(crate) const fn may_be_slow(row: &CommandSpec) -> bool {
+    if row.flags.has(Flags::FAST) {
+        row.id.has(Property::MayBeSlow)
+    } else {
+        !row.id.has(Property::NeverSlow)
+    }
+}
+
+/// Returns the work of a command whose values have `bytes` bytes, in bytes of visited items.
+pub(crate) fn work_of(row: &CommandSpec, args: &[&[u8]], bytes: usize) -> usize {
+    let is_on_strings = matches!(row.group, Group::String | Group::Bitmap);
+    if !may_be_slow(row) || row.id.has(Property::PointAccess) {
+        0
+    } else if row.id.has(Property::Quadratic) {
+        bytes.saturating_mul(bytes) / COPY_SPEEDUP
+    } else if row.id.has(Property::Random) {
+        bytes.max(number_of(args))
+    } else if row.id.has(Property::CopiesValue) || is_on_strings {
+        bytes / COPY_SPEEDUP
+    } else {
+        bytes
+    }
+}
+
+/// Returns the bytes that a command may add to a value, beyond those of its arguments.
+pub(crate) fn padding_of(row: &CommandSpec, args: &[&[u8]]) -> usize {
+    match row.id {
+        Id::SetRange => number_of(args),
+        Id::SetBit => number_of(args) / 8,
+        _ => 0,
+    }
+}
+
+/// Returns the magnitude of the number that follows the key.
+fn number_of(args: &[&[u8]]) -> usize {
+    let number = args.get(2).and_then(|text| parse_integer(text).ok()).unwrap_or(0);
+    usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
+}
