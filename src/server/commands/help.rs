@@ -7,10 +7,7 @@ use crate::resp::Encoder;
 pub(in crate::server) fn help(container: &str, reply: &mut Encoder<'_>) {
     let rows = table::lookup(container.as_bytes()).map_or(&[][..], |row| row.subcommands);
     reply.array(rows.len().saturating_mul(2).saturating_add(1));
-    reply.simple(&format!(
-        "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        container.to_ascii_uppercase()
-    ));
+    reply.simple(&format!("{} <subcommand> takes one of these:", container.to_ascii_uppercase()));
     for row in rows {
         reply.simple(&row.last_name().to_ascii_uppercase());
         reply.simple(&format!("    {}.", row.summary));

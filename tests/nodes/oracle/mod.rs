@@ -8,7 +8,8 @@
 //! This file has the harness, and the tests of strings, keys and the protocol. The other tests are
 //! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts` and `slots`
 //! (several commands or keys), `channels`, `notifications`, `clients`, `sessions`, `users` and
-//! `exporter` (the server), and `newer` (what only Redis 8 or Valkey has).
+//! `exporter` (the server), `newer` (what only Redis 8 or Valkey has), and `wording` (the texts
+//! that must differ).
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
@@ -44,6 +45,7 @@ mod transactions;
 mod types;
 mod users;
 mod watchers;
+mod wording;
 
 /// Commands whose replies have no defined order.
 const UNORDERED: [&str; 8] =
