@@ -126,7 +126,7 @@ fn warn_of_missing_nodes(answer: Field<'_>) {
     let missing: Vec<_> = answer.at("missing_nodes").items().map(|it| it.to_string()).collect();
     if !missing.is_empty() {
         note(&format!(
-            "chickadee: the keys of {} are not included: no answer, or the cluster is at level 1",
+            "chickadee: the keys of {} are not included: no answer, or an unfinished upgrade",
             missing.join(", ")
         ));
     }

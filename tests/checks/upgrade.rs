@@ -16,10 +16,10 @@ const KEYS: usize = 200;
 /// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-const OLD: Protocols = Protocols { oldest: 1, newest: 1 };
-const BOTH: Protocols = Protocols { oldest: 1, newest: 2 };
-const NEW: Protocols = Protocols { oldest: 2, newest: 2 };
-const OTHER: Protocols = Protocols { oldest: 3, newest: 3 };
+const OLD: Protocols = Protocols { oldest: 4, newest: 4 };
+const BOTH: Protocols = Protocols { oldest: 4, newest: 5 };
+const NEW: Protocols = Protocols { oldest: 5, newest: 5 };
+const OTHER: Protocols = Protocols { oldest: 6, newest: 6 };
 
 /// Starts a node that supports the given protocol versions.
 async fn started(
@@ -110,18 +110,18 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
         ready(&nodes).await?;
         serve(&nodes, &mut counted).await?;
     }
-    assert!(nodes.iter().all(|node| node.status().node.protocol == 2));
+    assert!(nodes.iter().all(|node| node.status().node.protocol == 5));
 
-    assert!(nodes.iter().all(|node| level(node) == 1), "a rollback is still possible");
+    assert!(nodes.iter().all(|node| level(node) == 4), "a rollback is still possible");
 
     // One more restart, without the grace period for rollbacks, so that the cluster level rises.
     nodes.remove(0).shutdown().await;
     let hasty = |config: &mut Config| config.cluster.upgrade_grace = Duration::ZERO;
     nodes.push(started_with("ada", folder.path(), BOTH, seed(&nodes[0]), hasty).await?);
     ready(&nodes).await?;
-    until(|| nodes.iter().all(|node| level(node) == 2)).await?;
+    until(|| nodes.iter().all(|node| level(node) == 5)).await?;
 
-    // At cluster level 2, a node that has dropped the first protocol version can join.
+    // At cluster level 5, a node that has dropped the older protocol version can join.
     nodes.push(started("dee", folder.path(), NEW, seed(&nodes[0])).await?);
     ready(&nodes).await?;
     serve(&nodes, &mut counted).await?;

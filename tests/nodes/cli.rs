@@ -405,7 +405,7 @@ fn fake_facts() -> Facts {
         virtual_nodes: 256,
         ring_grace_seconds: 30.0,
         tombstone_grace_seconds: 3600.0,
-        level: Some(2),
+        level: Some(4),
         revision: 1,
     }
 }
@@ -442,7 +442,7 @@ impl Actions for FakeNode {
     }
 
     fn upgrade(&self) -> BoxFuture<'_, Result<ClusterLevel, String>> {
-        Box::pin(async { Err("n2 supports only level 1".to_owned()) })
+        Box::pin(async { Err("n2 supports only level 4".to_owned()) })
     }
 
     fn keys(&self) -> BoxFuture<'_, Result<Vec<KeyRow>, String>> {

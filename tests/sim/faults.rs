@@ -110,14 +110,6 @@ pub(crate) struct Episode {
 pub(crate) struct Script {
     /// The number of nodes at the start.
     pub(crate) nodes: usize,
-    /// Whether the nodes support only the first cluster level.
-    pub(crate) first_level: bool,
-    /// Whether the nodes support no cluster level above the second.
-    #[serde(default)]
-    pub(crate) second_level: bool,
-    /// Whether they support none above the third.
-    #[serde(default)]
-    pub(crate) third_level: bool,
     /// The replication factor. If it is 1, no fault may kill a node.
     pub(crate) copies: u8,
     /// Whether writes that reach too few copies are refused.
@@ -181,11 +173,9 @@ impl Script {
             Episode::draw(rng, kind, &mut present)
         });
         let troubles = troubles.to_vec();
-        let script = Self {
+        let mut script = Self {
             nodes: INITIAL_NODES,
             refuses: false,
-            first_level: false,
-            third_level: false,
             copies,
             strict,
             short_grace: rng.random_bool(0.5),
@@ -193,19 +183,21 @@ impl Script {
             lopsided: rng.random_bool(0.25),
             saving: rng.random_bool(0.3),
             quorum: copies == 3 && rng.random_bool(0.5),
-            // New draws go last, so that existing seeds keep their values for the fields above.
             slow_disks: rng.random_bool(0.2),
-            second_level: rng.random_bool(0.2),
-            many_deletions: rng.random_bool(0.2),
-            readers: rng.random_bool(0.4),
+            many_deletions: false,
+            readers: false,
             only_pairs: false,
             one_coordinator: false,
             troubles,
         };
-        if strict && !script.second_level && rng.random_bool(0.75) {
+        // New draws go last, and none is removed, so that each seed keeps its world.
+        let stays_strict = rng.random_bool(0.2);
+        script.many_deletions = rng.random_bool(0.2);
+        script.readers = rng.random_bool(0.4);
+        if strict && !stays_strict && rng.random_bool(0.75) {
             script.relying_on_majority(rng)
         } else {
-            Self { third_level: rng.random_bool(0.25), ..script }
+            script
         }
     }
 
@@ -235,10 +227,9 @@ impl Script {
 
     /// Returns whether a node reaches a majority whenever it runs, and knows who is outside of it.
     pub(crate) fn stays_in_majority(&self, node: usize) -> bool {
-        let has_exclusions = !self.first_level && !self.second_level && !self.third_level;
         self.faults().all(|fault| match fault.kind {
             Kind::Cut | Kind::Split | Kind::Flap | Kind::OneWay { .. } | Kind::Stall => {
-                has_exclusions && fault.node != node
+                fault.node != node
             }
             kind => kind.stays_connected(),
         })

@@ -65,8 +65,7 @@ impl ReadHistory {
             .zip((0..nodes.len()).cycle())
             .map(|(address, node)| self.read(script, node, *address, &over));
         tokio::join!(self.write(Client::new(nodes.clone()), &over), join_all(readers));
-        let is_covered = script.copies == 2 || script.copies > 2 && !script.quorum;
-        let has_leases = is_covered && !script.first_level && !script.second_level;
+        let has_leases = script.copies == 2 || script.copies > 2 && !script.quorum;
         assert_eq!(self.leased_checks.load(Relaxed) > 0, has_leases, "replicas had leases");
     }
 

@@ -31,9 +31,6 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         strict: false,
         quorum: false,
         short_grace: false,
-        first_level: false,
-        second_level: false,
-        third_level: false,
         forgetful: false,
         many_deletions: false,
         lopsided: false,
@@ -55,14 +52,14 @@ fn draw(seed: u64) -> Script {
     stopping.truncate(rng.random_range(2..=nodes));
     // The nodes stop either all at once, as a shell script would stop them, or one after the other.
     let spread = if rng.random_bool(0.3) { 200 } else { 5_000 };
-    let first_level = rng.random_bool(0.25);
+    let stays_on_ring = rng.random_bool(0.25);
     // With a short grace period, stopped nodes are removed from the ring before they return. A slot
     // whose whole replica set stops then survives only at a custodian, so one node must stay.
-    let short_grace = !first_level && stopping.len() < nodes && rng.random_bool(0.5);
+    let short_grace = !stays_on_ring && stopping.len() < nodes && rng.random_bool(0.5);
     let mut fault = |node| stop(node, rng.random_range(0..spread), rng.random_range(2_000..9_000));
     let faults = stopping.into_iter().map(&mut fault).collect();
     let copies = if rng.random_bool(0.2) { 3 } else { 2 };
-    Script { first_level, copies, short_grace, ..world(nodes, faults) }
+    Script { copies, short_grace, ..world(nodes, faults) }
 }
 
 /// Returns the world in which breaking a rule about stops loses data.
@@ -74,7 +71,7 @@ pub(crate) fn script_for_rule(rule: Rule) -> Script {
     }
     // The first node returns with its older copies before the second is declared dead.
     let faults = vec![stop(0, 0, 2_600), stop(2, 2_000, 5_000)];
-    Script { first_level: true, ..world(3, faults) }
+    world(3, faults)
 }
 
 fn run(worlds: &[(u64, Script)]) {
@@ -95,4 +92,7 @@ fn overlapping_stops_lose_nothing() {
 #[test]
 fn the_last_copy_outlives_its_node_and_an_older_one_waits_for_it() {
     run(&[(0, script_for_rule(Rule::Custody)), (1, script_for_rule(Rule::PausedIsAwaited))]);
+    // Without a custodian, the newest copy is only in the snapshot of a paused node.
+    let spec = WorldSpec::from_seed(1).with_script(script_for_rule(Rule::PausedIsAwaited));
+    assert!(spec.without(Rule::Custody).run(true).is_some());
 }

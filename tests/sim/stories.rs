@@ -19,9 +19,6 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         troubles.iter().map(|faults| Episode { quiet: 2_000, faults: faults.to_vec() }).collect();
     Script {
         nodes: INITIAL_NODES,
-        first_level: false,
-        second_level: false,
-        third_level: false,
         copies: 2,
         strict: true,
         quorum: false,

@@ -290,7 +290,7 @@ impl World {
         if self.seed % WORKERS_EVERY == 1 {
             sim.client("workers", work_and_check(self.seed, self.state.clone()));
         }
-        if self.seed.is_multiple_of(BANK_EVERY) && !self.script.first_level {
+        if self.seed.is_multiple_of(BANK_EVERY) {
             let stays_connected = self.script.stays_connected();
             sim.client("bank", trade_and_check(self.seed, stays_connected, self.state.clone()));
         }
@@ -746,15 +746,7 @@ async fn run_node(
         clock,
         rng: Randomness::from_seed(seed ^ elapsed.rotate_left(32)),
         storage: Arc::new(storage),
-        protocols: if script.first_level {
-            Protocols { oldest: 1, newest: 1 }
-        } else if script.second_level {
-            Protocols { oldest: 1, newest: 2 }
-        } else if script.third_level {
-            Protocols { oldest: 1, newest: 3 }
-        } else {
-            Protocols::OWN
-        },
+        protocols: Protocols::OWN,
     };
     let handle = Node::start_in(config(node, &script), seams).await?;
     let shared = Arc::clone(handle.cluster());

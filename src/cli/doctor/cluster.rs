@@ -496,8 +496,8 @@ mod tests {
             let facts = with(|node| {
                 let waiting_for = vec!["n2".to_owned()];
                 node.status.level = Some(ClusterLevel {
-                    current: 1,
-                    supported: 2,
+                    current: 4,
+                    supported: 5,
                     pending: true,
                     waiting_for,
                     raise_at: None,
@@ -506,7 +506,7 @@ mod tests {
             });
             level(&facts).remove(0)
         };
-        assert_eq!(waiting(MemberState::Alive).found, "1, upgrade to 2 pending: waits for n2");
+        assert_eq!(waiting(MemberState::Alive).found, "4, upgrade to 5 pending: waits for n2");
         assert_eq!(waiting(MemberState::Alive).level, Ok);
         assert_eq!(waiting(MemberState::Dead).level, Warn);
     }

@@ -33,7 +33,6 @@ const LAYERS: &[&str] = &[
     "transaction",
     "coordinator",
     "script",
-    "level_one",
     "dispatch",
     "status",
     "maintenance",

@@ -22,6 +22,7 @@ use source::{Source, is_word, word_positions};
 
 mod calls;
 mod cluster;
+mod commands;
 mod proof;
 mod source;
 
