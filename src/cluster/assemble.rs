@@ -11,7 +11,6 @@ use crate::cluster::dispatch::Dispatcher;
 use crate::cluster::executor::SlotExecutor;
 use crate::cluster::key_events::EventReader;
 use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::level_one::LevelOne;
 use crate::cluster::links::Links;
 use crate::cluster::locks::KeyLocks;
 use crate::cluster::maintenance::Maintenance;
@@ -266,12 +265,6 @@ impl ClusterHandle {
             executor: Arc::clone(&executor),
             transactor: Arc::clone(&transactor),
         });
-        let level_one = Arc::new(LevelOne {
-            context: Arc::clone(&shared.context),
-            programs: Arc::clone(&shared.programs),
-            coordinator: Arc::clone(&coordinator),
-            catalog: Arc::clone(&catalog),
-        });
         let dispatcher = Arc::new(Dispatcher {
             context: Arc::clone(&shared.context),
             links: Arc::clone(&shared.links),
@@ -282,7 +275,6 @@ impl ClusterHandle {
             keyspace: Arc::clone(&keyspace),
             coordinator: Arc::clone(&coordinator),
             catalog: Arc::clone(&catalog),
-            level_one: Arc::clone(&level_one),
         });
         let maintenance = Arc::new(Maintenance {
             calls: Arc::clone(&calls),
@@ -311,7 +303,6 @@ impl ClusterHandle {
             transactor,
             coordinator,
             catalog,
-            level_one,
             dispatcher,
             maintenance,
         });

@@ -19,7 +19,6 @@ use crate::runtime::clock::SharedClock;
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::BoxFuture;
 use crate::store::Store;
-use crate::types::level::Feature;
 use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis};
 
 /// The settings of the cluster layer, fixed at startup.
@@ -138,11 +137,6 @@ impl NodeContext {
     /// Returns the cluster level.
     pub(super) fn level(&self) -> u16 {
         self.view.load().table.level.current
-    }
-
-    /// Returns whether the cluster level is high enough for transactions over several slots.
-    pub(super) fn has_transactions(&self) -> bool {
-        Feature::Transactions.is_at(self.view.load().table.level.current)
     }
 }
 

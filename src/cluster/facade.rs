@@ -47,7 +47,6 @@ use crate::pubsub::Channels;
 use crate::resp::Proto;
 use crate::runtime::tasks::{BoxFuture, Executor, Stop};
 use crate::store::{KeyPlace, Store};
-use crate::types::level::Feature;
 use crate::types::{
     ByteSize, Db, Figures, Generation, Instant, NodeId, Slot, SlotSet, Span, WallMillis,
 };
@@ -534,7 +533,7 @@ impl ClusterHandle {
     }
 
     /// Collects the reports of all live members, including this node. A peer's report is `None` if
-    /// the peer sent none in time, or if the cluster level is too low to ask it.
+    /// the peer sent none in time.
     pub(crate) async fn gather_usage(
         self,
         query: UsageQuery,
@@ -566,13 +565,13 @@ impl ClusterHandle {
         Arc::clone(&self.services.event_reader).run_event_reader(stop).await;
     }
 
-    /// Returns the access to other nodes' clients, if the cluster level allows it.
-    pub(crate) fn remote_clients(&self) -> Option<RemoteClients> {
-        Feature::ClientRequests.is_at(self.shared.context.level()).then(|| RemoteClients {
+    /// Returns the access to other nodes' clients.
+    pub(crate) fn remote_clients(&self) -> RemoteClients {
+        RemoteClients {
             context: Arc::clone(&self.shared.context),
             links: Arc::clone(&self.shared.links),
             calls: Arc::clone(&self.services.dispatcher.calls),
-        })
+        }
     }
 
     /// Lets other nodes fetch the last key events of this node, which is about to stop.
@@ -584,11 +583,6 @@ impl ClusterHandle {
     /// with this node's own.
     pub async fn agreement(&self) -> Agreement {
         self.services.reconciler.agreement().await
-    }
-
-    /// Returns whether the cluster's level allows a registry.
-    pub(crate) fn has_registry(&self) -> bool {
-        self.services.registry_exchange.has_registry()
     }
 
     /// Applies changes at this node, and sends them to all live members. The future waits until

@@ -8,8 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use crate::cluster::call::hazard::hash_of;
 use crate::cluster::call::operation::Operation;
 use crate::cluster::link::ToDrive;
+use crate::cluster::program::base::{blocks_of, copy_cell};
 use crate::cluster::recovery::repair::answer_list;
 use crate::cluster::serve::PeerService;
 use crate::cluster::state::{ClusterHandle, ClusterState};
@@ -20,16 +22,18 @@ use crate::command::{Id, WatchedState, blocking, transaction};
 use crate::golden::Golden;
 use crate::peer::memory::MemoryNetwork;
 use crate::peer::wire::bundle;
-use crate::peer::wire::envelope::put_part;
+use crate::peer::wire::envelope::{decode_reply, put_part};
 use crate::peer::wire::message::{Request, Response, SlotOperation};
 use crate::peer::wire::operation::{NO_CONTEXT, OperationContext};
 use crate::peer::wire::raw::{Args, Raw};
+use crate::peer::wire::split::Severity;
 use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
 use crate::resp::Reply;
 use crate::ring::slot_of;
 use crate::store::SlotCopy;
 use crate::types::{
-    Db, Event, FigureId, Generation, Kind, NodeId, Phase, Slot, SlotSet, Term, Version, Zone,
+    ClusterFacts, ClusterId, Db, Event, FigureId, Generation, Kind, NodeId, Phase, Slot, SlotSet,
+    Term, Version, Zone,
 };
 
 const PRIMARY: NodeId = NodeId(0);
@@ -219,22 +223,19 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
     golden.finish();
 }
 
-/// Checks the `DUMP` payload of a sample that the node `written` holds, in both directions.
-fn check_dump(golden: &mut Golden, sample: &Sample, written: Arc<ClusterState>) {
+/// Asserts that a `DUMP` payload restores the value of a sample.
+fn assert_restores(payload: &[u8], sample: &Sample) {
     let restored = primary();
-    let reply = run(&written, "dump k", &mut ToDrive::new());
-    let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(&reply) else { panic!("no dump") };
-    let pinned = golden.check(sample.name, &dump);
-    execute(&restored, &[b"restore", b"k", b"0", &pinned], &mut ToDrive::new());
-    assert_eq!(sample.read(restored), sample.read(written), "{}", sample.name);
+    execute(&restored, &[b"restore", b"k", b"0", payload], &mut ToDrive::new());
+    assert_eq!(sample.read(restored), sample.read(sample.written()), "{}", sample.name);
 }
 
 #[tokio::test(start_paused = true)]
-async fn dumps_keep_their_bytes() {
+async fn dumps_of_the_first_release_are_restored() {
     let mut golden = Golden::open("dumps");
     // A dump contains items rather than blocks, so large values need no separate case.
     for sample in small_samples() {
-        check_dump(&mut golden, &sample, sample.written());
+        assert_restores(&golden.stored(sample.name), &sample);
     }
     golden.finish();
 }
@@ -327,11 +328,9 @@ fn the_arguments_of_a_transaction_keep_their_bytes() {
     golden.finish();
 }
 
-/// Returns the only node of a cluster at `level`.
-fn primary_at(level: u16) -> Arc<ClusterState> {
-    let mut table = table_of(PRIMARY, &[(0, Phase::Active)]);
-    table.level.current = level;
-    let table = Arc::new(table);
+/// Returns the only node of a cluster.
+fn only_node() -> Arc<ClusterState> {
+    let table = Arc::new(table_of(PRIMARY, &[(0, Phase::Active)]));
     let shared = node(Arc::clone(&table));
     shared.publish(table);
     with_copy(shared, SlotCopy::PRIMARY)
@@ -348,41 +347,32 @@ async fn answer(shared: &Arc<ClusterState>, request: &[u8]) -> Bytes {
     }
 }
 
-/// At level 2, an operation carries its metadata in the command's number and name, and its reply
-/// carries it before the RESP or as the text of an error.
 #[tokio::test(start_paused = true)]
-async fn operations_with_metadata_and_their_answers_keep_their_bytes() {
+async fn the_encoded_rights_of_a_script_keep_their_meaning() {
     // The rights to run `GET` and `HSET`, and to read the keys `k*`.
     const RIGHTS: &[u8] = b"\x01\x07\x02\0\0\0\0\0\x80\x80\x04\0\0\x01\x01\0\x02k*\0\0\0\x02";
-    const READ: &[u8] = b"return redis.call('get', KEYS[1])";
-    let eval = Id::Eval.wire();
-    let samples: [(&str, u16, &[&[u8]]); 7] = [
-        ("writer", Id::Set.wire(), &[b"set wfedcba9876543210", b"k", b"v"]),
-        ("trace", eval, &[b"eval t0000000000000100", READ, b"1", b"k"]),
-        ("rights", 1000, &[RIGHTS, READ, b"1", b"k"]),
-        ("rights-denied", 1000, &[RIGHTS, b"return redis.pcall('del', 'k') ~= 1", b"1", b"k"]),
-        ("many-slots", eval, &[b"eval", b"return redis.call('get', 'other')", b"1", b"k"]),
-        ("mget-aged", 1005, &[b"mget", b"k"]),
-        ("exists-aged", 1006, &[b"exists", b"k"]),
-    ];
-    let mut golden = Golden::open("operations");
-    let shared = primary_at(2);
-    for (name, command, args) in samples {
-        let request = golden.check(name, &Request::Run(operation_on_slot(command, args)).encode());
-        golden.check(&format!("{name}.answer"), &answer(&shared, &request).await);
+    let context = OperationContext { rights: vec![Some(RIGHTS.into())], ..NO_CONTEXT.clone() };
+    let shared = only_node();
+    run(&shared, "set k v", &mut ToDrive::new());
+    for (script, expected) in [
+        ("return redis.call('get', KEYS[1])", "$1\r\nv\r\n"),
+        ("return redis.pcall('del', 'k') ~= 1", ":1\r\n"),
+    ] {
+        let args = ["eval", script, "1", "k"].map(str::as_bytes);
+        let run = operation_on_slot(Id::Eval.wire(), &args);
+        let request = Request::Execute { context: context.clone(), is_long: false, run };
+        let (reply, _) = decode_reply(&answer(&shared, &request.encode()).await).unwrap();
+        assert_eq!(reply.bytes, expected);
     }
-    golden.finish();
 }
 
 #[tokio::test(start_paused = true)]
 async fn dumps_in_the_format_of_redis_keep_their_bytes() {
     let mut golden = Golden::open("redis_dumps");
     for sample in small_samples() {
-        let written = primary_at(2);
-        for command in &sample.writes {
-            run(&written, command, &mut ToDrive::new());
-        }
-        check_dump(&mut golden, &sample, written);
+        let reply = run(&sample.written(), "dump k", &mut ToDrive::new());
+        let Ok(Some((Reply::Bulk(dump), _))) = Reply::decode(&reply) else { panic!("no dump") };
+        assert_restores(&golden.check(sample.name, &dump), &sample);
     }
     golden.finish();
 }
@@ -391,7 +381,7 @@ async fn dumps_in_the_format_of_redis_keep_their_bytes() {
 async fn the_eviction_watermark_in_a_snapshot_keeps_its_bytes() {
     const CLOCK: u64 = 0x0102_0304;
     let mut golden = Golden::open("watermark");
-    let written = primary_at(3);
+    let written = only_node();
     written.context.store.lock(slot()).header_mut(slot()).forget(CLOCK);
     for (name, command, keys) in [("alone", "get k", 0), ("before-a-record", "set k value", 1)] {
         run(&written, command, &mut ToDrive::new());
@@ -419,21 +409,21 @@ async fn typed_operations_and_their_answers_keep_their_bytes() {
         ("many-slots", &traced, "eval return(redis.call('get','other')) 1 k"),
     ];
     let mut golden = Golden::open("typed_operations");
-    let shared = primary_at(3);
+    let shared = only_node();
     let mut parts = Vec::new();
     for (name, context, command) in samples {
         let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
         let row = parse::resolve(&args).unwrap();
         let run = operation_on_slot(row.id.wire(), &args);
         if !matches!(row.id, Id::Eval | Id::Watch) {
-            bundle::put(&mut parts, |out| put_part(out, row, &run, context, || 3));
+            bundle::put(&mut parts, |out| put_part(out, &run, context));
         }
         let request = Request::Execute { context: context.clone(), is_long: false, run };
         let request = golden.check(name, &request.encode());
         golden.check(&format!("{name}.answer"), &answer(&shared, &request).await);
     }
     let request = golden.check("bundle", &Request::RunAll(Raw(&parts)).encode());
-    golden.check("bundle.answer", &answer(&primary_at(3), &request).await);
+    golden.check("bundle.answer", &answer(&only_node(), &request).await);
     golden.finish();
 }
 
@@ -448,5 +438,106 @@ fn the_numbers_of_level_three_stay() {
     let mut reply = b"+OK\r\n".to_vec();
     Lookups { hits: 0x0102, misses: 0x0304 }.put_trailer(&mut reply);
     golden.check("lookups", &reply);
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_indexes_of_large_values_keep_their_bytes() {
+    let mut golden = Golden::open("indexes");
+    let mut hash = large_samples().remove(0);
+    hash.name = "expiries";
+    hash.writes.push("hpexpireat k 1900000000000 fields 2 b f5".to_owned());
+    let mut writes: Vec<_> = (1..=260).map(|n| format!("xadd k {n}-1 f v")).collect();
+    writes.push("xgroup create k g 0".to_owned());
+    writes
+        .extend(["ada", "bob"].map(|it| format!("xreadgroup group g {it} count 257 streams k >")));
+    let stream = Sample { name: "consumers", writes, reads: &["xpending k g - + 9 bob"] };
+    for sample in [hash, stream] {
+        let written = sample.written();
+        let loaded = member(PRIMARY);
+        loaded.load_piece(&golden.check(sample.name, &snapshot_piece(&written))).unwrap();
+        assert_eq!(digest(&loaded), digest(&written), "{}", sample.name);
+        assert_eq!(sample.read(loaded), sample.read(written), "{}", sample.name);
+    }
+
+    // A transaction fetches the tables of a collection in chunks, numbered after its blocks.
+    let writes = (0..300).map(|n| format!("zadd k {n} {n:02000}")).collect();
+    let written = Sample { name: "tables", writes, reads: &[] }.written();
+    let shard = written.context.store.lock(slot());
+    let entry = shard.find(slot(), b"\x02k").unwrap();
+    for cell in 0..8 {
+        let chunk = copy_cell(entry, blocks_of(entry).count() + cell);
+        golden.check_postcard(&format!("table-chunk.{cell}"), &chunk);
+    }
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn scripts_that_travel_by_hash_keep_their_bytes() {
+    let mut golden = Golden::open("scripts_by_hash");
+    let source = format!("return 7 --{}", "x".repeat(256));
+    let hash = "a84f0f89dbb4714a7972a3d8b843c62ce1c77d84";
+    let function = format!("song\n{hash}");
+    let shared = only_node();
+    for (name, id, start) in [
+        ("unknown", Id::EvalSha, ["evalsha", hash]),
+        ("resent", Id::Eval, ["evalsha", &source]),
+        ("known", Id::EvalSha, ["evalsha", hash]),
+        ("function", Id::FCall, ["fcall", &function]),
+    ] {
+        let args = [start[0], start[1], "1", "k"].map(str::as_bytes);
+        let run = operation_on_slot(id.wire(), &args);
+        let request = Request::Execute { context: NO_CONTEXT.clone(), is_long: false, run };
+        let request = golden.check(name, &request.encode());
+        golden.check(&format!("{name}.answer"), &answer(&shared, &request).await);
+        golden.check(&format!("{name}.fingerprint"), &hash_of(id.row(), &args).to_be_bytes());
+    }
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_numbers_of_level_four_stay() {
+    let mut golden = Golden::open("numbers_of_level_four");
+    let figures = [
+        FigureId::FAILING_COMMANDS,
+        FigureId::REFUSED_CLIENTS,
+        FigureId::DROPPED_MESSAGES,
+        FigureId::STALLED_PERCENT,
+        FigureId::SLOW_COMMANDS_MILLIS,
+        FigureId::SLOW_PEER,
+        FigureId::SLOW_PEER_MILLIS,
+        FigureId::QUARANTINED_COMMANDS,
+        FigureId::SNAPSHOT_BEHIND,
+        FigureId::ROLLED_BACK_SLOTS,
+        FigureId::RECENT_ROLLED_BACK_SLOTS,
+        FigureId::ROLLED_BACK_AT,
+        FigureId::SNAPSHOT_OUTLIVED,
+        FigureId::RECOVERED_SLOTS,
+        FigureId::DROPPED_WRITES,
+        FigureId::STARTED_AT,
+        FigureId::RECENT_LOST_SLOTS,
+        FigureId::SLOTS_LOST_AT,
+        FigureId::RECENT_DROPPED_WRITES,
+        FigureId::WRITES_DROPPED_AT,
+        FigureId::HAS_SNAPSHOT,
+        FigureId::FOREIGN_CLUSTER,
+        FigureId::CLIENT_CERTIFICATE_EXPIRED,
+        FigureId::PEER_CERTIFICATE_EXPIRED,
+        FigureId::RENEWAL_FAILING,
+        FigureId::LOG_BLOCKED,
+    ];
+    golden.check_postcard("figures", &figures);
+    golden.check_enum("Severity", &[Severity::Bypassed, Severity::Outvoted, Severity::Removed]);
+    let shared = only_node();
+    let facts = ClusterFacts { revision: 300, origin: 301, ..shared.view().table.facts.clone() };
+    golden.check_postcard("cluster-id", &ClusterId::derive(&facts));
+    run(&shared, "set k v", &mut ToDrive::new());
+    let request = Request::CountKeys(Db::new(2).unwrap()).encode();
+    golden.check("key-count", &answer(&shared, &request).await);
+    for command in ["hget k field".to_owned(), format!("sort k by {}", "x".repeat(300))] {
+        let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+        let row = parse::resolve(&args).unwrap();
+        golden.check(&format!("fingerprint.{}", row.name), &hash_of(row, &args).to_be_bytes());
+    }
     golden.finish();
 }

@@ -36,7 +36,6 @@ pub mod fault_injection;
 mod golden;
 mod key_events;
 mod keyspace;
-mod level_one;
 mod link;
 mod links;
 mod locks;
@@ -74,9 +73,8 @@ use recovery::repair;
 use roles::fence;
 
 pub(crate) use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
-pub(crate) use crate::peer::wire::legacy::outcome_of;
-pub(crate) use crate::peer::wire::operation::OperationOutcome;
 pub use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+pub(crate) use crate::peer::wire::operation::{OperationOutcome, outcome_of};
 pub(crate) use crate::peer::wire::registry::MasterAssignment;
 /// The kind of access that [`ClusterHandle::warm`] prefetches for.
 pub(crate) use crate::store::Access;

@@ -40,7 +40,7 @@ impl PeerCalls {
         })
     }
 
-    /// Returns the id for a call with writes, if the cluster keeps receipts.
+    /// Returns the id for a call with writes, if it gets receipts.
     pub(super) fn open_call(&self, node: NodeId) -> Option<OpenCall> {
         self.ids.open(&self.context, node, self.roles.stalls())
     }

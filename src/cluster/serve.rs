@@ -162,7 +162,6 @@ const fn needs_standing(request: &Request<'_>) -> bool {
             | Request::SlotReport { .. }
             | Request::Exclude(_)
             | Request::Terms { .. }
-            | Request::Handover { .. }
             | Request::HandoverWithEvents { .. }
             | Request::ReadLease(_)
             | Request::Nominate(_)
@@ -224,11 +223,9 @@ impl Serve for PeerService {
                 ownership.handle_notice(from.node, notice.0);
                 respond_now(&ownership.answer_report(known, heard))
             }
-            Request::Handover { slots } => {
-                services.reconciler.serve_handover(from.node, &slots, None)
-            }
+            Request::Handover { .. } => respond_now(&Response::Unsupported),
             Request::HandoverWithEvents { slots, paused_at } => {
-                services.reconciler.serve_handover(from.node, &slots, Some(paused_at))
+                services.reconciler.serve_handover(from.node, &slots, paused_at)
             }
             Request::UseCounts { slots, from: hash } => {
                 respond_now(&ownership.answer_use_counts(from.node, &slots, hash))
@@ -352,7 +349,7 @@ struct PeerSession {
 
 impl LaneSession for PeerSession {
     fn serve(&mut self, id: u64, request: &[u8], budget: Duration) -> Option<ServerAnswer> {
-        // From level 3, and only then, every bundle with a write has this form.
+        // Every bundle with a write has this form.
         match Request::decode_run_all_once(request) {
             Some((bundle, receipts)) => self.turn.execute(id, bundle, &receipts),
             None => Some(self.service.serve(self.from, request, budget)),

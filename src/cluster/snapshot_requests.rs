@@ -15,10 +15,8 @@ use crate::cluster::context::NodeContext;
 use crate::cluster::peer_calls::PeerCalls;
 use crate::peer::ServerAnswer;
 use crate::peer::wire::message::{Request, Response, SnapshotProgress};
-use crate::resp::errors;
 use crate::runtime::clock::within;
 use crate::types::NodeId;
-use crate::types::level::Feature;
 
 /// The moment at which a request for snapshots is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,11 +100,6 @@ impl SnapshotRequester {
         let view = self.context.view();
         let mut nodes = vec![view.me];
         nodes.extend(view.peers().filter(|_| port == Port::Client));
-        let level = self.context.level();
-        if nodes.len() > 1 && !Feature::SnapshotRequests.is_at(level) {
-            let name = if mode == SaveMode::Foreground { "save" } else { "bgsave" };
-            return Err(errors::needs_level(name, Feature::SnapshotRequests.level(), level));
-        }
         let saves: Vec<_> = nodes.iter().map(|node| self.save_at(*node, mode)).collect();
         let results = nodes.iter().zip(join_all(saves).await);
         let failures = results.filter_map(|(node, result)| {

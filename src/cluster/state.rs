@@ -9,7 +9,6 @@ use crate::cluster::dispatch::Dispatcher;
 use crate::cluster::executor::SlotExecutor;
 use crate::cluster::key_events::EventReader;
 use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::level_one::LevelOne;
 use crate::cluster::link::peer_health::Liveness;
 use crate::cluster::links::Links;
 use crate::cluster::locks::KeyLocks;
@@ -77,8 +76,6 @@ pub(super) struct ThreadServices {
     pub(super) transactor: Arc<Transactor>,
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) catalog: Arc<ScriptCatalog>,
-    #[cfg_attr(not(test), expect(dead_code, reason = "only tests call it directly"))]
-    pub(super) level_one: Arc<LevelOne>,
     pub(super) dispatcher: Arc<Dispatcher>,
     pub(super) maintenance: Arc<Maintenance>,
 }

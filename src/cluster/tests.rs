@@ -68,7 +68,7 @@ pub(crate) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     let refutations = 0;
     let formed = true;
     let waiting_for = String::new();
-    let level = crate::types::LevelReport { current: 1, ..Default::default() };
+    let level = crate::types::LevelReport { current: 4, ..Default::default() };
     MemberTable { me, members, facts, level, refutations, formed, waiting_for }
 }
 
@@ -577,20 +577,17 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
 async fn a_stall_fences_as_soon_as_a_failover_is_possible() {
     let members = [(0, Phase::Active), (1, Phase::Active)];
     let failover = crate::peer::vitals::SIGN_HOLDS + crate::limits::PROBE_TIMEOUT;
-    for (nodes, level, stall, is_fenced) in [
-        (2, 3, failover, true),
-        (2, 3, Duration::from_millis(350), false),
-        (1, 3, failover, false),
-        (2, 2, failover, false),
-        (2, 2, Duration::from_millis(1_100), true),
+    for (nodes, stall, is_fenced) in [
+        (2, failover, true),
+        (2, Duration::from_millis(350), false),
+        (1, failover, false),
+        (1, Duration::from_millis(1_100), true),
     ] {
-        let mut table = table_of(ME, &members[..nodes]);
-        table.level.current = level;
         let clock = clock();
-        let shared = node_by(Arc::clone(&clock), table.into());
+        let shared = node_by(Arc::clone(&clock), table(&members[..nodes]));
         clock.skip(stall);
         shared.fence_if_stalled();
-        assert_eq!(shared.fenced().is_some(), is_fenced, "{nodes} nodes, level {level}, {stall:?}");
+        assert_eq!(shared.fenced().is_some(), is_fenced, "{nodes} nodes, {stall:?}");
     }
 }
 

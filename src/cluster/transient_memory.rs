@@ -287,7 +287,7 @@ mod tests {
             cache
                 .services
                 .executor
-                .execute_for_peer(&Envelope::new(row, set.clone(), &NO_CONTEXT, || 1))
+                .execute_for_peer(&Envelope::new(row, set.clone(), &NO_CONTEXT))
                 .0,
             ExecutionResult::Waiting(_)
         ));
@@ -300,7 +300,6 @@ mod tests {
                 row,
                 get.clone(),
                 &NO_CONTEXT,
-                || 1,
             ));
             refused = matches!(executed, ExecutionResult::MemoryBusy);
             sending.push(reply);
@@ -319,7 +318,7 @@ mod tests {
             cache
                 .services
                 .executor
-                .execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT, || 1))
+                .execute_for_peer(&Envelope::new(row, get.clone(), &NO_CONTEXT))
                 .0,
             ExecutionResult::Done
         ));

@@ -16,7 +16,6 @@ use crate::cluster::link::peer_health::Liveness;
 use crate::limits::SMALL_CLUSTER;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::ring::{Placement, RingMember};
-use crate::types::level::Feature;
 use crate::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
 
 /// A ring member with its liveness and its replication link.
@@ -109,8 +108,7 @@ fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =
         placement.members().iter().filter_map(|member| table.get(member.node)).collect();
-    let applies = Feature::Custody.is_at(table.level.current) && !Rule::Custody.is_broken();
-    if !applies || !members.iter().copied().any(is_paused) {
+    if Rule::Custody.is_broken() || !members.iter().copied().any(is_paused) {
         return placement;
     }
     let is_absent = |member: &MemberInfo| is_paused(member) || member.is_gone();

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use crate::cluster::call::identity::OpenCall;
 use crate::command::{CommandSpec, Runs};
 use crate::peer::Call;
-use crate::peer::wire::envelope::ReplyDecoder;
 use crate::runtime::buffer_pool::PooledBuffer;
 use crate::runtime::tasks::{BoxFuture, lock};
 use crate::types::NodeId;
@@ -67,8 +66,6 @@ pub(in crate::cluster) struct BundleList {
 pub(in crate::cluster) struct Bundle {
     pub(in crate::cluster) number: u32,
     pub(in crate::cluster) to: NodeId,
-    /// The cluster level, once a command has needed it.
-    pub(in crate::cluster) level: Option<u16>,
     /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
     /// header.
     pub(in crate::cluster) request: PooledBuffer,
@@ -79,7 +76,6 @@ pub(in crate::cluster) struct Bundle {
 pub(in crate::cluster) struct BundledCommand {
     pub(in crate::cluster) row: &'static CommandSpec,
     pub(in crate::cluster) turn: OrderGuard,
-    pub(in crate::cluster) decoder: ReplyDecoder,
 }
 
 /// A bundle in flight.

@@ -56,13 +56,12 @@ impl RequestClass {
         }
     }
 
-    /// Classifies a command by its plan at the highest cluster level. The actual level could rise
-    /// between two classifications of one request.
+    /// Classifies a command by its plan.
     #[inline(never)]
     fn of_planned<'a>(row: &CommandSpec, port: Port, args: impl Iterator<Item = &'a [u8]>) -> Self {
-        match plan(KeySpan::of_command(row, &args.collect::<Args<'_>>()), port, u16::MAX) {
+        match plan(KeySpan::of_command(row, &args.collect::<Args<'_>>()), port) {
             Plan::Locked => Self::Program,
-            Plan::OneSlot(_) | Plan::LevelOne | Plan::CrossSlot => Self::Command,
+            Plan::OneSlot(_) | Plan::CrossSlot => Self::Command,
         }
     }
 }

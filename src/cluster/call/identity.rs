@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use crate::cluster::context::NodeContext;
 use crate::cluster::fault_injection::Rule;
 use crate::runtime::tasks::lock;
-use crate::types::level::Feature;
 use crate::types::{CallId, Instant, NodeId};
 
 /// The number of series above which the idle ones, such as those of former members, are removed.
@@ -37,7 +36,7 @@ pub(in crate::cluster) struct OpenCall {
 }
 
 impl CallIds {
-    /// Opens a call that is about to be sent. Returns `None` if the cluster keeps no receipts.
+    /// Opens a call that is about to be sent. Returns `None` if it gets no receipts.
     pub(in crate::cluster) fn open(
         self: &Arc<Self>,
         context: &NodeContext,
@@ -45,9 +44,7 @@ impl CallIds {
         stalls: u64,
     ) -> Option<OpenCall> {
         // These two rules matter only to a write whose outcome stays unknown.
-        let is_disabled =
-            Rule::RepeatOnlyHarmless.is_broken() || Rule::UnknownIsReported.is_broken();
-        if is_disabled || !Feature::Receipts.is_at(context.level()) {
+        if Rule::RepeatOnlyHarmless.is_broken() || Rule::UnknownIsReported.is_broken() {
             return None;
         }
         let mut all = lock(&self.0);

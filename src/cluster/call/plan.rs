@@ -1,13 +1,12 @@
 //! Decides how a program runs: a command, a script, or the commands of a `MULTI`.
 //!
-//! The decision depends only on the program's keys, the client's port and the cluster level.
+//! The decision depends only on the program's keys and the client's port.
 //! `dispatch::start` carries it out.
 
 use crate::command::CommandSpec;
 use crate::command::table::parse::{keys, reads_other_keys};
 use crate::ring::slot_of;
 use crate::types::Slot;
-use crate::types::level::Feature;
 
 /// The port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,24 +67,18 @@ pub(in crate::cluster) enum Plan {
     OneSlot(Slot),
     /// As a transaction under key locks.
     Locked,
-    /// Without atomicity across slots, because the cluster level has no key locks.
-    LevelOne,
     /// Not at all: the cluster port allows only one slot.
     CrossSlot,
 }
 
-/// Returns how a program runs in a cluster at `level`.
-pub(in crate::cluster) const fn plan(keys: KeySpan, port: Port, level: u16) -> Plan {
-    let has_locks = Feature::Transactions.is_at(level);
+/// Returns how a program runs.
+pub(in crate::cluster) const fn plan(keys: KeySpan, port: Port) -> Plan {
     match (keys, port) {
         (KeySpan::ManySlots, Port::Cluster) => Plan::CrossSlot,
-        (KeySpan::Patterns(_), Port::Client) | (KeySpan::ManySlots | KeySpan::Unbound, _)
-            if has_locks =>
-        {
+        (KeySpan::Patterns(_), Port::Client) | (KeySpan::ManySlots | KeySpan::Unbound, _) => {
             Plan::Locked
         }
         (KeySpan::OneSlot(slot) | KeySpan::Patterns(slot), _) => Plan::OneSlot(slot),
-        (KeySpan::ManySlots | KeySpan::Unbound, _) => Plan::LevelOne,
     }
 }
 
@@ -94,25 +87,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_plan_follows_from_the_keys_the_port_and_the_level() {
+    fn the_plan_follows_from_the_keys_and_the_port() {
         let span =
             |names: &[&str]| KeySpan::Unbound.with_keys(names.iter().map(|it| it.as_bytes()));
         let one = span(&["a", "{a}b"]);
         let many = span(&["a", "b", "a"]);
         let at_slot = Plan::OneSlot(slot_of(b"a"));
-        for (keys, port, at_first_level, later) in [
-            (one, Port::Client, at_slot, at_slot),
-            (one, Port::Cluster, at_slot, at_slot),
-            (one.with_patterns(), Port::Client, at_slot, Plan::Locked),
-            (one.with_patterns(), Port::Cluster, at_slot, at_slot),
-            (many, Port::Client, Plan::LevelOne, Plan::Locked),
-            (many, Port::Cluster, Plan::CrossSlot, Plan::CrossSlot),
-            (many.with_patterns(), Port::Cluster, Plan::CrossSlot, Plan::CrossSlot),
-            (span(&[]), Port::Client, Plan::LevelOne, Plan::Locked),
-            (span(&[]), Port::Cluster, Plan::LevelOne, Plan::Locked),
+        for (keys, port, expected) in [
+            (one, Port::Client, at_slot),
+            (one, Port::Cluster, at_slot),
+            (one.with_patterns(), Port::Client, Plan::Locked),
+            (one.with_patterns(), Port::Cluster, at_slot),
+            (many, Port::Client, Plan::Locked),
+            (many, Port::Cluster, Plan::CrossSlot),
+            (many.with_patterns(), Port::Cluster, Plan::CrossSlot),
+            (span(&[]), Port::Client, Plan::Locked),
+            (span(&[]), Port::Cluster, Plan::Locked),
         ] {
-            let plans = [1, 2, 3].map(|level| plan(keys, port, level));
-            assert_eq!(plans, [at_first_level, later, later], "{keys:?} {port:?}");
+            assert_eq!(plan(keys, port), expected, "{keys:?} {port:?}");
         }
     }
 }

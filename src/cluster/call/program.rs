@@ -49,7 +49,7 @@ impl Program {
         }
     }
 
-    /// Encodes the program as an operation for the primary of `slot`. Needs cluster level 3.
+    /// Encodes the program as an operation for the primary of `slot`.
     pub(in crate::cluster) fn to_request(&self, slot: Slot) -> Bytes {
         let args = self.command.borrowed_args();
         let run = SlotOperation {

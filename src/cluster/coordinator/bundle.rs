@@ -29,14 +29,13 @@ use crate::command::Runs;
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peer::Answer;
 use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, put_part};
+use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
 use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
 use crate::peer::wire::operation::{OperationContext, ReplyForm};
 use crate::peer::wire::raw::Raw;
 use crate::resp::Proto;
 use crate::runtime::tasks::lock;
 use crate::types::Slot;
-use crate::types::level::Feature;
 
 use super::Coordinator;
 use super::retry::AttemptResult;
@@ -71,9 +70,7 @@ impl Coordinator {
     ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
-        let is_understood =
-            call.row.runs == Runs::Slot || Feature::BundledFanOut.is_at(self.context.level());
-        if !may_be_bundled(call.row) || !is_understood || run.part_len() > BUNDLE_PART_MAX {
+        if !may_be_bundled(call.row) || run.part_len() > BUNDLE_PART_MAX {
             return None;
         }
         let turn = call.order.join_as(run.slot, Some(route), call.row.is_write());
@@ -84,22 +81,15 @@ impl Coordinator {
             *next = next.wrapping_add(1);
             let mut request = PooledBuffer::with_capacity(INITIAL_CAPACITY);
             request.extend_from_slice(&[0; HEAD_MAX]);
-            open.push(Bundle {
-                number,
-                to: route.node,
-                level: None,
-                request,
-                members: SmallVec::new(),
-            });
+            open.push(Bundle { number, to: route.node, request, members: SmallVec::new() });
             open.len() - 1
         });
         let bundle = open.get_mut(index)?;
-        let level = || *bundle.level.get_or_insert_with(|| self.context.level());
-        let decoder = put(&mut bundle.request, |out| put_part(out, call.row, run, context, level));
+        put(&mut bundle.request, |out| put_part(out, run, context));
         if bundle.members.len() == 1 {
             bundle.members.reserve_exact(READ_AHEAD_MAX - 1);
         }
-        bundle.members.push(BundledCommand { row: call.row, turn, decoder });
+        bundle.members.push(BundledCommand { row: call.row, turn });
         let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
         if bundle.request.len() >= BUNDLE_MAX {
             sent.push(self.send_bundle(open.remove(index), true));
@@ -210,7 +200,7 @@ impl Coordinator {
             let position = BundlePosition { bundle: bundle.number, index: index.into() };
             let part = answers.next().unwrap_or_default();
             if let Ok(bytes) = answer
-                && let Some(reply) = member.decoder.part_reply(bytes, part)
+                && let Some(reply) = part_reply(bytes, part)
             {
                 served += 1;
                 member.turn.set_outcome(if member.row.is_write() {

@@ -14,7 +14,7 @@ use crate::cluster::call::{CommandCall, StartResult, args_len};
 use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
 use crate::cluster::locks::snapshot_read::may_be_torn;
 use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Id, Merge, OwnedCommand};
+use crate::command::{CommandSpec, Merge, OwnedCommand, Property};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP, READ_AHEAD_MAX};
 use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::store::{Access, KeyPlace};
@@ -67,9 +67,7 @@ impl Coordinator {
             self.send_open(earlier);
         }
         let total = keys(call.row, call.args).count();
-        let wants_ledger_age = matches!(call.row.id, Id::MGet | Id::Exists)
-            && total > 1
-            && self.context.has_transactions();
+        let wants_ledger_age = call.row.id.has(Property::SnapshotRead) && total > 1;
         let mut fan_out = FanOut {
             parts,
             guards: Vec::new(),

@@ -21,7 +21,7 @@ const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
 const ONE_ELEMENT: &[u8] = b"*1\r\n";
 
 /// The replies of the parts, merged so far.
-pub(in crate::cluster) struct ReplyMerger {
+pub(super) struct ReplyMerger {
     proto: Proto,
     answer: MergeState,
     /// The bytes still available for the replies of further parts.
@@ -42,12 +42,7 @@ enum MergeState {
 
 impl ReplyMerger {
     /// Creates a merger for a command with `total` keys, whose reply may have `reply_limit` bytes.
-    pub(in crate::cluster) fn new(
-        merge: Merge,
-        total: usize,
-        proto: Proto,
-        reply_limit: usize,
-    ) -> Self {
+    pub(super) fn new(merge: Merge, total: usize, proto: Proto, reply_limit: usize) -> Self {
         let answer = match merge {
             Merge::Sum => MergeState::Sum(0),
             Merge::Array => MergeState::Values(vec![Bytes::new(); total]),
@@ -63,12 +58,12 @@ impl ReplyMerger {
     }
 
     /// Returns the age of the youngest ledger among the slots of the parts.
-    pub(in crate::cluster) fn ledger_age(&self) -> Option<Duration> {
+    pub(super) fn ledger_age(&self) -> Option<Duration> {
         self.ledger_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
     }
 
     /// Returns the bytes still available for the replies of further parts.
-    pub(in crate::cluster) const fn reply_limit(&self) -> usize {
+    pub(super) const fn reply_limit(&self) -> usize {
         self.reply_limit
     }
 
@@ -79,7 +74,7 @@ impl ReplyMerger {
     }
 
     /// Adds the reply of a part whose values belong at `positions`.
-    pub(in crate::cluster) fn add(&mut self, positions: &[usize], mut reply: Bytes) {
+    pub(super) fn add(&mut self, positions: &[usize], mut reply: Bytes) {
         if self.has_failed() {
             return;
         }
@@ -127,7 +122,7 @@ impl ReplyMerger {
     }
 
     /// Appends the reply for the client.
-    pub(in crate::cluster) fn encode(self, out: &mut Vec<u8>) {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
         match self.answer {
             MergeState::Failed(error) => reply.encoded(&error),

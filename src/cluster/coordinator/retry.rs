@@ -28,7 +28,7 @@ use crate::command::table::parse::{is_repeatable, may_write};
 use crate::command::transaction::steps;
 use crate::config::Acks;
 use crate::limits::FAILOVER_TIMEOUT;
-use crate::peer::wire::envelope::{Envelope, ReplyDecoder};
+use crate::peer::wire::envelope::{Envelope, decode_reply};
 use crate::peer::wire::message::{PrimaryHint, Response};
 use crate::peer::wire::operation::{
     OperationOutcome, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm,
@@ -65,7 +65,6 @@ pub(in crate::cluster) struct ProxiedCommand {
     slot: Slot,
     proto: Proto,
     pub(in crate::cluster) request: Bytes,
-    decoder: ReplyDecoder,
     /// The id of the attempt in flight, if the primary stores a receipt for it.
     pub(super) identity: Option<AttemptId>,
     /// The transient memory charged for the request. Other commands may have to wait until it is
@@ -172,7 +171,6 @@ impl Coordinator {
             proto,
             turn: take_turn(request.len()),
             request,
-            decoder: envelope.reply_decoder(),
             identity: None,
             permit,
             transfer: transfer_time(bytes),
@@ -486,7 +484,7 @@ impl ProxiedCommand {
             Ok(bytes) => bytes,
             Err(error) => return AttemptResult::without_reply(Err(error)),
         };
-        let Some((reply, term)) = self.decoder.reply(&bytes) else {
+        let Some((reply, term)) = decode_reply(&bytes) else {
             return AttemptResult::without_reply(Ok(Response::decode(&bytes)));
         };
         if term != 0 {
@@ -529,7 +527,7 @@ impl ProxiedCommand {
                 let since = coordinator.context.clock.now();
                 let response = coordinator.executor.park_command(&envelope).await;
                 self.note_lock_wait(since);
-                match self.decoder.reply(&response) {
+                match decode_reply(&response) {
                     Some((reply, _)) => AttemptResult::Reply(reply),
                     None => AttemptResult::without_reply(Ok(Response::decode(&response))),
                 }
@@ -579,7 +577,9 @@ mod tests {
     use crate::cluster::tests::{cache_beside, node, table};
     use crate::command::table::parse::resolve;
     use crate::peer::memory::MemoryNetwork;
+    use crate::peer::wire::message::Request;
     use crate::peer::wire::raw::Raw;
+    use crate::peer::wire::transaction::SlotResponse;
     use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
     use crate::ring::slot_of;
     use crate::store::SlotCopy;
@@ -596,12 +596,15 @@ mod tests {
         assert!(!is_not_executed(None));
     }
 
-    /// A peer that always returns this reply, or never answers.
+    /// A peer that always returns this reply, or never answers. It has no receipts.
     struct FixedReplyPeer(Option<&'static [u8]>);
 
     impl Serve for FixedReplyPeer {
-        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
+        fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
             match self.0 {
+                Some(_) if matches!(Request::decode(request), Some(Request::Round(_))) => {
+                    ServerAnswer::Now(Response::Round(vec![SlotResponse::Lost]).encode())
+                }
                 Some(reply) => ServerAnswer::Now(Response::Reply(Raw(reply)).encode()),
                 None => ServerAnswer::Later(Box::pin(std::future::pending())),
             }

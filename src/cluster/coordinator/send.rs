@@ -154,7 +154,7 @@ impl Coordinator {
             self.send_open(bundles);
         }
         let mut goes_now = before == Predecessors::Nothing;
-        let mut envelope = Envelope::new(row, run, context, || self.context.level());
+        let mut envelope = Envelope::new(row, run, context);
         // The connection pipelines nothing behind a script.
         let is_chained = (call.bundles.is_some() || call.order.has_backlog())
             && !matches!(row.runs, Runs::Script | Runs::Transaction);
@@ -193,8 +193,7 @@ impl Coordinator {
         slot: Slot,
         turn: OrderGuard,
     ) -> BoxFuture<'static, OperationReply> {
-        let envelope =
-            Envelope::new(call.row, operation_of(call, slot), context, || self.context.level());
+        let envelope = Envelope::new(call.row, operation_of(call, slot), context);
         Box::pin(self.proxied_command(&envelope, |_| turn).retry(None))
     }
 

@@ -10,20 +10,20 @@ use crate::ring::slot_of;
 use crate::types::Slot;
 
 /// The positions of a part's values in the reply. Most parts have one key.
-pub(in crate::cluster) type Positions = SmallVec<[usize; 2]>;
+pub(super) type Positions = SmallVec<[usize; 2]>;
 
 /// A part of a command.
-pub(in crate::cluster) struct CommandPart<'a> {
-    pub(in crate::cluster) slot: Slot,
+pub(super) struct CommandPart<'a> {
+    pub(super) slot: Slot,
     /// The command's name and the part's arguments.
-    pub(in crate::cluster) args: SmallVec<[&'a [u8]; 3]>,
-    pub(in crate::cluster) positions: Positions,
+    pub(super) args: SmallVec<[&'a [u8]; 3]>,
+    pub(super) positions: Positions,
 }
 
 /// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
 /// several parts.
 #[derive(Clone)]
-pub(in crate::cluster) struct CommandSplitter {
+pub(super) struct CommandSplitter {
     row: &'static CommandSpec,
     /// The slot of each key, and its position among the keys.
     keys: Vec<(Slot, usize)>,
@@ -32,13 +32,13 @@ pub(in crate::cluster) struct CommandSplitter {
 }
 
 /// Arguments that outlive their request.
-pub(in crate::cluster) struct OwnedArgs {
+pub(super) struct OwnedArgs {
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
 
 impl CommandSplitter {
-    pub(in crate::cluster) fn of(row: &'static CommandSpec, args: &[&[u8]]) -> Self {
+    pub(super) fn of(row: &'static CommandSpec, args: &[&[u8]]) -> Self {
         let mut keys: Vec<_> = keys(row, args).map(slot_of).zip(0..).collect();
         keys.sort_unstable();
         Self { row, keys, consumed: 0 }
@@ -56,17 +56,14 @@ impl CommandSplitter {
     }
 
     /// Returns the slot of each remaining part.
-    pub(in crate::cluster) fn slots(&self) -> impl Iterator<Item = Slot> {
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
         let rest = self.keys.get(self.consumed..).unwrap_or_default();
         let of_slots = rest.chunk_by(|(slot, _), (other, _)| slot == other);
         of_slots.flat_map(|keys| keys.chunks(FAN_OUT_STEP)).filter_map(|part| Some(part.first()?.0))
     }
 
     /// Returns the next part. `arg` looks up an argument of the command by its index.
-    pub(in crate::cluster) fn next<'a>(
-        &mut self,
-        arg: impl Fn(usize) -> &'a [u8],
-    ) -> Option<CommandPart<'a>> {
+    pub(super) fn next<'a>(&mut self, arg: impl Fn(usize) -> &'a [u8]) -> Option<CommandPart<'a>> {
         let rest = self.keys.get(self.consumed..)?;
         let slot = rest.first()?.0;
         let keys = rest.iter().take(FAN_OUT_STEP).take_while(|(other, _)| *other == slot);
@@ -85,7 +82,7 @@ impl CommandSplitter {
 }
 
 impl OwnedArgs {
-    pub(in crate::cluster) fn of(args: &[&[u8]]) -> Self {
+    pub(super) fn of(args: &[&[u8]]) -> Self {
         let bytes = args.concat();
         let mut end = 0;
         let ends = args.iter().map(|arg| {
@@ -103,7 +100,7 @@ impl OwnedArgs {
     }
 
     /// Returns an argument, or an empty slice if the index is out of range.
-    pub(in crate::cluster) fn get(&self, at: usize) -> &[u8] {
+    pub(super) fn get(&self, at: usize) -> &[u8] {
         let start =
             at.checked_sub(1).and_then(|before| self.ends.get(before)).copied().unwrap_or(0);
         let end = self.ends.get(at).copied().unwrap_or(start);

@@ -71,28 +71,6 @@ impl Coordinator {
             seen: WatchedState::from_reply(&reply).ok_or(reply)?,
         })
     }
-
-    /// Updates `seen` for the watched keys whose version has changed without a write that counts
-    /// for `WATCH`: through a flush of a missing key, or a silent write.
-    ///
-    /// Returns whether a transaction that failed its `WATCH` check is worth repeating: no key has
-    /// changed otherwise, and at least one was updated.
-    pub(in crate::cluster) async fn renew_watched(
-        self: &Arc<Self>,
-        watched: &mut [WatchedKey],
-        port: Port,
-    ) -> bool {
-        let mut is_renewed = false;
-        for WatchedKey { db, key, seen } in watched {
-            let earlier = Bytes::copy_from_slice(&seen.to_bytes());
-            let args = [Bytes::from_static(b"watch"), key.clone(), earlier];
-            let options = ReplyOptions { proto: Proto::Resp2, port, reply_limit: 0 };
-            let reply = self.run_at(Id::Watch, slot_of(key), *db, &args, options).await;
-            let Some(now) = WatchedState::from_reply(&reply) else { return false };
-            is_renewed |= std::mem::replace(seen, now) != now;
-        }
-        is_renewed
-    }
 }
 
 /// Returns the first arguments of the operation that runs a transaction in one slot. They make the

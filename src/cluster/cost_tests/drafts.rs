@@ -4,8 +4,8 @@ use super::*;
 
 const MOVES: [&str; 2] = ["lmove $list %list right left", "lmove %list $list right left"];
 
-async fn costs_of_moves(level: u16, size: usize) -> Vec<Cost> {
-    let cluster = Cluster::at_level(level);
+async fn costs_of_moves(size: usize) -> Vec<Cost> {
+    let cluster = Cluster::new();
     let items = " #0".repeat(100);
     for _ in (0..size).step_by(100) {
         cluster.prepare(&format!("rpush $list{items}")).await;
@@ -20,33 +20,31 @@ async fn costs_of_moves(level: u16, size: usize) -> Vec<Cost> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_fetches_few_leaves_below_level_four() {
-    for cost in costs_of_moves(3, SMALL).await {
+async fn a_move_fetches_few_leaves_of_a_short_list() {
+    for cost in costs_of_moves(SMALL).await {
         assert!(cost.bytes < 10 * BLOCK && cost.blocks < 200, "{cost:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_move_fetches_few_leaves_and_few_chunks_of_tables() {
-    for cost in costs_of_moves(4, LARGE).await {
+    for cost in costs_of_moves(LARGE).await {
         assert!(cost.bytes < 10 * BLOCK && cost.blocks < 200, "{cost:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn large_operands_combine_in_a_transaction_as_they_do_directly() {
-    for level in [3, 4] {
-        let cluster = Cluster::at_level(level);
-        cluster.fill(SMALL).await;
-        cluster.prepare("zrangestore $some $zset 100 130").await;
-        cluster.prepare("sunionstore $most $set").await;
-        cluster.prepare("spop $most 20").await;
-        let commands = "
+    let cluster = Cluster::new();
+    cluster.fill(SMALL).await;
+    cluster.prepare("zrangestore $some $zset 100 130").await;
+    cluster.prepare("sunionstore $most $set").await;
+    cluster.prepare("spop $most 20").await;
+    let commands = "
             sinter $set $most; sdiff $set $most; sdiff $most $most; zinter 3 $set $some $zset
             zdiff 2 $zset $most; zunion 2 $some $most; zintercard 2 $zset $zset; sinter $set $none";
-        for line in table::lines(commands) {
-            let expected = cluster.run(line, Way::Direct).await.0;
-            assert!(cluster.run(line, Way::TwoSlots).await.0 == expected, "{line} at {level}");
-        }
+    for line in table::lines(commands) {
+        let expected = cluster.run(line, Way::Direct).await.0;
+        assert!(cluster.run(line, Way::TwoSlots).await.0 == expected, "{line}");
     }
 }

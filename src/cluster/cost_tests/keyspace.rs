@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_random_key_comes_from_a_few_slots() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     cluster.prepare("set $only 1").await;
     assert!(cluster.run("randomkey", Way::Direct).await.0.ends_with(b"only\r\n"));
     for number in 0..1_000 {
@@ -22,7 +22,7 @@ async fn a_random_key_comes_from_a_few_slots() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_are_counted_without_naming_slots() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     for (line, expected) in [
         ("mset $a 1 $b 1 c 1 d 1 e 1", ":5\r\n"),
         ("rename $a $b", ":4\r\n"),
@@ -38,7 +38,7 @@ async fn keys_are_counted_without_naming_slots() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_counted_once_while_it_has_two_primaries_or_none() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     cluster.prepare("set $key 1").await;
     let slot = slot_of(cluster.tags[0].as_bytes());
     for roles in [[true, false], [true, true], [false, true], [false, false]] {

@@ -81,15 +81,13 @@ fn item(number: usize) -> String {
 }
 
 impl Cluster {
-    fn at_level(level: u16) -> Self {
+    fn new() -> Self {
         let network = MemoryNetwork::new();
         let clock = clock();
         let bytes = Arc::default();
         let members = [0, 1, 2].map(|node| (node, Phase::Active));
         let start = |(node, _): (u128, Phase)| {
-            let mut table = table_of(NodeId(node), &members);
-            table.level.current = level;
-            let table = Arc::new(table);
+            let table = Arc::new(table_of(NodeId(node), &members));
             let shared = node_with(Arc::clone(&clock), Arc::clone(&table), |options| {
                 options.max_value = ByteSize(16 << 20);
             });

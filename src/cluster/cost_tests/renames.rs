@@ -30,7 +30,7 @@ impl Cluster {
 #[tokio::test(start_paused = true)]
 async fn a_large_value_moves_without_being_read_or_sent() {
     for is_script in [false, true] {
-        let cluster = Cluster::at_level(4);
+        let cluster = Cluster::new();
         cluster.fill(SMALL).await;
         cluster.prepare("hexpire $hash 9999 fields 1 #1").await;
         for line in lines(MOVES) {
@@ -54,9 +54,8 @@ async fn a_script_continues_with_the_renamed_value() {
         pexpireat $list 9999999999000; lpop $list; rename $list $set; rpush $set z; llen $set
         lindex $set 300; pexpiretime $set; rpush $list new; renamenx $list $set; rename $list $c
         rename $hash $list; hget $list #300; move $list 1; exists $list; rename $zset $d; del $d";
-    for (level, way) in [(3, Way::Direct), (4, Way::Direct), (3, Way::TwoSlots), (4, Way::TwoSlots)]
-    {
-        let [direct, scripted] = [(); 2].map(|()| Cluster::at_level(level));
+    for way in [Way::Direct, Way::TwoSlots] {
+        let [direct, scripted] = [(); 2].map(|()| Cluster::new());
         direct.fill(SMALL).await;
         scripted.fill(SMALL).await;
         let mut expected = format!("*{}\r\n", lines(commands).count()).into_bytes();
@@ -76,7 +75,7 @@ async fn a_script_continues_with_the_renamed_value() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_without_the_value_has_all_of_it_before_the_reply() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     cluster.fill(SMALL).await;
     for name in ["string", "list"] {
         let key = Key::new(Db::default(), format!("{}{name}", cluster.tags[0]).as_bytes());
@@ -90,7 +89,7 @@ async fn a_replica_without_the_value_has_all_of_it_before_the_reply() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_fetches_few_blocks_of_a_value_that_it_has_renamed() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     cluster.fill(SMALL).await;
     let commands = "rpush $list a; rename $list $b; rename $b $set; lpop $set; rpush $list c";
     let (reply, cost) = cluster.run_script(commands, Way::TwoSlots).await;
@@ -102,7 +101,7 @@ async fn a_transaction_fetches_few_blocks_of_a_value_that_it_has_renamed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_fetches_few_blocks_of_a_value_that_it_has_moved() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     cluster.fill(SMALL).await;
     cluster.prepare("hexpire $hash 9999 fields 1 #1").await;
     let commands = "move $hash 1; select 1; hget $hash #300";

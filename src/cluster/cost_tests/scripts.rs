@@ -17,24 +17,21 @@ fn words(words: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_primary_gets_a_source_once_from_level_four() {
-    for (level, expected) in [(3, [true; 3]), (4, [true, false, false])] {
-        let cluster = Cluster::at_level(level);
-        let text = padded("return redis.call('incr', KEYS[1])");
-        cluster.nodes[0].shared.programs.scripts.keep_text(text.as_bytes());
-        let call =
-            words(&["evalsha", &Sha::of(text.as_bytes()).to_string(), "1", &cluster.tags[0]]);
-        for (count, has_source) in (1..).zip(expected) {
-            let (reply, cost) = cluster.measure(&call).await;
-            assert_eq!(reply, format!(":{count}\r\n"));
-            assert_eq!(cost.bytes > SOURCE, has_source, "{cost:?}");
-        }
+async fn a_primary_gets_a_source_once() {
+    let cluster = Cluster::new();
+    let text = padded("return redis.call('incr', KEYS[1])");
+    cluster.nodes[0].shared.programs.scripts.keep_text(text.as_bytes());
+    let call = words(&["evalsha", &Sha::of(text.as_bytes()).to_string(), "1", &cluster.tags[0]]);
+    for (count, has_source) in (1..).zip([true, false, false]) {
+        let (reply, cost) = cluster.measure(&call).await;
+        assert_eq!(reply, format!(":{count}\r\n"));
+        assert_eq!(cost.bytes > SOURCE, has_source, "{cost:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_script_by_hash_may_be_long_or_need_another_slot() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     for (code, key) in [("for i = 1, 2e5 do end", 0), ("", 1)] {
         let text = padded(&format!("{code} return redis.call('incr', ARGV[1])"));
         cluster.nodes[0].shared.programs.scripts.keep_text(text.as_bytes());
@@ -48,7 +45,7 @@ async fn a_script_by_hash_may_be_long_or_need_another_slot() {
 
 #[tokio::test(start_paused = true)]
 async fn a_function_call_carries_only_a_library_that_the_primary_lacks() {
-    let cluster = Cluster::at_level(4);
+    let cluster = Cluster::new();
     let install = |node: usize, number: usize| {
         let code =
             format!("#!lua name=l\nredis.register_function('f', function() return {number} end)");

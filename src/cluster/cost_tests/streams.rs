@@ -3,15 +3,21 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn pending_entries_are_indexed_by_consumer_from_level_four() {
-    let [scanned, indexed] = [3, 4].map(Cluster::at_level);
+async fn pending_entries_are_indexed_by_consumer() {
+    let [scanned, indexed] = [(); 2].map(|()| Cluster::new());
     for cluster in [&scanned, &indexed] {
         let add = "for i = 1, 8000 do redis.call('xadd', KEYS[1], i .. '-1', 'f', 'v') end";
         let words = ["eval", add, "1", &format!("{}stream", cluster.tags[0])].map(str::to_owned);
         assert_eq!(cluster.call(1, &words).await, "$-1\r\n");
         cluster.prepare("xgroup create $stream group 0").await;
-        cluster.prepare("xreadgroup group group busy count 7999 streams $stream >").await;
-        cluster.prepare("xreadgroup group group idle streams $stream >").await;
+    }
+    indexed.prepare("xreadgroup group group busy count 7999 streams $stream >").await;
+    indexed.prepare("xreadgroup group group idle streams $stream >").await;
+    // Only `XREADGROUP` creates an index.
+    let ids = (1..8000).map(|it| format!("{it}-1")).collect::<Vec<_>>().join(" ");
+    for (consumer, ids) in [("busy", ids.as_str()), ("idle", "8000-1")] {
+        let claim = format!("xclaim $stream group {consumer} 0 {ids} retrycount 1 force justid");
+        scanned.prepare(&claim).await;
     }
     for line in [
         "xpending $stream group",

@@ -23,9 +23,8 @@ use crate::cluster::coordinator::watch::are_equal;
 use crate::cluster::observers::wait_groups::{Awaited, WaitList, Wakeup};
 use crate::command::table::parse::{keys, streams};
 use crate::command::{CommandSpec, Id, blocking};
-use crate::peer::wire::legacy::outcome_of;
 use crate::peer::wire::message::Ticket;
-use crate::peer::wire::operation::{OperationContext, OperationOutcome};
+use crate::peer::wire::operation::{OperationContext, OperationOutcome, outcome_of};
 use crate::resp::{Encoder, Proto, Reply, elements, is_null};
 use crate::ring::slot_of;
 use crate::runtime::clock::within;
@@ -227,12 +226,8 @@ impl BlockingCommand {
                 continue;
             }
             let reply = self.reply_to(row, &args, room).await;
-            // These errors are not skipped: a group consumer must learn that its stream is gone,
-            // and a list move must learn that its destination is not a list.
-            let is_skipped = has_waited
-                && blocking::may_split(row)
-                && row.id != Id::XReadGroup
-                && reply.starts_with(b"-WRONGTYPE");
+            let is_wrong_type = reply.starts_with(b"-WRONGTYPE");
+            let is_skipped = has_waited && is_wrong_type && blocking::waits_despite_wrong_type(row);
             if is_null(&reply) || is_skipped {
                 continue;
             }
@@ -240,7 +235,7 @@ impl BlockingCommand {
             // An error is the whole reply only if no earlier stream had entries, or if `XREAD`
             // finds a wrong type. Entries that were already delivered to a group must reach the
             // consumer.
-            let ends_all = row.id == Id::XRead && reply.starts_with(b"-WRONGTYPE");
+            let ends_all = is_wrong_type && !row.is_write();
             if !is_stream && (of_streams.is_empty() || ends_all) {
                 return reply;
             }
@@ -292,8 +287,7 @@ impl BlockingCommand {
     /// Returns the slot of the first key of `BLMPOP` or `BZMPOP`, which checks their options.
     fn checked_slot(&self) -> Option<Slot> {
         let command = &self.owned.command;
-        let first =
-            command.args.get(3).filter(|_| matches!(command.row.id, Id::BLMPop | Id::BZMPop));
+        let first = command.args.get(3).filter(|_| blocking::has_timeout_first(command.row));
         first.map(|key| slot_of(key))
     }
 

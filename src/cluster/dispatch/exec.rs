@@ -35,7 +35,6 @@ use crate::resp::{Encoder, Proto, elements, errors, is_null};
 use crate::runtime::tasks::BoxFuture;
 use crate::script::Sha;
 use crate::types::Db;
-use crate::types::level::Feature;
 
 use super::Dispatcher;
 use super::pipeline::BacklogGuard;
@@ -44,20 +43,14 @@ use super::pipeline::BacklogGuard;
 /// reaches the transient memory limit divided by this number.
 const WORKSPACE_PART: usize = 4;
 
-/// The maximum number of times that a piece is sent again because a silent write changed the
-/// version of a watched key.
-const RENEWALS_MAX: usize = 3;
-
 /// The size in bytes up to which a `MULTI` publishes its messages as part of its commit. It then
 /// runs as a script does, and has to stay well within a script's limits.
 const PUBLISHING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Commands that run as one.
 struct Piece {
-    /// The arguments of an `EXEC` operation.
+    /// The arguments of an `EXEC` operation. They begin with the comparisons of watched keys.
     args: Vec<Bytes>,
-    /// The watched keys. The arguments begin with the commands that compare them.
-    watched: Vec<WatchedKey>,
     /// The positions of its commands in the transaction.
     positions: Vec<usize>,
     span: KeySpan,
@@ -111,20 +104,16 @@ impl Dispatcher {
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
     ) -> BoxFuture<'static, OperationReply> {
-        let is_restricted = contexts.values().any(OperationContext::is_restricted);
-        self.run_multi(transaction, is_restricted, |whole| self.transact_in_pieces(whole, contexts))
-    }
-
-    fn transact_in_pieces(
-        self: &Arc<Self>,
-        transaction: Transaction,
-        contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, OperationReply> {
+        // The cluster port confines the whole transaction to one slot, not just each piece.
+        let confined_span = (transaction.port == Port::Cluster).then(|| transaction.key_span());
+        if confined_span == Some(KeySpan::ManySlots) {
+            let error = error_reply(transaction.proto, errors::CROSSSLOT);
+            return Box::pin(std::future::ready(error.into()));
+        }
         // If nothing in the transaction names a key, a piece has no slot and runs under key locks,
         // which a script on the cluster port must not use. In that case each script runs alone,
         // outside any piece, and determines its slot when it runs.
-        let scripts_split =
-            transaction.port == Port::Cluster && transaction.key_span() == KeySpan::Unbound;
+        let scripts_split = confined_span == Some(KeySpan::Unbound);
         let Transaction { commands, watched, proto, port, reply_limit, order } = transaction;
         let replies = vec![Bytes::new(); commands.len()];
         let mut execution = Execution {
@@ -155,7 +144,6 @@ impl Piece {
     fn new(watched: &[WatchedKey]) -> Self {
         Self {
             args: watches(watched),
-            watched: watched.to_vec(),
             positions: Vec::new(),
             span: KeySpan::Unbound.with_keys(watched.iter().map(|watched| &*watched.key)),
             context: OperationContext::default(),
@@ -199,7 +187,7 @@ impl Execution {
     /// replies. It is returned only if no earlier piece has run.
     async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
         let bytes_max = self.dispatcher.context.transient_memory.limit() / WORKSPACE_PART;
-        let defers_messages = self.defers_messages(&commands);
+        let defers_messages = Self::defers_messages(&commands);
         let mut piece = Piece::new(watched);
         for (position, command) in commands.into_iter().enumerate() {
             let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
@@ -247,13 +235,12 @@ impl Execution {
     }
 
     /// Returns whether messages are published after their piece, and not as part of its commit.
-    fn defers_messages(&self, commands: &[Queued]) -> bool {
+    fn defers_messages(commands: &[Queued]) -> bool {
         let size = |command: &Queued| match command {
             Queued::Command { args, .. } => args.iter().map(Bytes::len).sum(),
             Queued::Done(_) => 0_usize,
         };
-        !Feature::MessagesInPrograms.is_at(self.dispatcher.context.level())
-            || commands.len() > ATOMIC_KEYS_MAX
+        commands.len() > ATOMIC_KEYS_MAX
             || commands.iter().map(size).sum::<usize>() > PUBLISHING_BYTES_MAX
     }
 
@@ -274,13 +261,12 @@ impl Execution {
         if piece.keys == 0 && piece.positions.is_empty() {
             return None;
         }
-        Some(self.reply_with_renewals(piece).await)
+        Some(self.reply_of(piece).await)
     }
 
     /// Returns whether a piece has keys, and they make it a transaction under key locks.
     fn is_spread(&self, piece: &Piece) -> bool {
-        piece.keys > 0
-            && plan(piece.span, self.port, self.dispatcher.context.level()) == Plan::Locked
+        piece.keys > 0 && plan(piece.span, self.port) == Plan::Locked
     }
 
     async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
@@ -323,31 +309,6 @@ impl Execution {
             self.run_alone(position, message).await;
         }
         Ok(())
-    }
-
-    /// Like [`Self::reply_of`]. Below cluster level 3, repeats a piece whose `WATCH` check failed
-    /// although a watched key has only had silent writes.
-    async fn reply_with_renewals(&self, piece: &mut Piece) -> OperationReply {
-        if !piece.watched.is_empty()
-            && !Feature::WatchHistory.is_at(self.dispatcher.context.level())
-        {
-            let commands = piece.args[watches(&piece.watched).len()..].to_vec();
-            for _ in 0..RENEWALS_MAX {
-                let reply = self.reply_of(piece).await;
-                if !is_null(&reply.bytes)
-                    || !self
-                        .dispatcher
-                        .coordinator
-                        .renew_watched(&mut piece.watched, self.port)
-                        .await
-                {
-                    return reply;
-                }
-                piece.args = watches(&piece.watched);
-                piece.args.extend_from_slice(&commands);
-            }
-        }
-        self.reply_of(piece).await
     }
 
     /// Runs the commands of a piece, and returns their replies as an array.

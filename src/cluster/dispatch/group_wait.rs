@@ -18,7 +18,6 @@ use crate::command::{Id, blocking};
 use crate::peer::wire::message::Ticket;
 use crate::resp::Proto;
 use crate::types::Kind;
-use crate::types::level::Feature;
 
 use super::Dispatcher;
 use super::wait_request::{QueuePlace, WaitResult};
@@ -97,10 +96,8 @@ impl Dispatcher {
     async fn watch_absence(self: &Arc<Self>, group: &WaitGroup) {
         loop {
             group.absence_wanted.notified().await;
-            if Feature::AbsenceWatches.is_at(self.context.level()) {
-                Box::pin(self.wait_for_creation(group)).await;
-                group.set_absent(false);
-            }
+            Box::pin(self.wait_for_creation(group)).await;
+            group.set_absent(false);
         }
     }
 

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use crate::cluster::context::NodeContext;
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::level_one::LevelOne;
 use crate::cluster::links::Links;
 use crate::cluster::observers::Observers;
 use crate::cluster::peer_calls::PeerCalls;
@@ -36,5 +35,4 @@ pub(super) struct Dispatcher {
     pub(super) keyspace: Arc<KeyspaceCommands>,
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) catalog: Arc<ScriptCatalog>,
-    pub(super) level_one: Arc<LevelOne>,
 }

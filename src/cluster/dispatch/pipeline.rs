@@ -25,7 +25,6 @@ use crate::command::{OwnedCommand, Runs};
 use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use crate::resp::{Proto, errors};
 use crate::runtime::tasks;
-use crate::types::level::Feature;
 
 use super::Dispatcher;
 
@@ -65,7 +64,7 @@ impl Dispatcher {
     ) -> StartResult {
         // A command under key locks opens the backlog before it starts, so it can lead a group.
         let is_locked = call.row.runs == Runs::Slot && class_of(call) == RequestClass::Program;
-        if call.order.has_backlog() || is_locked && self.context.has_transactions() {
+        if call.order.has_backlog() || is_locked {
             return self.defer(call, context).convert();
         }
         match self.start_with(call, context, out) {
@@ -82,9 +81,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        if call.order.has_backlog()
-            || span_of(call) == KeySpan::ManySlots && self.context.has_transactions()
-        {
+        if call.order.has_backlog() || span_of(call) == KeySpan::ManySlots {
             return self.defer(call, context);
         }
         let from = out.len();
@@ -127,17 +124,14 @@ impl Dispatcher {
         }
     }
 
-    /// Queues later requests behind one that is in flight. At level 1 the connection waits instead.
+    /// Queues later requests behind one that is in flight.
     fn open_backlog<R>(
         &self,
         call: &CommandCall<'_>,
         reply: impl Future<Output = R> + Send + 'static,
     ) -> StartResult<R> {
-        let guard =
-            self.context.has_transactions().then(|| self.join_backlog(call.order, class_of(call)));
-        if let Some(guard) = &guard {
-            call.order.backlog.note_started(guard.number);
-        }
+        let guard = self.join_backlog(call.order, class_of(call));
+        call.order.backlog.note_started(guard.number);
         StartResult::Waiting(Box::pin(async move {
             let _guard = guard;
             reply.await
@@ -196,8 +190,7 @@ impl Dispatcher {
         Some(Program { command, context: owned.context.clone(), proto, reply_limit })
     }
 
-    /// Lets a request run in a group. On the cluster port a script is confined to its slot. Below
-    /// level 3 a group cannot tag the key events of a caching client.
+    /// Lets a request run in a group. On the cluster port a script is confined to its slot.
     pub(super) fn offer(
         &self,
         guard: &BacklogGuard,
@@ -211,8 +204,6 @@ impl Dispatcher {
             && let Some(program) = program()
             && port == Port::Client
             && self.context.view.load().peers().next().is_some()
-            && (program.context.writer.is_none()
-                || Feature::ContinuousEvents.is_at(self.context.level()))
             && program.with_step(fits_group)
         {
             backlog.offer(guard.number, Offer { program: Arc::new(program), span });

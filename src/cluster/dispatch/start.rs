@@ -12,9 +12,7 @@ use crate::cluster::call::outcome::run_to_reply;
 use crate::cluster::call::owned_call::OwnedCall;
 use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
 use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
-use crate::cluster::coordinator::multi::Transaction;
-use crate::cluster::level_one::StartFn;
-use crate::cluster::program::scripts::NEEDS_SOURCE;
+use crate::cluster::program::scripts::{NEEDS_SOURCE, travels_by_hash};
 use crate::cluster::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
 use crate::cluster::transient_memory::MEMORY_BUSY;
 use crate::command::table::parse::{has_one_key, keys};
@@ -38,6 +36,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Returns the arguments of a script, with `source` in place of the one that names it.
 fn with_source<'a>(args: &[&'a [u8]], source: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
     args.iter().enumerate().map(|(at, arg)| if at == 1 { source } else { *arg }).collect()
+}
+
+/// Returns whether a script has turned out to need several slots, and may have them.
+fn must_widen(details: &ReplyDetails, port: Port) -> bool {
+    details.outcome == OperationOutcome::NeedsManySlots
+        && plan(KeySpan::ManySlots, port) != Plan::CrossSlot
 }
 
 impl Dispatcher {
@@ -106,12 +110,6 @@ impl Dispatcher {
         }
     }
 
-    /// Returns [`Self::start_with`] as a value.
-    pub(in crate::cluster) fn start_fn(self: &Arc<Self>) -> StartFn {
-        let dispatcher = Arc::clone(self);
-        Arc::new(move |call, context, out| dispatcher.start_with(call, context, out))
-    }
-
     /// Starts a command on keys that does not fan out. One with a single key needs no plan.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
@@ -141,9 +139,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<R> {
-        // The plan for one slot is the same at every level, which saves reading the level.
-        let level = if matches!(span, KeySpan::OneSlot(_)) { 0 } else { self.context.level() };
-        match plan(span, call.port, level) {
+        match plan(span, call.port) {
             Plan::OneSlot(slot) if has_script(call.row, call.args) => {
                 let from = out.len();
                 let started = self.coordinator.route_operation(
@@ -155,7 +151,7 @@ impl Dispatcher {
                 if let StartResult::Waiting(first) = started {
                     return self.await_one_slot(first, OwnedCall::of(call, context));
                 }
-                if !self.must_widen(details, call.port) {
+                if !must_widen(details, call.port) {
                     return started.convert();
                 }
                 out.truncate(from);
@@ -168,48 +164,8 @@ impl Dispatcher {
                 ReplyTo::detailed(out, details),
             ),
             Plan::Locked => self.coordinator.start_transaction(call, context),
-            Plan::LevelOne if call.row.runs == Runs::Script => {
-                let dispatcher = Arc::clone(self);
-                let owned = OwnedCall::of(call, context);
-                StartResult::Waiting(Box::pin(async move {
-                    dispatcher.level_one.run_by_command(owned, dispatcher.start_fn()).await.into()
-                }))
-            }
-            Plan::LevelOne if let Some(started) = self.level_one.start_gathered(call) => {
-                started.convert()
-            }
-            Plan::LevelOne | Plan::CrossSlot => call.refuse(errors::CROSSSLOT, out),
+            Plan::CrossSlot => call.refuse(errors::CROSSSLOT, out),
         }
-    }
-
-    /// Runs a whole `MULTI` in the way that [`plan`] chooses. With key locks, that is `in_pieces`,
-    /// which plans each piece again. `is_restricted` says whether a script has limited rights.
-    pub(super) fn run_multi(
-        self: &Arc<Self>,
-        transaction: Transaction,
-        is_restricted: bool,
-        in_pieces: impl FnOnce(Transaction) -> BoxFuture<'static, OperationReply>,
-    ) -> BoxFuture<'static, OperationReply> {
-        // Keys in one slot do not tie a `MULTI` to it: it may have commands on all keys or nodes.
-        let is_spread =
-            transaction.port == Port::Cluster && transaction.key_span() == KeySpan::ManySlots;
-        let span = if is_spread { KeySpan::ManySlots } else { KeySpan::Unbound };
-        let error = match plan(span, transaction.port, self.context.level()) {
-            Plan::OneSlot(_) | Plan::Locked => return in_pieces(transaction),
-            Plan::LevelOne if is_restricted => "NOPERM this cluster level cannot limit a script",
-            Plan::LevelOne => {
-                let reply = self.level_one.transact_by_slot(transaction, self.start_fn());
-                return Box::pin(async move { reply.await.into() });
-            }
-            Plan::CrossSlot => errors::CROSSSLOT,
-        };
-        Box::pin(std::future::ready(error_reply(transaction.proto, error).into()))
-    }
-
-    /// Returns whether a script has turned out to need several slots, and may have them.
-    fn must_widen(&self, details: &ReplyDetails, port: Port) -> bool {
-        details.outcome == OperationOutcome::NeedsManySlots
-            && plan(KeySpan::ManySlots, port, self.context.level()) != Plan::CrossSlot
     }
 
     /// Waits for a script's run at one slot, and starts it again if it needs several.
@@ -221,7 +177,7 @@ impl Dispatcher {
         let dispatcher = Arc::clone(self);
         StartResult::Waiting(Box::pin(async move {
             let reply = first.await;
-            if !dispatcher.must_widen(&reply.details, owned.port) {
+            if !must_widen(&reply.details, owned.port) {
                 return reply.into();
             }
             Box::pin(dispatcher.resume_script(owned, ScriptProbe::Keys(KeySpan::ManySlots)))
@@ -295,7 +251,7 @@ impl Dispatcher {
             reply.strip_prefix(b"-").and_then(|it| it.strip_suffix(b"\r\n"))
                 == Some(NEEDS_SOURCE.as_bytes())
         };
-        if self.catalog.programs.travels_by_hash(&text)
+        if travels_by_hash(&text)
             && let KeySpan::OneSlot(slot) = KeySpan::Unbound.with_keys(keys(call.row, call.args))
             && !self.roles.hints().is_own(slot)
             && let Some(hash) = self.catalog.hash_argument(call)
@@ -312,7 +268,7 @@ impl Dispatcher {
                     let reply = first.await;
                     let span = if needs_source(&reply.bytes) {
                         KeySpan::OneSlot(slot)
-                    } else if dispatcher.must_widen(&reply.details, owned.port) {
+                    } else if must_widen(&reply.details, owned.port) {
                         KeySpan::ManySlots
                     } else {
                         return reply;
@@ -324,7 +280,7 @@ impl Dispatcher {
                     Box::pin(dispatcher.resume_script(owned, ScriptProbe::Keys(span))).await
                 }));
             }
-            if !needs_source(&out[from..]) && !self.must_widen(details, call.port) {
+            if !needs_source(&out[from..]) && !must_widen(details, call.port) {
                 return started;
             }
             out.truncate(from);
@@ -365,7 +321,7 @@ impl Dispatcher {
     ) -> StartResult<OperationReply> {
         let span = match probe {
             ScriptProbe::Keys(span) => span,
-            ScriptProbe::Ended(reply) if self.must_widen(&reply.details, call.port) => {
+            ScriptProbe::Ended(reply) if must_widen(&reply.details, call.port) => {
                 KeySpan::ManySlots
             }
             ScriptProbe::Publishing(reply, messages) => {

@@ -13,7 +13,6 @@ use crate::cluster::primary::watch::{self, state_of};
 use crate::cluster::view::View;
 use crate::command::transaction::{Step, steps};
 use crate::command::{CommandError, CommandSpec, Keyspace, OwnedCommand, WatchedState, table};
-use crate::types::level::Feature;
 
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{
@@ -151,12 +150,10 @@ fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
 /// Replaces the slot's ledger. A replica stores it only when it has the values that the ledger's
 /// intents modify.
 fn write_ledger(keyspace: &mut SlotKeyspace<'_>, encoded: Option<&[u8]>) {
-    if Feature::LedgerAfterParts.is_at(keyspace.cluster_level()) {
-        let records = ledger::records(encoded);
-        let intents = records.iter().filter_map(|record| Writes::decode(record.intent?.0));
-        for written in intents.flat_map(|writes| writes.keys).filter(|it| it.needs_base) {
-            keyspace.require_at_replicas(written.key.0);
-        }
+    let records = ledger::records(encoded);
+    let intents = records.iter().filter_map(|record| Writes::decode(record.intent?.0));
+    for written in intents.flat_map(|writes| writes.keys).filter(|it| it.needs_base) {
+        keyspace.require_at_replicas(written.key.0);
     }
     keyspace.write_ledger(encoded);
 }
@@ -288,7 +285,7 @@ impl SlotExecutor {
             let Some((name, watched)) = step.compared() else { return true };
             let place = shard.place(slot, step.db, name);
             WatchedState::from_bytes(watched)
-                .is_some_and(|it| watch::is_unchanged(shard, &place, it, now, self.context.level()))
+                .is_some_and(|it| watch::is_unchanged(shard, &place, it, now))
         })
     }
 

@@ -17,7 +17,7 @@ use crate::command::table::parse;
 use crate::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peer::ServerAnswer;
 use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE};
+use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE, add_details};
 use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
 use crate::peer::wire::operation::ReceiptRequest;
 use crate::peer::wire::operation::ReplyDetails;
@@ -129,7 +129,7 @@ impl SlotExecutor {
                 let mut details = ReplyDetails::default();
                 let executed =
                     self.execute_proxied(operation, out, Some(&mut details), &mut permit);
-                envelope.add_details(&details, out, start);
+                add_details(&details, out, start);
                 executed
             } else {
                 self.execute_proxied(operation, out, None, &mut permit)

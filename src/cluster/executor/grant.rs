@@ -7,7 +7,6 @@ use crate::cluster::locks::table::{KeyHashes, has_intent, lock_hash};
 use crate::cluster::program::base::{self, Prefetch};
 use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use crate::types::Slot;
-use crate::types::level::Feature;
 
 use super::SlotExecutor;
 
@@ -27,7 +26,6 @@ impl SlotExecutor {
         let store = &self.context.store;
         let mut hashes = request.keys.iter().map(|it| lock_hash(store, it.key.name()));
         let is_contended = response == SlotResponse::Busy
-            && Feature::Forwarding.is_at(self.context.level())
             && self.key_locks.with_locks(&mut store.lock(slot), slot, |locks| {
                 hashes.any(|key| locks.writer_of(key).is_some_and(|it| it.origin != id.origin))
             });
@@ -66,8 +64,10 @@ impl SlotExecutor {
             }
             is_busy.then_some(SlotResponse::Busy)
         });
+        if let Some(refusal) = refusal {
+            return (refusal, None);
+        }
         let wall = self.context.clock.wall();
-        let level = self.context.level();
         let mut bytes = 0;
         let values = keys.iter().map(|wanted| {
             let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
@@ -76,16 +76,12 @@ impl SlotExecutor {
                 (true, false) => Prefetch::Prefix,
             };
             self.usage.observe_load(&mut shard, slot, &wanted.key, wanted.wants_value, wall);
-            let locked = base::read(&mut shard, slot, &wanted.key, prefetch, wall, level);
+            let locked = base::read(&mut shard, slot, &wanted.key, prefetch, wall);
             let blocks = locked.stored.value.iter().flat_map(|it| &it.first);
             bytes += blocks.map(Bytes::len).sum::<usize>();
             locked
         });
-        let response = match refusal {
-            Some(refusal) => return (refusal, None),
-            None if Feature::WatchHistory.is_at(level) => SlotResponse::Granted(values.collect()),
-            None => SlotResponse::Values(values.map(|locked| locked.stored).collect()),
-        };
+        let response = SlotResponse::Granted(values.collect());
         drop(shard);
         (response, self.replication.release(slot, None))
     }

@@ -222,16 +222,12 @@ impl SlotExecutor {
     }
 
     /// Calls `park` and returns the ticket for its response; `None`, without calling `park`, if no
-    /// ticket is available or the cluster is at level 1. At that level, a peer may be unable to
-    /// collect a response by its ticket.
+    /// ticket is available.
     pub(in crate::cluster) fn issue_ticket(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
     ) -> Option<u64> {
         let tickets = &self.key_locks.tickets;
-        if !self.context.has_transactions() {
-            return None;
-        }
         let number = tickets.next_number()?;
         tickets.insert(number, park(), self.context.clock.now());
         Some(number)

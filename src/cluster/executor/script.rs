@@ -15,9 +15,8 @@ use crate::cluster::program::history::History;
 use crate::cluster::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
 use crate::command::transaction::Step;
 use crate::command::{CommandSpec, Flags};
-use crate::peer::wire::legacy::needs_many_slots;
 use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::operation::OperationContext;
+use crate::peer::wire::operation::{OperationContext, needs_many_slots};
 use crate::resp::errors;
 use crate::types::{Key, Slot, WallMillis};
 

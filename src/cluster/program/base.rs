@@ -27,7 +27,6 @@ use crate::peer::wire::transaction::{LockedValue, StoredValue, ValueHead};
 use crate::runtime::tasks::lock;
 use crate::store::{EntryRef, Shard, Store};
 use crate::types::blocks::BlockPatch;
-use crate::types::level::Feature;
 use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
 
 use super::patch::Patch;
@@ -78,15 +77,6 @@ pub(in crate::cluster) enum Prefetch {
     Prefix,
 }
 
-/// How the current command reads a collection.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
-    /// Whether the primary can find the command's blocks by running it. Only the first miss counts
-    /// then: after it the command works on wrong data, and might ask for every leaf.
-    pub(super) is_traceable: bool,
-    pub(super) cluster_level: u16,
-}
-
 /// One version of a key.
 pub(in crate::cluster) struct BaseValue {
     version: Version,
@@ -117,7 +107,7 @@ struct LazyBlocks {
 }
 
 /// Returns the blocks of a live entry. A string is one block.
-fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
+pub(in crate::cluster) fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
     match entry.body() {
         BodyRef::String(value) => BlocksRef::One(value),
         BodyRef::Collection(_, blocks) => blocks,
@@ -141,7 +131,7 @@ fn cell_count(head: &ValueHead) -> usize {
 }
 
 /// Copies the block or the chunk with this number.
-fn copy_cell(entry: EntryRef<'_>, number: usize) -> Bytes {
+pub(in crate::cluster) fn copy_cell(entry: EntryRef<'_>, number: usize) -> Bytes {
     let blocks = blocks_of(entry);
     Bytes::copy_from_slice(match (entry.body(), number.checked_sub(blocks.count())) {
         (_, None) => blocks.block(number),
@@ -169,7 +159,6 @@ pub(in crate::cluster) fn read(
     key: &Key,
     prefetch: Prefetch,
     now: WallMillis,
-    level: u16,
 ) -> LockedValue {
     let place = shard.place(slot, key.db(), key.name());
     if prefetch != Prefetch::Nothing {
@@ -183,11 +172,7 @@ pub(in crate::cluster) fn read(
         let (count, mut room) = match prefetch {
             Prefetch::Small | Prefetch::Prefix if bytes <= SMALL_MAX => (usize::MAX, SMALL_MAX),
             Prefetch::Prefix if bytes <= PREFIX_MAX => (usize::MAX, PREFIX_MAX),
-            Prefetch::Prefix
-                if blocks.count() > UNCHUNKED_BLOCKS_MAX && Feature::TableChunks.is_at(level) =>
-            {
-                (1, TABLE_CHUNK)
-            }
+            Prefetch::Prefix if blocks.count() > UNCHUNKED_BLOCKS_MAX => (1, TABLE_CHUNK),
             Prefetch::Prefix => (TABLE_BLOCKS, PREFIX_MAX),
             Prefetch::Small | Prefetch::Nothing => (0, 0),
         };
@@ -200,8 +185,7 @@ pub(in crate::cluster) fn read(
             first: blocks.iter().take(count).take_while(fits).map(Bytes::copy_from_slice).collect(),
         }
     });
-    let last_change =
-        Some(last_change(shard, &place, state, level)).filter(|it| *it != state.version);
+    let last_change = Some(last_change(shard, &place, state)).filter(|it| *it != state.version);
     LockedValue { stored: StoredValue { version: state.version, value }, last_change }
 }
 
@@ -248,7 +232,7 @@ impl BaseValue {
         now: WallMillis,
     ) -> Self {
         let prefetch = if wants_value { Prefetch::Small } else { Prefetch::Nothing };
-        Self::new(&context.store, slot, key, read(shard, slot, key, prefetch, now, context.level()))
+        Self::new(&context.store, slot, key, read(shard, slot, key, prefetch, now))
     }
 
     /// Returns the state that `WATCH` compares.
@@ -272,11 +256,12 @@ impl BaseValue {
     }
 
     /// Prepares the value for the reads of a command.
-    pub(super) fn begin_reading(&self, Reading { is_traceable, cluster_level }: Reading) {
+    ///
+    /// A command is *traceable* if the primary can find its blocks by running it. Only the first
+    /// miss counts then: after it the command works on wrong data, and might ask for every leaf.
+    pub(super) fn begin_reading(&self, is_traceable: bool) {
         let Some(rest) = self.rest.as_ref().filter(|_| self.count() > 1) else { return };
-        let reads_chunks = is_traceable
-            && self.count() > UNCHUNKED_BLOCKS_MAX
-            && Feature::TableChunks.is_at(cluster_level);
+        let reads_chunks = is_traceable && self.count() > UNCHUNKED_BLOCKS_MAX;
         rest.stops_at_miss.store(is_traceable, Ordering::Relaxed);
         rest.reads_chunks.store(reads_chunks, Ordering::Relaxed);
     }

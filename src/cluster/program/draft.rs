@@ -18,23 +18,22 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cluster::primary::keyspace::change::SpliceRecorder;
-use crate::cluster::primary::watch::is_silent;
 use crate::cluster::publisher::audience::ChannelQuery;
 use crate::collections;
 use crate::command::keyspace::EntryPart;
 use crate::command::{
-    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Value, WatchedState,
+    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Property, Value,
+    WatchedState,
 };
 use crate::peer::wire::raw::Raw;
 use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
 use crate::ring::slot_of;
-use crate::types::level::Feature;
 use crate::types::{
     Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
     WriterTag, put_block,
 };
 
-use super::base::{BaseValue, FETCH_COST, Reading, SMALL_MAX};
+use super::base::{BaseValue, FETCH_COST, SMALL_MAX};
 use super::overdraft::Overdraft;
 use super::string_layer::StringLayer;
 use super::trace::{Trace, is_traceable, substitute_args};
@@ -54,7 +53,6 @@ pub(in crate::cluster) trait Source {
 pub(super) struct DraftOptions {
     pub(super) now: WallMillis,
     pub(super) max_value_size: usize,
-    pub(super) cluster_level: u16,
     pub(super) hash_seed: u64,
     /// The seed of commands that choose at random. It stays the same when a program is run again
     /// after its missing keys or blocks were fetched.
@@ -69,7 +67,7 @@ pub(super) struct Draft<'d> {
     options: DraftOptions,
     db: Db,
     command: Id,
-    /// See [`Reading::is_traceable`].
+    /// See [`BaseValue::begin_reading`].
     is_traceable: bool,
     pub(super) overdraft: Overdraft,
     writer: Option<WriterTag>,
@@ -98,7 +96,7 @@ struct PartialRead {
     position: usize,
     /// The entry whose base value that is. It differs after a rename.
     owner: usize,
-    /// See [`Reading::is_traceable`].
+    /// See [`BaseValue::begin_reading`].
     is_traceable: bool,
     /// The commands to trace instead of the current one.
     substitutes: Vec<(Id, Vec<Vec<u8>>)>,
@@ -260,7 +258,7 @@ impl<'d> Draft<'d> {
             source,
             options,
             db: Db::default(),
-            command: Id::Get,
+            command: Id::Exec,
             is_traceable: true,
             overdraft: Overdraft::Denied,
             writer: None,
@@ -279,9 +277,8 @@ impl<'d> Draft<'d> {
     }
 
     /// Sets the tag for the key events of later writes.
-    pub(super) fn tag_events(&mut self, writer: Option<WriterTag>) {
-        self.writer =
-            writer.filter(|_| Feature::ContinuousEvents.is_at(self.options.cluster_level));
+    pub(super) const fn tag_events(&mut self, writer: Option<WriterTag>) {
+        self.writer = writer;
     }
 
     /// Returns the memory that the draft takes, roughly.
@@ -334,8 +331,8 @@ impl<'d> Draft<'d> {
     }
 
     /// Must be called before each command.
-    pub(super) fn begin_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
-        self.is_traceable = is_traceable(row, args, self.options.cluster_level);
+    pub(super) fn begin_command(&mut self, args: &[&[u8]]) {
+        self.is_traceable = is_traceable(args);
     }
 
     /// Must be called after each command. For each value in which the command needed a block that
@@ -347,16 +344,14 @@ impl<'d> Draft<'d> {
                 continue;
             }
             self.misses += 1;
-            let random =
-                Feature::TableChunks.is_at(self.options.cluster_level).then_some(self.random);
             let used = self.entries[position].key.clone();
             let Entry { key, trace, .. } = &mut self.entries[owner];
             if substitutes.is_empty() {
-                trace.add((row, args), used.name(), key, random);
+                trace.add((row, args), used.name(), key, self.random);
             }
             for (command, args) in substitutes {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-                trace.add((command.row(), &args), used.name(), key, random);
+                trace.add((command.row(), &args), used.name(), key, self.random);
             }
             // Changes that were made without the missing block are invalid, so discard them.
             self.entries[position].content = Content::Unread;
@@ -421,7 +416,7 @@ impl<'d> Draft<'d> {
             if let (Content::Base { kind: None, expires_at, .. }, Some(base)) =
                 (&entry.content, &entry.base)
             {
-                if base.has_chunks() && Feature::StringChunks.is_at(self.options.cluster_level) {
+                if base.has_chunks() {
                     let layer = StringLayer::over(Arc::clone(base));
                     entry.content = Content::Chunked { layer, expires_at: *expires_at };
                 } else {
@@ -430,7 +425,6 @@ impl<'d> Draft<'d> {
             }
         }
         if let Some(base) = entry.stored().filter(|base| base.is_partial()) {
-            let cluster_level = self.options.cluster_level;
             let owner = entry.owner(position);
             let earlier =
                 self.partial.iter().find(|it| (it.position, it.owner) == (position, owner));
@@ -439,7 +433,7 @@ impl<'d> Draft<'d> {
                 let substitutes = Vec::new();
                 self.partial.push(PartialRead { position, owner, is_traceable, substitutes });
             }
-            base.begin_reading(Reading { is_traceable, cluster_level });
+            base.begin_reading(is_traceable);
         }
         if entry.has_only_expired_fields(now) {
             entry.content = Content::Absent;
@@ -499,13 +493,12 @@ impl<'d> Draft<'d> {
         if !is_void {
             self.overdraft.note_change(&change);
         }
-        let may_overdraw = self.overdraft == Overdraft::Granted
-            && Feature::Overdraft.is_at(self.options.cluster_level);
+        let may_overdraw = self.overdraft == Overdraft::Granted;
         writes.needs_memory |= self.command.row().needs_memory() && !may_overdraw;
         // After a failover, an early tombstone of a watched key would abort the next attempt.
         writes.needs_intent |= !is_void || entry.is_watched;
         let is_edit = matches!(change, Change::Splice { .. } | Change::Announce);
-        entry.is_changed |= !(is_void || is_edit && is_silent(self.command));
+        entry.is_changed |= !(is_void || is_edit && self.command.has(Property::Silent));
         self.changes += 1;
         // The bytes are held twice: once as an effect, and once in the value.
         self.bytes += 2 * (writes.effects.len() - length);
@@ -534,10 +527,6 @@ impl Keyspace for Draft<'_> {
 
     fn max_value_size(&self) -> usize {
         self.options.max_value_size
-    }
-
-    fn cluster_level(&self) -> u16 {
-        self.options.cluster_level
     }
 
     fn spans_slots(&self) -> bool {
@@ -658,7 +647,7 @@ impl Keyspace for Draft<'_> {
         if is_empty {
             *content = Content::Absent;
         }
-        if has_expired && Feature::ContinuousEvents.is_at(self.options.cluster_level) {
+        if has_expired {
             self.record(position, Change::FieldsExpired);
         }
         if !splices.is_empty() {
@@ -751,9 +740,6 @@ impl Keyspace for Draft<'_> {
     }
 
     fn rename(&mut self, old: &[u8], db: Db, new: &[u8]) -> bool {
-        if !Feature::Renames.is_at(self.options.cluster_level) {
-            return false;
-        }
         let source = self.read(old);
         if self.options.spans_slots {
             let entry = &self.entries[source];

@@ -29,7 +29,7 @@ use crate::command::table::parse;
 use crate::command::table::spec::Group;
 use crate::command::transaction::{Step, steps};
 use crate::command::{
-    self, ChannelCommand, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState,
+    self, ChannelCommand, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState, work,
 };
 use crate::limits::{
     ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
@@ -244,7 +244,6 @@ impl Programs {
         DraftOptions {
             now,
             max_value_size: self.context.options.max_value(),
-            cluster_level: self.context.view.load().table.level.current,
             hash_seed: self.context.store.hash_seed(),
             random_seed,
             spans_slots: scope == Scope::Cluster,
@@ -347,7 +346,7 @@ impl Programs {
             reply.clear();
             let mut encoder = Encoder::within(&mut reply, Proto::Resp2, SLOT_REPLY_MAX);
             draft.next_random = super::trace::random_of(step);
-            draft.begin_command(step.row, step.args);
+            draft.begin_command(step.args);
             command::execute(step.row, step.args, &mut draft, &mut encoder);
         }
     }
@@ -547,7 +546,7 @@ impl Runner<'_> {
         args: &[&[u8]],
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        if let Err(error) = parse::check_level(row, args, || self.programs.context.level()) {
+        if let Err(error) = row.check_level(|| self.programs.context.level()) {
             reply.error(error);
             return Ok(());
         }
@@ -572,14 +571,14 @@ impl Runner<'_> {
             }
             Scope::NoKeys | Scope::Slot(_) => {}
         }
-        if self.position > 1 && hazard::may_be_slow(row) {
+        if self.position > 1 && work::may_be_slow(row) {
             self.check_time()?;
         }
         let Some(_running) = hazard::enter(row, args) else {
             return self.interrupt(RunResult::Failed(errors::QUARANTINED));
         };
         inject_into(args);
-        self.draft.begin_command(row, args);
+        self.draft.begin_command(args);
         self.lookups.add_keys(row, args, &mut self.draft);
         command::execute(row, args, &mut self.draft, reply);
         self.draft.end_command(row, args);
@@ -769,18 +768,13 @@ impl Commands for Runner<'_> {
 }
 
 /// Returns the database that a command selects.
-pub(in crate::cluster) fn selected(row: &CommandSpec, args: &[&[u8]]) -> Option<Db> {
+fn selected(row: &CommandSpec, args: &[&[u8]]) -> Option<Db> {
     let (Id::Select, [_, number]) = (row.id, args) else { return None };
     str::from_utf8(number).ok()?.parse().ok().and_then(Db::new)
 }
 
 /// Answers or refuses a script's command that has no keys.
-pub(in crate::cluster) fn answer_plainly(
-    programs: &Programs,
-    row: &CommandSpec,
-    args: &[&[u8]],
-    reply: &mut Encoder<'_>,
-) {
+fn answer_plainly(programs: &Programs, row: &CommandSpec, args: &[&[u8]], reply: &mut Encoder<'_>) {
     match (row.id, args) {
         (Id::Ping, [_]) => reply.simple("PONG"),
         (Id::Ping | Id::Echo, [_, message]) => reply.bulk(message),

@@ -9,13 +9,12 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::command::number::parse_integer;
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Flags, Id, Runs};
 use crate::limits::INLINE_SOURCE_MAX;
 use crate::resp::{Proto, errors};
 use crate::runtime::tasks::{Executor, lock};
 use crate::script::{Sha, SourceCache, Stop};
 use crate::types::Instant;
-use crate::types::level::Feature;
 
 use super::Programs;
 use super::running::{RunningFunctions, RunningGuard};
@@ -28,9 +27,6 @@ pub(in crate::cluster) const SCRIPTS_BUSY: &str =
 pub(in crate::cluster) const NEEDS_SOURCE: &str =
     "NOSCRIPT the primary needs the source of this hash";
 pub(in crate::cluster) const NODE_STOPPING: &str = "this node is stopping";
-/// The concurrency limits at cluster level 1: for scripts over the whole keyspace, and for scripts
-/// over several slots.
-const MULTI_SLOT_CONCURRENCY: [usize; 2] = [2, 64];
 
 /// An upper bound on the units of work, as the interpreter counts them, that any machine does in a
 /// microsecond.
@@ -39,6 +35,11 @@ const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 /// The memory limit of a script on the spare thread is the limit on the main script thread divided
 /// by this number.
 const SPARE_MEMORY_DIVISOR: usize = 4;
+
+/// Returns whether a call names this source by its hash at first.
+pub(in crate::cluster) const fn travels_by_hash(text: &[u8]) -> bool {
+    text.len() > INLINE_SOURCE_MAX
+}
 
 /// A node's state for running scripts.
 #[derive(Debug)]
@@ -58,9 +59,6 @@ pub(in crate::cluster) struct Scripts {
     seeds: AtomicU64,
     /// Admits one script at a time to the script thread.
     turn: Semaphore,
-    /// At cluster level 1, limits concurrent scripts over the whole keyspace (index 0), and those
-    /// over several slots (index 1).
-    pub(in crate::cluster) wide: [Semaphore; 2],
     /// The number of scripts that wait for the script thread or run on it.
     pub(in crate::cluster) waiting: AtomicUsize,
     pub(in crate::cluster) running: AtomicUsize,
@@ -84,7 +82,6 @@ impl Scripts {
             texts: std::sync::Mutex::default(),
             seeds: AtomicU64::new(seed),
             turn: Semaphore::new(1),
-            wide: MULTI_SLOT_CONCURRENCY.map(Semaphore::new),
             waiting: AtomicUsize::new(0),
             running: AtomicUsize::new(0),
             kills: AtomicU64::new(0),
@@ -98,14 +95,6 @@ impl Scripts {
 
     pub(in crate::cluster) fn set_time_limit(&self, limit: Duration) {
         self.time_limit.store(micros(limit), Ordering::Relaxed);
-    }
-
-    /// Runs `work` on the script thread. Returns `None` if the node is stopping.
-    pub(in crate::cluster) async fn offload<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Option<T> {
-        self.thread.run("gather", work).await
     }
 
     /// Returns the seed for the random numbers of one script.
@@ -268,7 +257,7 @@ pub(in crate::cluster) const fn is_by_hash(row: &CommandSpec) -> bool {
 }
 
 pub(in crate::cluster) const fn is_read_only(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::EvalRo | Id::EvalShaRo | Id::FCallRo)
+    matches!(row.runs, Runs::Script) && row.flags.has(Flags::READONLY)
 }
 
 pub(in crate::cluster) const fn stop_error(stop: Stop) -> &'static str {
@@ -334,17 +323,12 @@ impl Programs {
         (library.sha() == sha).then(|| library.code.clone())
     }
 
-    /// Returns whether a call names this source by its hash at first.
-    pub(in crate::cluster) fn travels_by_hash(&self, text: &[u8]) -> bool {
-        text.len() > INLINE_SOURCE_MAX && Feature::ScriptsByHash.is_at(self.context.level())
-    }
-
     /// Caches the source that a coordinator has sent in place of its hash. The operation then has
     /// the row of `EVAL`, but still the name that the client gave.
     pub(in crate::cluster) fn keep_resent_source(&self, row: &CommandSpec, args: &[&[u8]]) {
         if let (Id::Eval | Id::EvalRo, [name, text, ..]) = (row.id, args)
             && !name.eq_ignore_ascii_case(row.name.as_bytes())
-            && self.travels_by_hash(text)
+            && travels_by_hash(text)
         {
             self.scripts.keep_text(text);
         }

@@ -11,9 +11,8 @@ use bytes::Bytes;
 
 use crate::command::table::parse;
 use crate::command::transaction::{self, Step};
-use crate::command::{CommandSpec, Id};
+use crate::command::{CommandSpec, Id, Property};
 use crate::types::Key;
-use crate::types::level::Feature;
 
 /// The limit on the traced commands of one key, in bytes.
 const TRACED_MAX: usize = 64 * 1024;
@@ -31,14 +30,9 @@ const fn traced_len(arg: &[u8]) -> usize {
     arg.len() + 8
 }
 
-const fn is_random(command: Id) -> bool {
-    matches!(command, Id::SPop | Id::SRandMember | Id::HRandField | Id::ZRandMember)
-}
-
 /// Returns whether a trace reads the same blocks as the command.
-pub(super) fn is_traceable(row: &CommandSpec, args: &[&[u8]], level: u16) -> bool {
-    (!is_random(row.id) || Feature::TableChunks.is_at(level))
-        && args.iter().copied().map(traced_len).sum::<usize>() <= TRACED_MAX
+pub(super) fn is_traceable(args: &[&[u8]]) -> bool {
+    args.iter().copied().map(traced_len).sum::<usize>() <= TRACED_MAX
 }
 
 /// Copies the arguments of a substitute. Returns `None` if they are too long for a trace.
@@ -70,27 +64,21 @@ impl Trace {
         (row, args): (&CommandSpec, &[&[u8]]),
         name: &[u8],
         stored: &Key,
-        random: Option<u64>,
+        random: u64,
     ) {
         if self.commands.is_empty() {
             self.commands = transaction::begin();
         }
         self.bytes += args.iter().copied().map(traced_len).sum::<usize>();
-        // The commands that follow a `MOVE` must still find the value.
-        if self.bytes > TRACED_MAX || row.id == Id::Move {
+        if self.bytes > TRACED_MAX || row.id.has(Property::Untraced) {
             return;
         }
-        let needs_other_keys = match row.id {
-            Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush | Id::SMove => {
-                args.get(1) != Some(&name)
-            }
-            // The value must stay under its key for the commands that follow.
-            id => matches!(id, Id::XReadGroup | Id::Rename | Id::RenameNx),
-        };
+        let needs_other_keys = row.id.has(Property::TracedOnOneKey)
+            || row.id.has(Property::MovesItem) && args.get(1) != Some(&name);
         let mut replaced =
             parse::keys(row, args).filter(|key| needs_other_keys || *key == name).peekable();
         let traced = args.iter().enumerate().map(|(position, arg)| {
-            if let Some(random) = random.filter(|_| position == 0 && is_random(row.id)) {
+            if position == 0 && row.id.has(Property::Random) {
                 return Bytes::copy_from_slice(&random.to_le_bytes());
             }
             let is_replaced = replaced.next_if(|key| std::ptr::eq(*key, *arg)).is_some();

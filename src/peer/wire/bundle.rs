@@ -14,7 +14,7 @@ use super::raw::{Args, Raw};
 const HEAD: usize = 4;
 /// The size of an operation's fixed fields, which precede its arguments.
 const RUN_HEAD: usize = 16;
-/// The flag of an operation that asks for its hits and misses. From cluster level 3.
+/// The flag of an operation that asks for its hits and misses.
 const WANTS_LOOKUP: u8 = 4;
 
 /// Appends a part whose content `write` produces.

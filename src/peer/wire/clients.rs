@@ -1,4 +1,4 @@
-//! Requests about the clients of another node. They need cluster level 3.
+//! Requests about the clients of another node.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,7 @@
-//! An operation together with its context, in the encoding that the cluster level allows.
+//! An operation together with its context, as a request or as a part of a bundle.
 //!
-//! An operation without a context or a script is a `Run` at every level, because that is the
-//! cheapest. Any other is an `Execute` from level 3, and is translated by `legacy` below that. A
-//! reply has the encoding of its request, so nodes need not learn of a new level at the same time.
+//! An operation without a context or a script is a `Run`, because that is the cheapest. Any other
+//! is an `Execute`, and only its reply travels with details.
 //! In a bundle, a request for hits and misses is only a flag, because almost every read has one.
 
 use bytes::Bytes;
@@ -11,12 +10,11 @@ use smallvec::SmallVec;
 
 use crate::command::transaction::has_script;
 use crate::command::{CommandSpec, table};
-use crate::types::level::Feature;
 
+use super::bundle;
 use super::message::{EXECUTED, HEAD_MAX, Request, Response, SlotOperation};
 use super::operation::{OperationContext, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm};
 use super::raw::{Args, Raw};
-use super::{bundle, legacy};
 
 /// The first byte of a part of a bundle's answer, if a reply for the client follows.
 pub(crate) const REPLY: u8 = 0;
@@ -28,7 +26,7 @@ const DETAILED_REPLY: u8 = 2;
 /// of a command number, and no command has it.
 const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
 /// The most bytes that a context adds to a bundle's part. A bundle has no scripts, so no rights.
-pub(crate) const PART_CONTEXT_MAX: usize = legacy::SUFFIX_LEN;
+pub(crate) const PART_CONTEXT_MAX: usize = 18;
 /// The bytes to reserve before a reply. They hold the fields of any response without a trace.
 pub(crate) const RESPONSE_HEAD: usize = 48;
 
@@ -45,19 +43,15 @@ pub(crate) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// Prepares an operation for sending. `level` returns the cluster level.
+    /// Prepares an operation for sending.
     #[inline]
     pub(crate) fn new(
         row: &'static CommandSpec,
         run: SlotOperation<'a>,
         context: &OperationContext,
-        level: impl FnOnce() -> u16,
     ) -> Self {
-        let needs_fields = !context.is_empty() || has_script(row, &run.args);
-        let is_typed = needs_fields && Feature::TypedOperations.is_at(level());
-        let wants_lookup = context.wants_lookup && is_typed;
-        let context = OperationContext { wants_lookup, ..context.clone() };
-        Self { row, run, context, is_long: false, is_typed }
+        let is_typed = !context.is_empty() || has_script(row, &run.args);
+        Self { row, run, context: context.clone(), is_long: false, is_typed }
     }
 
     /// Returns the operation of a request; `None` if it has none, or its command is unknown.
@@ -87,19 +81,15 @@ impl<'a> Envelope<'a> {
     }
 
     fn typed(run: SlotOperation<'a>, context: OperationContext, is_long: bool) -> Option<Self> {
-        let row = table::by_wire(run.command).filter(|row| row.id.wire() == run.command)?;
+        let row = table::by_wire(run.command)?;
         Some(Self { row, run, context, is_long, is_typed: true })
     }
 
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "a call copies the operation twice")]
-    fn untyped(mut run: SlotOperation<'a>, wants_lookup: bool) -> Option<Self> {
+    fn untyped(run: SlotOperation<'a>, wants_lookup: bool) -> Option<Self> {
         let row = table::by_wire(run.command)?;
-        let context = if legacy::may_have_context(row, &run) {
-            OperationContext { wants_lookup, ..legacy::take_context(row, &mut run) }
-        } else {
-            OperationContext::plain(wants_lookup)
-        };
+        let context = OperationContext::plain(wants_lookup);
         Some(Self { row, run, context, is_long: false, is_typed: false })
     }
 
@@ -107,19 +97,16 @@ impl<'a> Envelope<'a> {
     pub(crate) fn encode(&self) -> Bytes {
         let is_long = self.is_long;
         let run = SlotOperation { args: Args::Borrowed(&self.run.args), ..self.run };
-        let untyped = |run: SlotOperation<'_>| {
-            if is_long { Request::RunLong(run).encode() } else { Request::Run(run).encode() }
-        };
-        if self.is_typed || self.context.receipt.is_some() || self.context.wants_lookup {
+        if self.is_typed || !self.context.is_empty() {
             Request::Execute { context: self.context.clone(), is_long, run }.encode()
-        } else if self.context.is_empty() {
-            untyped(run)
+        } else if is_long {
+            Request::RunLong(run).encode()
         } else {
-            legacy::with_context(self.row, &run, &self.context, untyped)
+            Request::Run(run).encode()
         }
     }
 
-    /// Asks for a receipt, or withdraws that request. Needs cluster level 3.
+    /// Asks for a receipt, or withdraws that request.
     pub(crate) const fn request_receipt(&mut self, receipt: Option<ReceiptRequest>) {
         self.is_typed |= receipt.is_some();
         self.context.receipt = receipt;
@@ -128,7 +115,7 @@ impl<'a> Envelope<'a> {
     /// Returns whether the reply travels with its details.
     #[inline]
     pub(crate) const fn wants_details(&self) -> bool {
-        self.is_typed || self.context.trace.is_some() || self.context.wants_ledger_age
+        self.is_typed
     }
 
     /// Turns the reply after [`RESPONSE_HEAD`] reserved bytes into the response to this operation.
@@ -150,9 +137,6 @@ impl<'a> Envelope<'a> {
             }
             insert(out, RESPONSE_HEAD, &head);
             return RESPONSE_HEAD;
-        }
-        if self.wants_details() {
-            self.insert_legacy_prefix(details, out, RESPONSE_HEAD);
         }
         let unused = RESPONSE_HEAD - HEAD_MAX;
         let start = Response::reply_in_place(term, out.get_mut(unused..).unwrap_or_default());
@@ -178,88 +162,53 @@ impl<'a> Envelope<'a> {
             }
         }
     }
-
-    /// Adds details to the last part of a bundle's answer, which has [`REPLY`] at offset `start`.
-    pub(crate) fn add_details(&self, details: &ReplyDetails, out: &mut Vec<u8>, start: usize) {
-        let reply = start.saturating_add(1);
-        if !self.is_typed {
-            self.insert_legacy_prefix(details, out, reply);
-        } else if *details != ReplyDetails::default()
-            && let Some(kind) = out.get_mut(start)
-        {
-            *kind = DETAILED_REPLY;
-            insert(out, reply, &encoded(details));
-        }
-    }
-
-    fn insert_legacy_prefix(&self, details: &ReplyDetails, out: &mut Vec<u8>, at: usize) {
-        let prefix =
-            legacy::reply_prefix(&self.context, details, out.get(at..).unwrap_or_default());
-        insert(out, at, &prefix);
-    }
-
-    /// Returns the decoder for the reply to this operation.
-    pub(crate) const fn reply_decoder(&self) -> ReplyDecoder {
-        ReplyDecoder { has_legacy_age: self.context.wants_ledger_age && !self.is_typed }
-    }
 }
 
-/// Appends an operation as the content of a bundle's part, and returns the decoder for its reply.
-/// `level` returns the cluster level.
+/// Appends an operation as the content of a bundle's part.
 #[inline]
-pub(crate) fn put_part(
-    out: &mut Vec<u8>,
-    row: &CommandSpec,
-    run: &SlotOperation<'_>,
-    context: &OperationContext,
-    level: impl FnOnce() -> u16,
-) -> ReplyDecoder {
+pub(crate) fn put_part(out: &mut Vec<u8>, run: &SlotOperation<'_>, context: &OperationContext) {
     if context.is_plain() {
-        run.put_with(context.wants_lookup && Feature::TypedOperations.is_at(level()), out);
-    } else if Feature::TypedOperations.is_at(level()) {
+        run.put_with(context.wants_lookup, out);
+    } else {
         out.extend_from_slice(&CONTEXT_MARKER);
         out.extend_from_slice(&encoded(context));
         run.put(out);
-    } else {
-        legacy::with_context(row, run, context, |run| run.put(out));
-        return ReplyDecoder { has_legacy_age: context.wants_ledger_age };
     }
-    ReplyDecoder { has_legacy_age: false }
 }
 
-/// The knowledge about a sent operation that is needed to decode its reply.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplyDecoder {
-    has_legacy_age: bool,
+/// Adds details to the last part of a bundle's answer, which has [`REPLY`] at offset `start`.
+pub(crate) fn add_details(details: &ReplyDetails, out: &mut Vec<u8>, start: usize) {
+    if *details != ReplyDetails::default()
+        && let Some(kind) = out.get_mut(start)
+    {
+        *kind = DETAILED_REPLY;
+        insert(out, start.saturating_add(1), &encoded(details));
+    }
 }
 
-impl ReplyDecoder {
-    /// Returns the reply in an encoded response, and the primary's term or 0. Returns `None` for a
-    /// response that has no reply.
-    pub(crate) fn reply(self, response: &Bytes) -> Option<(OperationReply, u16)> {
-        let untyped = |reply| legacy::split_reply(response.slice_ref(reply), self.has_legacy_age);
-        match Response::decode(response)? {
-            Response::Reply(Raw(reply)) => Some((untyped(reply), 0)),
-            Response::ReplyUnder(term, Raw(reply)) => Some((untyped(reply), term)),
-            Response::Executed { term, details, reply: Raw(reply) } => {
-                Some((OperationReply { bytes: response.slice_ref(reply), details }, term))
-            }
-            _ => None,
+/// Returns the reply in an encoded response, and the primary's term or 0. Returns `None` for a
+/// response that has no reply.
+pub(crate) fn decode_reply(response: &Bytes) -> Option<(OperationReply, u16)> {
+    match Response::decode(response)? {
+        Response::Reply(Raw(reply)) => Some((response.slice_ref(reply).into(), 0)),
+        Response::ReplyUnder(term, Raw(reply)) => Some((response.slice_ref(reply).into(), term)),
+        Response::Executed { term, details, reply: Raw(reply) } => {
+            Some((OperationReply { bytes: response.slice_ref(reply), details }, term))
         }
+        _ => None,
     }
+}
 
-    /// Returns the reply in `part`, a slice of a bundle's `answer`, if it has one.
-    #[inline]
-    pub(crate) fn part_reply<R: ReplyForm>(self, answer: &Bytes, part: &[u8]) -> Option<R> {
-        match part.split_first()? {
-            (&REPLY, reply) if !self.has_legacy_age => Some(answer.slice_ref(reply).into()),
-            (&REPLY, reply) => Some(legacy::split_reply(answer.slice_ref(reply), true).into()),
-            (&DETAILED_REPLY, rest) => {
-                let (details, reply) = postcard::take_from_bytes(rest).ok()?;
-                Some(OperationReply { bytes: answer.slice_ref(reply), details }.into())
-            }
-            _ => None,
+/// Returns the reply in `part`, a slice of a bundle's `answer`, if it has one.
+#[inline]
+pub(crate) fn part_reply<R: ReplyForm>(answer: &Bytes, part: &[u8]) -> Option<R> {
+    match part.split_first()? {
+        (&REPLY, reply) => Some(answer.slice_ref(reply).into()),
+        (&DETAILED_REPLY, rest) => {
+            let (details, reply) = postcard::take_from_bytes(rest).ok()?;
+            Some(OperationReply { bytes: answer.slice_ref(reply), details }.into())
         }
+        _ => None,
     }
 }
 

@@ -1,5 +1,5 @@
 //! The messages by which a coordinator has its transactions run in the group of another node, the
-//! *leader*. They need cluster level 3.
+//! *leader*.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

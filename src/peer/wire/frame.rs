@@ -35,8 +35,7 @@ pub enum FrameKind {
     Request,
     /// The answer to the request with the same id.
     Answer,
-    /// Records of a shipment, under the id of its first provisional answer. This kind and the
-    /// following ones exist since level 3.
+    /// Records of a shipment, under the id of its first provisional answer.
     Records,
     /// An answer that is valid only if the caller has applied the records before it.
     Provisional,

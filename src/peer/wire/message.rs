@@ -11,8 +11,7 @@
 //! | `RunAll`, `RunAllOnce` | coordinator → primary | `All` |
 //! | `Replicate`, `ReplicateCompressed` | primary → replica | `Replicated` |
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
-//! | `Handover` | next primary → primary | `HandedOver` |
-//! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents` |
+//! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents`, `HandedOver` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
 //! | `CountKeys` | coordinator → every node | `KeyCount` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
@@ -140,7 +139,7 @@ pub enum Request<'a> {
         /// News that the sender has for the receiver.
         notice: Trailer<RoundNotice>,
     },
-    /// Asks the primary to hand over these slots. The sender is in sync in all of them.
+    /// Retired: answered by `Unsupported`.
     Handover {
         /// The slots.
         slots: SlotSet,
@@ -243,7 +242,7 @@ pub enum Request<'a> {
     Await(WaitRequest<'a>),
     /// Removes the blocked command with this ticket from the slot's wait queues.
     Leave(Slot, Ticket),
-    /// Executes requests of a transaction. Cluster level 2 begins with this variant.
+    /// Executes requests of a transaction.
     Round(Round),
     /// Acquires locks, waiting until they are free.
     WaitForLock {
@@ -291,7 +290,7 @@ pub enum Request<'a> {
     ReplicateCompressed(Raw<'a>),
     /// Asks for the receiver's usage by prefix, or for its hot keys.
     Usage(UsageQuery),
-    /// Executes an operation that has a context, or a script. Needs cluster level 3.
+    /// Executes an operation that has a context, or a script.
     Execute {
         /// The data that accompanies the command.
         context: OperationContext,
@@ -300,7 +299,7 @@ pub enum Request<'a> {
         /// The command.
         run: SlotOperation<'a>,
     },
-    /// Like `RunAll`, and stores receipts. From cluster level 3.
+    /// Like `RunAll`, and stores receipts.
     RunAllOnce(Raw<'a>, BundleReceipts),
     /// Asks for the eviction of entries, because the sender is short of memory.
     Nominate(Vec<Nominee>),
@@ -315,7 +314,7 @@ pub enum Request<'a> {
     ReadLease(LeaseRequest),
     /// Reports reads that the sender has served under a lease.
     Reads(Vec<ReportedRead>),
-    /// Like `Handover`, and leaves no gap in the key events. From cluster level 3.
+    /// Asks the primary to hand over these slots. The sender is in sync in all of them.
     HandoverWithEvents {
         /// The slots.
         slots: SlotSet,
@@ -324,28 +323,26 @@ pub enum Request<'a> {
     },
     /// A request about the receiver's clients.
     Clients(ClientRequest),
-    /// Counts the clients that would receive a message. From cluster level 3.
+    /// Counts the clients that would receive a message.
     Receivers {
         /// The kind of channel.
         kind: ChannelKind,
         /// The channel name.
         channel: Raw<'a>,
     },
-    /// Reports that a cluster client was shown the receiver as the master of these slots. From
-    /// cluster level 3.
+    /// Reports that a cluster client was shown the receiver as the master of these slots.
     Mapped(SlotSet),
-    /// Runs programs in one of the receiver's groups. From cluster level 3.
+    /// Runs programs in one of the receiver's groups.
     Forward(ForwardRequest),
-    /// Refuses the commit that was proposed with this ticket. From cluster level 3.
+    /// Refuses the commit that was proposed with this ticket.
     Withdraw(u64),
-    /// Announces that the sender continues without these members. From cluster level 4.
+    /// Announces that the sender continues without these members.
     Exclude(BTreeMap<NodeId, Severity>),
-    /// Pings a member that the sender has excluded. Its answer ends the exclusion. From cluster
-    /// level 4.
+    /// Pings a member that the sender has excluded. Its answer ends the exclusion.
     Readmit(ExclusionNotice),
-    /// Repeats provisional writes after a split. From cluster level 4.
+    /// Repeats provisional writes after a split.
     CarryOver(Vec<CarriedWrite>),
-    /// Counts the keys of a database in the receiver's primary slots. From cluster level 4.
+    /// Counts the keys of a database in the receiver's primary slots.
     CountKeys(Db),
 }
 
@@ -403,7 +400,7 @@ pub struct WaitRequest<'a> {
     pub ticket: Ticket,
     /// The slot of the keys.
     pub slot: Slot,
-    /// The value type that the command consumes, as its `Kind::number`. From cluster level 3, 0
+    /// The value type that the command consumes, as its `Kind::number`. The number 0
     /// waits for a value of any type, and consumes nothing.
     pub kind: u8,
     /// The stored keys.
@@ -683,7 +680,7 @@ pub enum Response<'a> {
     Names(Args<'a>),
     /// The source of a script, if the responder has it.
     Script(Option<Raw<'a>>),
-    /// Not executed yet: the script takes longer than a normal call. Resend it as `RunLong`.
+    /// Not executed yet: the script takes longer than a normal call. Resend it with `is_long`.
     Long,
     /// A page of the key event log.
     Events {

@@ -3,8 +3,7 @@
 //! - `hello`, `frame`: the transport's handshake, and the framing of opaque payloads.
 //! - `message`: the requests and responses in those payloads. `raw` has their byte string types.
 //! - `operation`: the context of an operation, and the details of its reply.
-//! - `legacy`: their encodings at cluster levels 1 and 2.
-//! - `envelope`: an operation with its context, in the encoding that the cluster level allows.
+//! - `envelope`: an operation with its context, as a request or as a part of a bundle.
 //! - `bundle`: several operations in one request.
 //! - `snapshot`: the encoding of one record (not of a snapshot file), for replication, sync and
 //!   repair.
@@ -31,7 +30,6 @@ pub mod frame;
 mod golden;
 pub mod hello;
 pub mod keys;
-pub(crate) mod legacy;
 pub mod member;
 pub mod message;
 pub mod operation;

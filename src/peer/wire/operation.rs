@@ -17,6 +17,10 @@ use crate::types::{Receipt, WriteId};
 
 use super::raw::Raw;
 
+/// The error for a script that needs more than one slot. Only clients of the cluster port see it.
+const NEEDS_MANY_SLOTS: &[u8] = b"-ERR Script attempted to access keys that do not hash to the \
+same slot, or all keys: that is for the client port\r\n";
+
 /// The data about a client and its request that the executing node needs besides the command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperationContext {
@@ -224,6 +228,32 @@ impl OperationReply {
     #[inline]
     pub(crate) fn new(outcome: OperationOutcome, bytes: Bytes) -> Self {
         Self { bytes, details: ReplyDetails { outcome, ..ReplyDetails::default() } }
+    }
+}
+
+/// Returns the reply of a script that needs more than one slot.
+pub(crate) fn needs_many_slots() -> OperationReply {
+    OperationReply::new(OperationOutcome::NeedsManySlots, Bytes::from_static(NEEDS_MANY_SLOTS))
+}
+
+/// Returns the outcome of a reply that comes without details.
+#[inline]
+pub(crate) fn outcome_of(reply: &[u8]) -> OperationOutcome {
+    if reply.starts_with(b"-TRYAGAIN") {
+        OperationOutcome::NotExecuted
+    } else if reply.starts_with(b"-ERR outcome unknown") {
+        OperationOutcome::Unknown
+    } else if reply == NEEDS_MANY_SLOTS {
+        OperationOutcome::NeedsManySlots
+    } else {
+        OperationOutcome::Answered
+    }
+}
+
+impl From<Bytes> for OperationReply {
+    #[inline]
+    fn from(bytes: Bytes) -> Self {
+        Self::new(outcome_of(&bytes), bytes)
     }
 }
 

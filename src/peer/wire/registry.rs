@@ -12,12 +12,10 @@ pub enum Subject {
     Setting(String),
     /// A function library, by its name.
     Library(String),
-    /// The master of a group of Sentinel clients. The value is a [`MasterAssignment`]. From cluster
-    /// level 3.
+    /// The master of a group of Sentinel clients. The value is a [`MasterAssignment`].
     Master(u16),
     /// The slot maps that cluster clients have read. If all showed the preferred primaries of one
-    /// placement, the value is its id in little-endian order. Otherwise it is empty. From cluster
-    /// level 3.
+    /// placement, the value is its id in little-endian order. Otherwise it is empty.
     SlotMaps,
 }
 

@@ -103,12 +103,11 @@ pub enum ReplicationOp<'a> {
     Equal,
     /// The replica set has all the data, so a receiver outside the replica set drops its copy.
     Dismissed,
-    /// The operation of this group has run. From cluster level 3.
+    /// The operation of this group has run.
     Receipt(Receipt<'a>),
-    /// The operations of a call that have not run yet must never run. From cluster level 3.
+    /// The operations of a call that have not run yet must never run.
     Cancelled(CallId),
     /// A value was moved to another key. The tombstone of its old key follows in the same group.
-    /// From cluster level 4.
     Renamed(RenameRef<'a>),
 }
 

@@ -1,7 +1,7 @@
 //! The messages of transactions over several slots, and the records of a slot's ledger.
 //!
-//! They need cluster level 2 or 3. The ledger is part of the snapshot, so its encoding is also a
-//! file format, which later releases must be able to read.
+//! The ledger is part of the snapshot, so its encoding is also a file format, which later releases
+//! must be able to read.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub struct Round {
 /// A request to the primary of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SlotRequest {
-    /// Locks keys without waiting. Answered by `Values`, `Granted`, `Busy` or `Contended`.
+    /// Locks keys without waiting. Answered by `Granted`, `Busy` or `Contended`.
     Lock(LockRequest),
     /// Reads more blocks of a locked value. Answered by `Blocks`.
     Fetch(Box<FetchRequest>),
@@ -67,7 +67,7 @@ pub enum SlotRequest {
     Resolve,
     /// Removes the commit record.
     Forget,
-    /// Like `Commit`, and stores a receipt in the same group. From cluster level 3.
+    /// Like `Commit`, and stores a receipt in the same group.
     CommitOnce {
         /// The other slots that have an intent.
         participants: Vec<Slot>,
@@ -79,10 +79,10 @@ pub enum SlotRequest {
         reply: Bytes,
     },
     /// Asks whether a write has run; if not, this prevents it from ever running. Answered by
-    /// `Receipt`, or by `Lost` if the primary cannot tell. From cluster level 3.
+    /// `Receipt`, or by `Lost` if the primary cannot tell.
     Inquire(Inquiry),
     /// Like `Renew`, and stores tombstones for locked keys that are missing. That changes no data
-    /// at the primary, so it does not wait for the outcome. From cluster level 3.
+    /// at the primary, so it does not wait for the outcome.
     Tombstones {
         /// Encoded [`Writes`], which only remove those keys.
         writes: Bytes,
@@ -140,14 +140,13 @@ pub struct FetchRequest {
     pub version: Version,
     /// The wall-clock time at which the transaction's commands run.
     pub now: WallMillis,
-    /// The numbers of the requested blocks. A string is block 0. From level 3, number N is also the
-    /// Nth KiB of a string above 64 KiB. From level 4, the numbers after a collection's blocks are
-    /// chunks of its tables.
+    /// The numbers of the requested blocks. A string is block 0. Number N is also the Nth KiB of a
+    /// string above 64 KiB. The numbers after a collection's blocks are chunks of its tables.
     pub wanted: Vec<u32>,
     /// The numbers of the blocks that the coordinator has.
     pub known: Vec<u32>,
     /// Commands in the encoding of `command::transaction`. The blocks that they read are also
-    /// requested. From level 4, a random choice has its random number in place of its name.
+    /// requested. A random choice has its random number in place of its name.
     pub commands: Vec<Bytes>,
 }
 
@@ -156,7 +155,7 @@ pub struct FetchRequest {
 pub enum SlotResponse {
     /// The request was executed, and acknowledged by the replicas if it wrote.
     Done,
-    /// The locks were granted. One value for each key of the request.
+    /// Retired: no node sends it.
     Values(Vec<StoredValue>),
     /// Blocks with their numbers.
     Blocks(Vec<(u32, Bytes)>),
@@ -182,9 +181,9 @@ pub enum SlotResponse {
         /// The answer holds only for a write that was sent less than this long ago.
         horizon: Duration,
     },
-    /// Like `Busy`, if another coordinator has locked a key for writing. From cluster level 3.
+    /// Like `Busy`, if another coordinator has locked a key for writing.
     Contended,
-    /// Like `Values`, with the history that `WATCH` needs. From cluster level 3.
+    /// The locks were granted. One value for each key of the request.
     Granted(Vec<LockedValue>),
 }
 
@@ -290,11 +289,11 @@ pub(crate) enum Change<'a> {
     Remove,
     /// Changes nothing, but sends the keyspace notification of the effect's command.
     Announce,
-    /// Changes nothing, but reports that fields of the hash have expired. From cluster level 3.
+    /// Changes nothing, but reports that fields of the hash have expired.
     FieldsExpired,
-    /// Sets the `WriterTag` for the events of all later effects. From cluster level 3.
+    /// Sets the `WriterTag` for the events of all later effects.
     Writer(Option<u64>),
-    /// Takes over the value of this stored key. From cluster level 4.
+    /// Takes over the value of this stored key.
     Rename { from: Raw<'a> },
 }
 

@@ -9,7 +9,6 @@ use crate::cluster::keyspace::KeyspaceCommands;
 use crate::peer::wire::message::{Request, Response};
 use crate::store::KeyCount;
 use crate::types::Db;
-use crate::types::level::Feature;
 
 impl KeyspaceCommands {
     /// Answers a peer's `CountKeys`.
@@ -29,10 +28,10 @@ impl KeyspaceCommands {
         if port == Port::Cluster {
             return Some(count.keys);
         }
-        let view = self.context.view();
-        if count.total().is_some() || !Feature::KeyCounts.is_at(view.table.level.current) {
-            return count.total();
+        if let Some(total) = count.total() {
+            return Some(total);
         }
+        let view = self.context.view();
         let request = Request::CountKeys(db).encode();
         let budget = self.context.options.call_timeout;
         let members = view.placement.members().iter().map(|member| member.node);
