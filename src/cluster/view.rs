@@ -108,7 +108,9 @@ fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =
         placement.members().iter().filter_map(|member| table.get(member.node)).collect();
-    if Rule::Custody.is_broken() || !members.iter().copied().any(is_paused) {
+    // Waiting for a paused member matters only if no custodian has its copy.
+    let is_disabled = Rule::Custody.is_broken() || Rule::PausedIsAwaited.is_broken();
+    if is_disabled || !members.iter().copied().any(is_paused) {
         return placement;
     }
     let is_absent = |member: &MemberInfo| is_paused(member) || member.is_gone();
