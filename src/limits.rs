@@ -136,7 +136,7 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 /// machine, was suspended. Other nodes may have taken its primary roles meanwhile.
 pub(crate) const TICK_LATE: Duration = Duration::from_secs(1);
 
-/// Like [`TICK_LATE`], for a node with peers from cluster level 3. It is shorter than a failover,
+/// Like [`TICK_LATE`], for a node with peers. It is shorter than a failover,
 /// which takes the default `peer.call_timeout` and then [`PROBE_TIMEOUT`].
 pub(crate) const TICK_LATE_AMONG_PEERS: Duration = Duration::from_millis(400);
 
@@ -208,10 +208,6 @@ pub(crate) const FAN_OUT_MAX: usize = 512;
 
 /// Keys of one command that are processed without yielding, or each time a shard is locked.
 pub(crate) const FAN_OUT_STEP: usize = 4096;
-
-/// Maximum keys for which a read-only transaction gets a consistent view. A larger transaction is
-/// usually a pipeline that is used for speed, and would rarely find all of its keys unchanged.
-pub(crate) const CONSISTENT_READ_KEYS_MAX: usize = 128;
 
 /// Maximum attempts of such a transaction while others change its keys. After that, the replies of
 /// the last attempt are used.

@@ -20,8 +20,7 @@ pub struct Coverage {
     pub window_seconds: f64,
     /// The names of the nodes whose figures are included.
     pub nodes: Vec<String>,
-    /// The names of the live members that did not answer. At cluster level 1, nodes do not ask each
-    /// other, so all other live members are listed here.
+    /// The names of the live members that did not answer.
     pub missing_nodes: Vec<String>,
 }
 

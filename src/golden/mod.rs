@@ -51,6 +51,11 @@ impl Golden {
         pinned
     }
 
+    /// Returns the bytes of a line that older releases stored, and that no encoder writes any more.
+    pub(crate) fn stored(&mut self, name: &str) -> Vec<u8> {
+        self.unchecked.remove(name).unwrap()
+    }
+
     /// Checks a value that travels as postcard, in both directions.
     pub(crate) fn check_postcard<T>(&mut self, name: &str, value: &T) -> Vec<u8>
     where

@@ -40,8 +40,10 @@ pub(super) struct Bootstrap {
     /// The node's clock, whose wall time does not jump when the system clock is set. `seams.clock`
     /// is the same object.
     clock: Arc<SteadyClock>,
-    /// The node file, already written with the generation of this start.
+    /// The node file, with the generation of this start.
     pub(super) file: NodeFile,
+    /// Whether the data folder is on hold (see `node_file_writer`). Otherwise `file` is on disk.
+    is_on_hold: bool,
     /// The owner that the node file names.
     owner: Option<Owner>,
     /// The users and TLS settings for clients.
@@ -62,16 +64,38 @@ impl Bootstrap {
     pub(super) fn load(config: Config, mut seams: Seams) -> Result<Self, Error> {
         let clock = Arc::new(SteadyClock::new(seams.clock));
         seams.clock = Arc::clone(&clock) as SharedClock;
+        seams.protocols = seams.protocols.raised_to_supported();
         let secret = secret(&config)?;
         let admission = admission(&config, &seams.clock)?;
         let rng = &seams.rng;
         let new_id = || NodeId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
         NodeFile::check_level(&*seams.storage, seams.protocols)?;
         let owner = checked_owner(&config, &*seams.storage)?;
-        let file = NodeFile::begin(&*seams.storage, seams.clock.wall(), new_id)?;
+        let stored = NodeFile::read(&*seams.storage)?;
+        let is_on_hold = match &stored {
+            Some(file) => file.level < seams.protocols.oldest,
+            // A new node without seeds meets nobody before it forms its cluster.
+            None => !config.cluster.join.is_empty(),
+        };
+        let file = if is_on_hold {
+            NodeFile::for_next_start(stored, seams.clock.wall(), new_id)
+        } else {
+            NodeFile::begin(&*seams.storage, seams.clock.wall(), new_id)?
+        };
         let keys = key_file(&config, &seams, &secret).read(&*seams.storage, &secret)?;
         let credentials = peer_credentials(&config, seams.clock.wall())?;
-        Ok(Self { config, seams, clock, file, owner, admission, keys, credentials, secret })
+        Ok(Self {
+            config,
+            seams,
+            clock,
+            file,
+            is_on_hold,
+            owner,
+            admission,
+            keys,
+            credentials,
+            secret,
+        })
     }
 
     /// Returns the identity that this node presents to peers.
@@ -204,7 +228,11 @@ impl Bootstrap {
         let storage = Arc::clone(&self.seams.storage);
         let metrics = &metrics.cluster;
         let files = Files::new(storage, thread, metrics.files_waiting.clone());
-        (files.clone(), NodeFileWriter::new(self.file.clone(), self.owner.clone(), files))
+        let writer = NodeFileWriter::on_hold(self.file.clone(), self.owner.clone(), files.clone());
+        if !self.is_on_hold {
+            writer.end_hold();
+        }
+        (files, writer)
     }
 
     /// Returns the options of the cluster layer.

@@ -88,8 +88,8 @@ pub enum Outcome {
     /// The command may or may not have been executed. Retry it only if executing it twice does no
     /// harm.
     Unknown,
-    /// A write was refused because the memory budget is used up. A command that is not atomic, such
-    /// as an `MSET` over several slots at cluster level 1, may have stored some of its writes.
+    /// A write was refused because the memory budget is used up. A command that is not atomic may
+    /// have stored some of its writes.
     OutOfMemory,
     /// Any other failure, such as a syntax error or a value of the wrong type. A retry is unlikely
     /// to help.

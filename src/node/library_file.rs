@@ -36,6 +36,7 @@ impl NodeState {
         let mut saved = registry.saved_revision();
         let mut revisions = registry.revisions();
         let maintaining = async {
+            self.node_file.hold_ended().await;
             loop {
                 let changed = revisions.wait_for(|it| it.libraries > saved);
                 let Ok(revision) = changed.await.map(|it| it.libraries) else { return };

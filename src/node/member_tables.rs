@@ -2,7 +2,7 @@
 //!
 //! Each change of the placement moves slots. So in a large cluster, joins that arrive together are
 //! collected into one change. The delay is safe, because the protocol must tolerate slow gossip
-//! anyway. Every other change is passed on at once, except the first peer of a new cluster.
+//! anyway. Every other change is passed on at once, unless the node file must be written first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +21,21 @@ const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
 /// The maximum number of consecutive windows. A further one follows only while nodes keep becoming
 /// active and others are still joining.
 const WINDOWS_MAX: usize = 4;
-/// How long the first peer of a new cluster waits for the node file.
-const FIRST_PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a member table waits for the node file.
+const NODE_FILE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Publishes member tables to the cluster layer, and disconnects dead members.
 pub(super) async fn follow_members(inner: Arc<NodeState>) {
+    let mut is_unstored = inner.node_file.is_on_hold();
     let mut tables = inner.members.subscribe();
     let mut stop = inner.tasks.stop_signal();
     let mut has_had_peer = inner.node_file.names_a_member();
     let mut compared_facts = None;
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
+        if table.formed && std::mem::take(&mut is_unstored) {
+            stop.until(store_identity(&inner)).await;
+        }
         if !has_had_peer && table.last_known().next().is_some() {
             has_had_peer = true;
             stop.until(store_first_peer(&inner, &table)).await;
@@ -68,11 +72,19 @@ fn log_ignored_facts(inner: &NodeState, facts: &ClusterFacts) {
     }
 }
 
+/// Writes the node file of a folder that was on hold, so that the node's id, its generation and
+/// the level are on disk before it has any data of the cluster.
+async fn store_identity(inner: &NodeState) {
+    if within(NODE_FILE_TIMEOUT, inner.update_node_file()).await.is_none() {
+        tracing::warn!("node file was not written in time after the join");
+    }
+}
+
 /// Writes the node file before the node that formed the cluster shares any slot. Its seeds may not
 /// lead to its peers, so after a crash it would form a second cluster and claim their slots.
 async fn store_first_peer(inner: &NodeState, table: &MemberTable) {
     let is_active = table.get(table.me).is_some_and(|own| own.identity.phase == Phase::Active);
-    if is_active && within(FIRST_PEER_TIMEOUT, inner.update_node_file()).await.is_none() {
+    if is_active && within(NODE_FILE_TIMEOUT, inner.update_node_file()).await.is_none() {
         tracing::warn!("first peer was not stored in time: a crash now may split the cluster");
     }
 }
@@ -146,7 +158,6 @@ fn differs_only_by_joins(last: &MemberTable, next: &MemberTable) -> bool {
         })
     };
     last.formed
-        && last.refutations == next.refutations
         && last.level.current == next.level.current
         && last.facts == next.facts
         && last.members.iter().all(is_unchanged)
@@ -165,12 +176,11 @@ mod tests {
         let last = table(&[(0, Active), (1, Joining)]);
         let joined = table(&[(0, Active), (1, Active), (2, Joining)]);
         assert!(differs_only_by_joins(&last, &joined));
-        let changes: [fn(&mut MemberTable); 7] = [
+        let changes: [fn(&mut MemberTable); 6] = [
             |next| next.members[0].identity.phase = Paused,
             |next| next.members[1].state = MemberState::Suspect,
             |next| next.members[1].identity.generation = Generation(2),
             |next| next.members[1].removed = true,
-            |next| next.refutations += 1,
             |next| next.level.current += 1,
             |next| next.facts.replicas += 1,
         ];

@@ -127,7 +127,7 @@ pub struct Seams {
     /// The data folder.
     pub storage: Arc<dyn Storage>,
     /// The supported versions of the peer protocol. Only upgrade tests use other versions than this
-    /// build's.
+    /// build's. A version below its oldest one counts as that one.
     pub protocols: Protocols,
 }
 

@@ -5,6 +5,10 @@
 //! under that generation. The first peer of a new cluster is stored before it gets any slot. All
 //! other changes are stored periodically. The writer writes only when the content has changed: an
 //! idle node does not write.
+//!
+//! A data folder that has never been in a cluster at a supported level is *on hold*: the node
+//! changes no file in it until it has formed or joined a cluster. It may meet an older cluster
+//! instead, whose release must then find the folder as it was.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -12,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use crate::hlc;
 use crate::membership::service::MemberTable;
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
-use crate::runtime::tasks::lock;
+use crate::runtime::tasks::{Latch, lock};
 use crate::types::{Generation, NodeId};
 
 /// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
@@ -28,6 +32,8 @@ pub(super) struct NodeFileWriter {
     files: Files,
     /// The clock's high-water mark at startup. All timestamps of this run are above it.
     floor: u64,
+    /// Open unless the data folder is on hold.
+    writable: Latch,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -37,7 +43,7 @@ struct Content {
 }
 
 struct State {
-    /// The content on disk.
+    /// The content on disk, or the initial content while the folder is on hold.
     stored: Content,
     /// The content that should be on disk.
     wanted: Content,
@@ -55,13 +61,28 @@ fn reserved(mark: u64, newest: u64) -> u64 {
 }
 
 impl NodeFileWriter {
-    /// Creates a writer. `file` and `owner` must be the current content on disk.
-    pub(super) fn new(file: NodeFile, owner: Option<Owner>, files: Files) -> Self {
+    /// Creates the writer of a folder on hold. The first member table of a cluster ends the hold,
+    /// and causes a write because it changes the level.
+    pub(super) fn on_hold(file: NodeFile, owner: Option<Owner>, files: Files) -> Self {
         let floor = file.clock_high;
         let wanted = Content { file, owner };
         let state =
             State { stored: wanted.clone(), wanted, remembered: BTreeSet::new(), failures: 0 };
-        Self { state: Arc::new(Mutex::new(state)), files, floor }
+        Self { state: Arc::new(Mutex::new(state)), files, floor, writable: Latch::new() }
+    }
+
+    /// Allows changes to the data folder.
+    pub(super) fn end_hold(&self) {
+        self.writable.open();
+    }
+
+    pub(super) fn is_on_hold(&self) -> bool {
+        !self.writable.is_open()
+    }
+
+    /// Waits until the data folder may be changed.
+    pub(super) async fn hold_ended(&self) {
+        self.writable.opened().await;
     }
 
     /// Records a new generation, and waits for the write to finish. It also returns if the write
@@ -80,6 +101,9 @@ impl NodeFileWriter {
     /// normally does not pass the mark before the next call.
     /// `current` is this node's name and cluster id.
     pub(super) async fn note(&self, table: &MemberTable, current: Owner, newest: u64) {
+        if table.formed {
+            self.end_hold();
+        }
         let mut absent = lock(&self.state).remembered.clone();
         absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
         self.update(|Content { file, owner }| {
@@ -119,7 +143,7 @@ impl NodeFileWriter {
         {
             let mut state = lock(&self.state);
             change(&mut state.wanted);
-            if state.wanted == state.stored {
+            if state.wanted == state.stored || self.is_on_hold() {
                 state.failures = 0;
                 return;
             }
@@ -158,7 +182,7 @@ mod tests {
         let waiting = Metrics::unregistered().cluster.files_waiting;
         let files = Files::new(Arc::new(storage.clone()), Executor::Caller, waiting);
         let file = NodeFile::begin(storage, WallMillis(1), || NodeId(7)).unwrap();
-        (file.clone(), NodeFileWriter::new(file, None, files))
+        (file.clone(), NodeFileWriter::on_hold(file, None, files))
     }
 
     fn owner() -> Owner {
@@ -179,7 +203,7 @@ mod tests {
             me: NodeId(7),
             members: Vec::new(),
             facts,
-            level: LevelReport { current: 1, ..LevelReport::default() },
+            level: LevelReport { current: 4, ..LevelReport::default() },
             refutations: 0,
             formed: true,
             waiting_for: String::new(),
@@ -199,6 +223,18 @@ mod tests {
         assert_eq!(stored.generation, Generation(first.generation.0 + 5));
         assert_eq!(stored.clock_high, reserved(0, stamp));
         assert_eq!(stored.facts, Some(table().facts));
+    }
+
+    #[tokio::test]
+    async fn a_folder_on_hold_is_written_once_the_node_is_in_a_cluster() {
+        let storage = MemoryStorage::default();
+        let (first, node_file) = new_writer(&storage);
+        node_file.clone().note_generation(Generation(9)).await;
+        node_file.note(&MemberTable { formed: false, ..table() }, owner(), 77).await;
+        assert_eq!(NodeFile::read(&storage).unwrap(), Some(first));
+        node_file.note(&table(), owner(), 0).await;
+        let stored = NodeFile::read(&storage).unwrap().unwrap();
+        assert_eq!((stored.generation, stored.level), (Generation(9), 4));
     }
 
     /// The periodic update must not write and sync an unchanged file.

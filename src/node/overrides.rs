@@ -99,7 +99,7 @@ impl NodeState {
         let settings = self.shared.registry().settings();
         let mut changes = BTreeMap::new();
         for (name, text) in values {
-            if cluster.has_registry() && (port == Port::Client || *name == tunables::NOTICES) {
+            if port == Port::Client || *name == tunables::NOTICES {
                 let value = (!is_default(text)).then(|| Bytes::from(text.clone()));
                 changes.insert(Subject::Setting((*name).to_owned()), value);
             } else if is_default(text) {

@@ -29,6 +29,7 @@ impl NodeState {
     /// Keeps the number in the file current, until the node begins to stop.
     pub(super) async fn maintain_provisional_file(self: Arc<Self>) {
         let maintaining = async {
+            self.node_file.hold_ended().await;
             let mut saved = 0;
             while !self.stopping.is_open() {
                 let revision = self.shared.provisional_revision();
@@ -45,7 +46,7 @@ impl NodeState {
     /// Stores the provisional writes of a node that no longer serves.
     pub(super) async fn save_provisional_writes(&self) {
         // Without a change, the file is still that of the earlier run.
-        if self.shared.provisional_revision() > 0 {
+        if self.shared.provisional_revision() > 0 && !self.node_file.is_on_hold() {
             self.store_journal(self.shared.take_provisional_writes()).await;
         }
     }

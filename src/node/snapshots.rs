@@ -62,6 +62,9 @@ pub(super) enum SnapshotError {
     /// The node is set to write none.
     #[error("snapshot.enabled is false")]
     Disabled,
+    /// The data folder is on hold, so the node has no data yet.
+    #[error("this node is in no cluster yet")]
+    OnHold,
     /// The existing file is not loaded yet, so overwriting it would lose the node's data.
     #[error("the existing file was not loaded yet")]
     NotLoaded,
@@ -121,6 +124,10 @@ impl NodeState {
             tracing::info!("snapshot not written: the existing file was not loaded yet");
             return Err(SnapshotError::NotLoaded);
         };
+        if self.node_file.is_on_hold() {
+            tracing::info!("snapshot not written: this node is in no cluster yet");
+            return Err(SnapshotError::OnHold);
+        }
         if self.disk.is_blocked() {
             let unused = self.disk.unused();
             tracing::error!(unused, "no snapshot is written until unused ones are removed");

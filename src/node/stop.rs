@@ -148,7 +148,10 @@ impl NodeState {
             self.save_snapshot().await
         };
         let cause = match within(left, saved).await {
-            Some(Ok(()) | Err(SnapshotError::Disabled | SnapshotError::NotLoaded)) => return Ok(()),
+            Some(
+                Ok(())
+                | Err(SnapshotError::Disabled | SnapshotError::OnHold | SnapshotError::NotLoaded),
+            ) => return Ok(()),
             Some(Err(error)) => error.to_string(),
             None => {
                 tracing::error!(slots, "snapshot was not written in time");

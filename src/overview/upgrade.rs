@@ -2,6 +2,7 @@
 //! incompatible releases.
 
 use crate::types::LevelReport;
+use crate::types::level::MISMATCH_REMEDY;
 
 use super::words::{names, time};
 use super::{Level, Verdict};
@@ -36,8 +37,7 @@ pub(super) fn incompatible_releases(report: &LevelReport) -> Option<Verdict> {
         let said = format!("The release on {members} is too old for level {}.", report.current);
         (said, "No data is exchanged with such a member, so its copies are missing.".to_owned())
     };
-    let advice = "Upgrade the node that runs the older release, or stop it.".to_owned();
-    Some(Verdict { level: Level::Care, said, cost, advice })
+    Some(Verdict { level: Level::Care, said, cost, advice: MISMATCH_REMEDY.to_owned() })
 }
 
 #[cfg(test)]

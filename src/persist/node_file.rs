@@ -4,10 +4,8 @@
 //! bytes of xxh3 over all preceding bytes, little-endian. Never add a field to an existing version.
 //! A changed layout is a new version with its own struct, and the old one stays readable.
 //!
-//! Version `2` has the cluster level after the fields of version `1`. Version `2` is written only
-//! when the cluster level is above 1. So a release that knows only version `1` can read the file
-//! while the cluster is at level 1 and a rollback is allowed. Once the level is raised, that
-//! release refuses to start.
+//! Version `2` has the cluster level after the fields of version `1`. A file of version `1` is at
+//! level 1, or has no level if its node has never been in a cluster.
 //!
 //! Either version may end in a trailer with the node's name and the cluster id. Older releases skip
 //! it, and drop it when they write the file.
@@ -67,7 +65,7 @@ pub struct NodeFile {
 pub(crate) struct Owner {
     /// The name under which the members in the file know the node.
     pub name: NodeName,
-    /// The cluster's id; `None` below level 4.
+    /// The cluster's id; `None` in a file below level 4.
     pub cluster: Option<ClusterId>,
 }
 
@@ -95,7 +93,7 @@ pub enum NodeFileError {
         /// Its version byte.
         version: char,
     },
-    /// The cluster is at a level that this release does not support; run one that does.
+    /// The cluster is at a higher level than this release supports; run a later one.
     #[error(
         "{path} belongs to a cluster at level {level}, and this release supports levels {oldest} \
          to {newest}"
@@ -136,7 +134,18 @@ impl NodeFile {
         new_node: impl FnOnce() -> NodeId,
     ) -> Result<Self, NodeFileError> {
         let (file, owner) = Self::read_with_owner(storage)?.unzip();
-        let mut file = file.unwrap_or_else(|| Self {
+        let file = Self::for_next_start(file, wall, new_node);
+        file.write_with_owner(storage, owner.flatten().as_ref())?;
+        Ok(file)
+    }
+
+    /// Returns the content that [`Self::begin`] would write in place of `stored`.
+    pub(crate) fn for_next_start(
+        stored: Option<Self>,
+        wall: WallMillis,
+        new_node: impl FnOnce() -> NodeId,
+    ) -> Self {
+        let mut file = stored.unwrap_or_else(|| Self {
             node: new_node(),
             generation: Generation(0),
             clock_high: 0,
@@ -145,11 +154,11 @@ impl NodeFile {
             level: 0,
         });
         file.generation = Generation(file.generation.0.saturating_add(1).max(wall.0));
-        file.write_with_owner(storage, owner.flatten().as_ref())?;
-        Ok(file)
+        file
     }
 
-    /// Checks that a release with these levels may start from the file, if there is one.
+    /// Checks that a release with these levels may start from the file, if there is one. It may
+    /// start from any lower level.
     pub fn check_level(storage: &dyn Storage, levels: Protocols) -> Result<(), NodeFileError> {
         let file = Self::read(storage)?;
         file.map_or(Ok(()), |file| file.check_levels(levels, storage.describe(NAME)))
@@ -164,7 +173,7 @@ impl NodeFile {
 
     fn check_levels(&self, levels: Protocols, path: String) -> Result<(), NodeFileError> {
         let level = self.level;
-        if level == 0 || levels.speak(level) {
+        if level <= levels.newest {
             return Ok(());
         }
         let Protocols { oldest, newest } = levels;
@@ -301,7 +310,7 @@ mod tests {
         file.write(&storage).unwrap();
         assert_eq!(NodeFile::read(&storage).unwrap(), Some(file));
         let check = |oldest, newest| NodeFile::check_level(&storage, Protocols { oldest, newest });
-        assert!(check(1, 2).is_ok() && check(3, 4).is_err());
+        assert!(check(1, 2).is_ok() && check(3, 4).is_ok());
         let error = check(1, 1).unwrap_err().to_string();
         assert!(error.ends_with("at level 2, and this release supports levels 1 to 1"), "{error}");
     }

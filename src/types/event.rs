@@ -111,7 +111,7 @@ pub enum Event {
     XTrim,
     /// A consumer group was created.
     XGroupCreate,
-    /// The last delivered id of a consumer group was set.
+    /// `XGROUP SETID` moved a group to another position.
     XGroupSetId,
     /// A consumer group was destroyed.
     XGroupDestroy,

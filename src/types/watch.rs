@@ -5,8 +5,8 @@ use super::Version;
 /// The state of a key as `WATCH` compares it. A write, removal or expiry changes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchedState {
-    /// The version of the entry or tombstone, or [`Version::ZERO`] if there is neither. From
-    /// cluster level 3, the watch of a missing key has its own term and clock instead.
+    /// The version of the entry or tombstone, or [`Version::ZERO`] if there is neither. The
+    /// watch of a missing key has its own term and clock instead.
     pub version: Version,
     /// Whether there is a live value.
     pub is_live: bool,

@@ -21,18 +21,7 @@ pub(super) fn same_cluster(
             yours: join.cluster.clone(),
         });
     }
-    match LevelState::check_join(ours, &levels_of_join(join)) {
-        // A joiner that sends no levels runs an old release, which cannot decode the refusals that
-        // `check_join` returns.
-        Err(_) if join.levels.0.is_none() => {
-            let oldest = ours.supports.iter().map(|support| support.levels.oldest);
-            Err(JoinRefusal::OtherProtocol {
-                theirs: oldest.fold(ours.level, u16::max),
-                yours: join.protocol,
-            })
-        }
-        checked => checked,
-    }
+    LevelState::check_join(ours, &levels_of_join(join))
 }
 
 /// Checks a join against the current members. Returns the dead member with the same name that the

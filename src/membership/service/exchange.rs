@@ -9,7 +9,6 @@ use crate::membership::service::push_pull::{fingerprint, state_of};
 use crate::membership::service::task::{
     DEAD_RETRY_INTERVAL, MembershipTask, PUSH_PULL_INTERVAL, SEED_RETRY_INTERVAL,
 };
-use crate::membership::service::upgrade::levels_of_state;
 use crate::membership::service::{FactsChange, FactsError};
 use crate::membership::swim::{Member, Pong};
 use crate::peer::wire::member::{MemberAnswer, MemberRequest, MembershipState};
@@ -29,7 +28,6 @@ impl MembershipTask {
         if state.facts.name != self.facts.name || state.records.len() > MEMBERS_MAX {
             return;
         }
-        let levels = levels_of_state(&state);
         let mut records = state.records;
         for record in &mut records {
             let node = record.identity.node;
@@ -46,7 +44,7 @@ impl MembershipTask {
         if self.lineage.merge(state.id.0) {
             self.push_pull_with_some();
         }
-        if let Some(levels) = levels {
+        if let Some(levels) = state.levels.0 {
             self.merge_levels(&levels);
         }
     }

@@ -25,7 +25,8 @@
 //! answers it. A node that a member has refused waits until it is admitted. It keeps waiting if
 //! that member stops answering, unless the operator runs `chickadee form`. It stops waiting if the
 //! member becomes a starter itself. A node of an incompatible release counts as a member that
-//! refuses.
+//! refuses. If it is too old for this node, it counts only until it falls silent, because stopping
+//! all such nodes is a way to upgrade them.
 //!
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
 //! because of a network split during the first start, they merge if they meet soon enough.
@@ -43,6 +44,10 @@ const FORM_DELAY: Duration = Duration::from_secs(5);
 
 /// The longest time for which `serve --form` waits until all seeds were resolved and asked.
 const RESOLVE_DELAY: Duration = Duration::from_secs(10);
+
+/// The time after which a silent node of an older cluster is forgotten. It exceeds the interval at
+/// which a member asks its seeds.
+const OLDER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The time after which a silent starter is forgotten. A starter asks its seeds twice a second.
 pub(super) const STARTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -74,6 +79,8 @@ pub(super) enum RefuserKind {
     /// A member. Its cluster is assumed to exist until that member, or another node at its address,
     /// reports itself as a starter.
     Member,
+    /// A node whose release or cluster level is too old for this node.
+    Older,
     /// Possibly a member: it is leaving, or was too busy to answer.
     Unclear,
     /// A node with another secret, cluster name or id. It keeps this node from forming a cluster
@@ -219,7 +226,7 @@ impl ClusterSearch {
     }
 
     /// Records that the node at `at` is a starter, whether this node asked it or it asked this
-    /// node. `first` says whether that node's own address is first in its seed list.
+    /// node. `first` is that node's [`Self::claims_priority`].
     pub(super) fn note_starter(&mut self, now: Instant, at: SocketAddr, node: NodeId, first: bool) {
         if node == self.me {
             return;
@@ -253,8 +260,9 @@ impl ClusterSearch {
     /// Describes a member that recently refused this node. While there is one, not even the
     /// operator can make this node form a cluster.
     pub(super) fn refused_by(&self, now: Instant) -> Option<String> {
-        let mut members =
-            self.rejections.iter().filter(|(_, rejection)| rejection.kind == RefuserKind::Member);
+        let mut members = self.rejections.iter().filter(|(_, rejection)| {
+            matches!(rejection.kind, RefuserKind::Member | RefuserKind::Older)
+        });
         let is_recent =
             |rejection: &Rejection| now.saturating_since(rejection.last_seen) < FORM_DELAY;
         members
@@ -268,8 +276,14 @@ impl ClusterSearch {
     }
 
     /// Returns whether this node's own address is first in its seed list.
-    pub(super) fn is_first(&self) -> bool {
+    fn is_first(&self) -> bool {
         matches!(self.seeds.first(), Some((_, SeedState::Myself)))
+    }
+
+    /// Returns whether other starters should leave the forming to this node: it is the first seed,
+    /// or it meets an older cluster that they may not know of.
+    pub(super) fn claims_priority(&self) -> bool {
+        self.is_first() || self.rejections.values().any(|it| it.kind == RefuserKind::Older)
     }
 
     /// Decides whether to form the cluster now.
@@ -280,8 +294,12 @@ impl ClusterSearch {
         self.starters
             .retain(|_, starter| now.saturating_since(starter.last_seen) < STARTER_TIMEOUT);
         self.rejections.retain(|_, rejection| {
-            rejection.kind == RefuserKind::Member
-                || now.saturating_since(rejection.last_seen) < FORM_DELAY
+            let silence = now.saturating_since(rejection.last_seen);
+            match rejection.kind {
+                RefuserKind::Member => true,
+                RefuserKind::Older => silence < OLDER_TIMEOUT,
+                RefuserKind::Unclear | RefuserKind::Stranger => silence < FORM_DELAY,
+            }
         });
         let trusted = !self.starters.is_empty();
         let blocking =

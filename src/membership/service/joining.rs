@@ -15,6 +15,7 @@ use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, 
 use crate::membership::service::peer_calls::{JoinRoute, Outcome, PING_BUDGET, SeedReport, Target};
 use crate::membership::service::task::MembershipTask;
 use crate::membership::service::upgrade::levels_of_join;
+use crate::peer::wire::hello::is_answer_of_older_release;
 use crate::peer::wire::member::{
     Affiliation, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState,
 };
@@ -34,6 +35,7 @@ impl MembershipTask {
             self.rounds.search = now + SEARCH_INTERVAL;
             self.ask_seeds();
         }
+        self.expire_mismatch(now);
         match self.forming.as_mut().map(|forming| forming.decide(now)) {
             Some(Decision::Form) => self.form(now),
             Some(Decision::Wait(why)) => {
@@ -68,7 +70,7 @@ impl MembershipTask {
             incarnation: 0,
             meta: self.own.clone(),
             formed: self.is_formed(),
-            first: self.forming.as_ref().is_some_and(ClusterSearch::is_first),
+            first: self.forming.as_ref().is_some_and(ClusterSearch::claims_priority),
             levels: Trailer(Some(self.levels())),
             affiliation: Trailer(Some(affiliation)),
         };
@@ -113,7 +115,9 @@ impl MembershipTask {
             // The node may be a member of a cluster, but its incompatible release keeps it from
             // saying so. Treat it as a member, so that this node does not form a second cluster.
             self.note_mismatch(now, at, &why);
-            self.note_closed(now, at, None, RefuserKind::Member, why);
+            let is_older = is_answer_of_older_release(&why, self.level.own());
+            let kind = if is_older { RefuserKind::Older } else { RefuserKind::Member };
+            self.note_closed(now, at, None, kind, why);
         }
         for (at, node, answer) in answers {
             state = self.handle_answer(now, route, at, node, answer);
@@ -166,11 +170,7 @@ impl MembershipTask {
                 if refusal.is_version_mismatch() {
                     self.note_mismatch(now, at, &refusal.to_string());
                 }
-                let leaving = refusal == JoinRefusal::Leaving;
-                (
-                    if leaving { RefuserKind::Unclear } else { RefuserKind::Member },
-                    refusal.to_string(),
-                )
+                (self.kind_of(&refusal), refusal.to_string())
             }
             MemberAnswer::Same
             | MemberAnswer::State(_)
@@ -182,6 +182,17 @@ impl MembershipTask {
         self.lineage.renew_contact(now, at);
         self.note_closed(now, at, Some(node), kind, why.clone());
         SeedState::Failed(why)
+    }
+
+    /// Classifies the other node of a refused join, whichever of the two has asked.
+    fn kind_of(&self, refusal: &JoinRefusal) -> RefuserKind {
+        if matches!(refusal, JoinRefusal::ReleaseTooNew { node, .. } if *node == self.own.node) {
+            RefuserKind::Older
+        } else if *refusal == JoinRefusal::Leaving {
+            RefuserKind::Unclear
+        } else {
+            RefuserKind::Member
+        }
     }
 
     fn note_closed(
@@ -316,7 +327,7 @@ impl MembershipTask {
         let is_sought = self.is_sought_by(&join);
         if let Some(forming) = &mut self.forming {
             let me = self.own.node;
-            let first = forming.is_first();
+            let first = forming.claims_priority();
             if join.formed && is_sought {
                 // A member is looking for its absent seed, which is this node. Send that member a
                 // join request at once.
@@ -326,7 +337,7 @@ impl MembershipTask {
                 self.send_join(route, join.meta.peer.to_string());
             } else if !join.formed {
                 forming.note_starter(now, join.meta.peer, node, join.first);
-                self.level.note_starter(&levels_of_join(&join));
+                self.level.note_starter(&levels_of_join(&join), join.identity.phase);
                 if let Some(theirs) = join.affiliation.0 {
                     self.lineage.note_starter(now, theirs);
                 }
@@ -472,6 +483,10 @@ impl MembershipTask {
                 self.level.join_level()
             );
             self.note_mismatch(now, join.meta.peer, &reason);
+            if let kind @ RefuserKind::Older = self.kind_of(&refusal) {
+                let node = Some(join.identity.node);
+                self.note_closed(now, join.meta.peer, node, kind, refusal.to_string());
+            }
         }
         MemberAnswer::Refused(refusal)
     }

@@ -1,11 +1,14 @@
 //! The rules of the cluster level, as a state machine without I/O.
 //!
 //! Each node knows the cluster's level and the range of levels that each member supports. Both
-//! travel with every join and push-pull. A member that sends neither supports only level 1.
+//! travel with every join and push-pull.
 //!
 //! - The level only rises: of two levels the higher one wins. The one exception is a node that has
 //!   just formed a cluster alone and is then contacted by a running cluster of a lower level: it
 //!   *steps down* to that level.
+//! - A stored level below this node's range is *retired*. The node then asks to join without a level,
+//!   so a cluster that still runs at a retired level refuses it, and is not raised by it. A cluster
+//!   that it forms has the oldest level of the range.
 //! - A range is valid for one generation of a member, because the member may restart with an older
 //!   release. The range of a paused or dead member stays valid until the member starts again.
 //! - A member's optional ports (for TLS and Sentinel clients) travel with its range, because they
@@ -19,14 +22,15 @@ use crate::limits::MEMBERS_MAX;
 use crate::membership::service::forming::NEW_CLUSTER_PERIOD;
 use crate::peer::wire::hello::Protocols;
 use crate::peer::wire::member::{JoinRefusal, LevelSupport, Levels};
-use crate::types::level::FIRST_LEVEL;
-use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts};
+use crate::types::{Generation, Identity, Instant, NodeId, OptionalPorts, Phase};
 
 /// The cluster level and its support among the members.
 #[derive(Debug)]
 pub(super) struct LevelState {
     /// The cluster's level; 0 until this node has joined or formed a cluster.
     current: u16,
+    /// Whether the stored level is retired.
+    was_retired: bool,
     own: Protocols,
     own_ports: OptionalPorts,
     grace: Duration,
@@ -40,26 +44,19 @@ pub(super) struct LevelState {
     candidate: Option<(u16, Instant)>,
 }
 
-/// Returns the levels of a sender that sent no range: it supports only `level`. Such a sender runs
-/// the first release.
-pub(super) fn levels_of_first_release(sender: &Identity, level: u16) -> Levels {
-    let levels = Protocols { oldest: level, newest: level };
-    let ports = OptionalPorts::NONE;
-    let support = LevelSupport { node: sender.node, generation: sender.generation, levels, ports };
-    Levels { level, supports: vec![support] }
-}
-
 impl LevelState {
     /// Creates the state of a node that supports `own`. `stored` is its last level, or 0.
     pub(super) const fn new(stored: u16, own: Protocols, grace: Duration) -> Self {
         let supports = BTreeMap::new();
+        let was_retired = stored != 0 && stored < own.oldest;
         Self {
-            current: stored,
+            current: if was_retired { 0 } else { stored },
+            was_retired,
             own,
             own_ports: OptionalPorts::NONE,
             grace,
             supports,
-            founding: own.newest,
+            founding: if was_retired { own.oldest } else { own.newest },
             founded_at: None,
             candidate: None,
         }
@@ -73,6 +70,12 @@ impl LevelState {
     /// Returns the cluster's level; 0 if there is none yet.
     pub(super) const fn current(&self) -> u16 {
         self.current
+    }
+
+    /// Returns whether this node's last cluster was at a retired level, and it has no other yet.
+    /// That cluster may still run, and must not take this node for its returning member.
+    pub(super) const fn is_retired(&self) -> bool {
+        self.was_retired && self.current == 0
     }
 
     /// Returns the levels that this node supports.
@@ -143,9 +146,11 @@ impl LevelState {
 
     /// Records the levels of another starter. A cluster that this node forms must admit that
     /// starter, and must not prevent that starter's rollback to an older release.
-    pub(super) fn note_starter(&mut self, theirs: &Levels) {
+    pub(super) fn note_starter(&mut self, theirs: &Levels, phase: Phase) {
         let newest = theirs.supports.iter().map(|support| support.levels.newest).min();
-        let wanted = if theirs.level == 0 { newest.unwrap_or(FIRST_LEVEL) } else { theirs.level };
+        // A starter that returns without a level has a retired one.
+        let is_new = theirs.level == 0 && phase != Phase::Returning;
+        let wanted = newest.filter(|_| is_new).unwrap_or(theirs.level);
         self.founding = self.founding.min(wanted).max(self.own.oldest);
     }
 
@@ -232,7 +237,7 @@ impl LevelState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Phase, Weight};
+    use crate::types::Weight;
 
     const OLD: Protocols = Protocols { oldest: 1, newest: 1 };
     const BOTH: Protocols = Protocols { oldest: 1, newest: 2 };
@@ -315,7 +320,7 @@ mod tests {
         let formed = |stored, starters: &[Levels]| {
             let mut state = LevelState::new(stored, BOTH, Duration::ZERO);
             for starter in starters {
-                state.note_starter(starter);
+                state.note_starter(starter, Phase::Joining);
             }
             state.form(at(0));
             state.current()
@@ -325,6 +330,18 @@ mod tests {
         assert_eq!(formed(0, &[side(0, &[BOTH]), side(1, &[OLD])]), 1);
         assert_eq!(formed(0, &[side(1, &[BOTH])]), 1, "that node can still roll back");
         assert_eq!(formed(1, &[]), 1, "a restart raises nothing");
+    }
+
+    #[test]
+    fn a_retired_level_becomes_the_oldest_supported_one_whichever_node_forms() {
+        let retired = LevelState::new(1, NEW, Duration::ZERO);
+        assert!(retired.is_retired() && retired.current() == 0);
+        let mut empty = LevelState::new(0, NEW, Duration::ZERO);
+        empty.note_starter(&side(0, &[NEW]), Phase::Returning);
+        for mut state in [retired, empty] {
+            state.form(at(0));
+            assert_eq!((state.current(), state.is_retired()), (2, false));
+        }
     }
 
     #[test]

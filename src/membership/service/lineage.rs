@@ -19,7 +19,6 @@ use std::time::Duration;
 use crate::limits::STARTERS_MAX;
 use crate::membership::service::forming::{NEW_CLUSTER_PERIOD, STARTER_TIMEOUT};
 use crate::peer::wire::member::{Affiliation, Attachment};
-use crate::types::level::Feature;
 use crate::types::{ClusterFacts, ClusterId, Instant, NodeId};
 
 /// The time for which a contact is kept. A member asks its seeds three times within it.
@@ -52,7 +51,7 @@ pub(super) struct Contact {
 
 /// The cluster that this node belongs to, and its contacts with other clusters.
 ///
-/// After any input, call [`Self::follow_level`] if this node is in a cluster, then [`Self::expire`]
+/// After any input, call [`Self::ensure_id`] if this node is in a cluster, then [`Self::expire`]
 /// and [`Self::choose`].
 #[derive(Debug)]
 pub(super) struct Lineage {
@@ -102,17 +101,16 @@ impl Lineage {
         }
     }
 
-    /// Gives the cluster an id if its level has ids, and none otherwise.
-    pub(super) fn follow_level(&mut self, level: u16, facts: &ClusterFacts) {
-        let id = || self.id.unwrap_or_else(|| ClusterId::derive(facts));
-        self.id = Feature::ClusterIds.is_at(level).then(id);
+    /// Gives the cluster an id if it has none.
+    pub(super) fn ensure_id(&mut self, facts: &ClusterFacts) {
+        self.id.get_or_insert_with(|| ClusterId::derive(facts));
     }
 
     /// Returns whether the sender of a `Join` may enter this node's cluster. `is_known` says
     /// whether this node knows the sender as a member.
     pub(super) fn admits(&self, theirs: Affiliation, is_known: bool) -> bool {
         let is_ours = self.id.is_none() || theirs.id == self.id || theirs.choice == self.id;
-        // A member without an id has not learned of the raised level yet.
+        // A member without an id runs the previous release, and has missed the raise to level 4.
         let was_away =
             theirs.attachment != Attachment::Unattached && (is_known || theirs.id.is_none());
         is_ours || was_away || self.yields_to(theirs)

@@ -132,7 +132,7 @@ pub(crate) struct MembersOptions {
     pub facts: ClusterFacts,
     /// The stored cluster id.
     pub id: Option<ClusterId>,
-    /// The stored cluster level; 0 if there is none.
+    /// The stored cluster level; 0 if there is none. It may be below `levels`.
     pub level: u16,
     /// The cluster levels that this node supports.
     pub levels: Protocols,
@@ -314,7 +314,7 @@ impl Members {
             newest_level: Some(options.levels.newest),
             ports: options.ports,
         };
-        let current = options.level;
+        let current = if options.levels.speak(options.level) { options.level } else { 0 };
         let supported = options.levels.newest;
         let (publisher, table) = watch::channel(Arc::new(MemberTable {
             me: me.identity.node,

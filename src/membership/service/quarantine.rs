@@ -2,7 +2,6 @@
 
 use crate::membership::swim::quarantine::QuarantineNotice;
 use crate::peer::quarantine::UnsentNotices;
-use crate::types::level::Feature;
 
 use super::task::MembershipTask;
 
@@ -11,9 +10,6 @@ const COPIES: usize = 3;
 
 impl MembershipTask {
     pub(super) fn send_quarantine(&mut self, notices: &UnsentNotices) {
-        if !Feature::Quarantine.is_at(self.level.current()) {
-            return;
-        }
         let node = self.own.node;
         let others = self.core.members().filter(|it| it.identity.node != node && !it.is_gone());
         let addresses: Vec<_> = others.map(|member| member.identity.gossip).collect();

@@ -52,7 +52,7 @@ impl MembershipTask {
     fn update_lineage(&mut self, now: Instant) {
         let is_formed = self.is_formed();
         if is_formed {
-            self.lineage.follow_level(self.level.current(), &self.facts);
+            self.lineage.ensure_id(&self.facts);
         }
         // If the answer that admits a starter is lost, gossip still tells it of the members. It
         // must keep its contacts with them, because it needs its choice to ask again.

@@ -333,6 +333,7 @@ impl MembershipTask {
         let mut first = Some(first);
         for _ in 0..DATAGRAM_BATCH {
             match first.take().unwrap_or_else(|| self.parts.datagrams.try_receive(buffer)) {
+                Ok(_) if self.level.is_retired() => {}
                 Ok((length, from)) => {
                     if let Some(datagram) = buffer.get_mut(..length) {
                         self.core.handle_packet(now, from, datagram);
@@ -385,8 +386,7 @@ impl MembershipTask {
             Outcome::Successor { at, node } => self.handle_successor(now, at, node),
             Outcome::Stopped(identity) => self.handle_stopped(now, &identity),
             Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
-            // A failed exchange of key rings is ignored: the peer may run an older release that
-            // does not know the request. The next push-pull tries again.
+            // A failed exchange of key rings is ignored. The next push-pull tries again.
             Outcome::Keys(Ok(_) | Err(_)) | Outcome::Done => {}
         }
     }
@@ -453,6 +453,7 @@ impl MembershipTask {
     ) -> MemberAnswer {
         match request {
             MemberRequest::Join(join) => self.serve_join(now, from, *join),
+            _ if self.level.is_retired() => MemberAnswer::Busy,
             MemberRequest::PushPull { fingerprint: theirs } if self.is_formed() => {
                 let state = self.state();
                 if fingerprint(&state) == theirs {

@@ -8,11 +8,10 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::limits::PUSH_PULL_FANOUT;
-use crate::membership::service::level::levels_of_first_release;
 use crate::membership::service::task::MembershipTask;
 use crate::membership::swim::Membership;
-use crate::peer::wire::member::{Join, Levels, MembershipState};
-use crate::types::level::FIRST_LEVEL;
+use crate::peer::wire::member::{Join, Levels};
+use crate::types::level::MISMATCH_REMEDY;
 use crate::types::{Identity, Instant, LevelReport, MemberState, NodeId};
 
 /// The interval at which a pending upgrade is checked.
@@ -66,17 +65,9 @@ pub(super) struct Mismatch {
     until: Instant,
 }
 
-/// Returns the levels in a join request. The first release of Chickadee sends none, so its levels
-/// are derived from the other fields.
+/// Returns the levels in a join request. Every release that passes the hello sends them.
 pub(super) fn levels_of_join(join: &Join) -> Levels {
-    let implied = || levels_of_first_release(&join.identity, join.protocol);
-    join.levels.0.clone().unwrap_or_else(implied)
-}
-
-/// Like `levels_of_join`, for a peer's membership state.
-pub(super) fn levels_of_state(state: &MembershipState) -> Option<Levels> {
-    let implied = || Some(levels_of_first_release(&state.records.first()?.identity, FIRST_LEVEL));
-    state.levels.0.clone().or_else(implied)
+    join.levels.0.clone().unwrap_or_default()
 }
 
 impl MembershipTask {
@@ -119,7 +110,8 @@ impl MembershipTask {
     /// Records a refusal between this node and one of an incompatible release.
     pub(super) fn note_mismatch(&mut self, now: Instant, peer: SocketAddr, reason: &str) {
         if let Some(others) = self.throttles.mismatch.try_log(now) {
-            tracing::warn!(%peer, reason, others, "version mismatch with another node");
+            let remedy = MISMATCH_REMEDY;
+            tracing::warn!(%peer, reason, remedy, others, "version mismatch with another node");
         }
         // Keep reporting one peer until its report expires. Otherwise the published member table
         // would change with each request if several incompatible nodes took turns.
@@ -131,18 +123,22 @@ impl MembershipTask {
         self.rounds.level = self.rounds.level.or(Some(now + LEVEL_TICK));
     }
 
+    /// Stops reporting a version mismatch that has not happened again.
+    pub(super) fn expire_mismatch(&mut self, now: Instant) {
+        self.changed |= self.mismatch.take_if(|known| known.until <= now).is_some();
+    }
+
     /// Asks members for their ranges, and raises the level after the grace period: a delay that
     /// begins when all members support a higher level, and still allows a rollback. Schedules
     /// itself again only while an upgrade is pending or a version mismatch is reported.
     pub(super) fn level_round(&mut self, now: Instant) {
-        self.changed |= self.mismatch.take_if(|known| known.until <= now).is_some();
+        self.expire_mismatch(now);
         let is_pending = self.level.is_pending();
         self.rounds.level = (is_pending || self.mismatch.is_some()).then(|| now + LEVEL_TICK);
         if !is_pending {
             return;
         }
-        // Members of the first release do not forward the ranges of other members, so ask the
-        // members whose range is unknown directly.
+        // Gossip carries no ranges, so ask the members whose range is unknown.
         let unknown =
             self.shuffled(|it| !it.is_gone() && self.level.support_of(&it.identity).is_none());
         for node in unknown.into_iter().take(PUSH_PULL_FANOUT) {

@@ -1,5 +1,5 @@
 //! Heartbeats: sealed packets on the gossip port with which a busy node proves that it runs. They
-//! are no part of SWIM, and are sent from cluster level 3.
+//! are no part of SWIM.
 //!
 //! ```text
 //! 0xff | kind u8 | id of the asked node, 16 B | id of the asker, 16 B | the asker's clock in µs,

@@ -1,5 +1,5 @@
 //! Sealed packets on the gossip port that name a command which has crashed or hung their sender.
-//! They are no part of SWIM, and are sent from cluster level 4.
+//! They are no part of SWIM.
 //!
 //! ```text
 //! 0xff | 3 to impose, 4 to lift | id of the sender, 16 B | fingerprint, u64 LE

@@ -90,6 +90,7 @@ impl NodeState {
         let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "snapshot", async move {
             let work = async {
+                node.node_file.hold_ended().await;
                 if loads {
                     node.load_snapshot(last_write).await;
                 } else if node.disk.had_snapshot {

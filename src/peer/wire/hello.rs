@@ -18,6 +18,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::types::level::OLDEST_LEVEL;
 use crate::types::{ClusterName, Generation, NodeId};
 
 /// The versions of the peer protocol that a node speaks: the cluster levels that it supports.
@@ -31,7 +32,7 @@ pub struct Protocols {
 
 impl Protocols {
     /// The versions that this release supports.
-    pub const OWN: Self = Self { oldest: 1, newest: 4 };
+    pub const OWN: Self = Self { oldest: OLDEST_LEVEL, newest: 5 };
 
     /// Returns whether `version` is in the range.
     pub const fn speak(self, version: u16) -> bool {
@@ -43,6 +44,11 @@ impl Protocols {
     #[must_use]
     pub fn at_level(self, level: u16) -> Self {
         Self { oldest: self.oldest.max(level).min(self.newest), ..self }
+    }
+
+    /// Returns this range with both ends raised to at least the oldest version of this release.
+    pub(crate) fn raised_to_supported(self) -> Self {
+        Self { oldest: self.oldest.max(OLDEST_LEVEL), newest: self.newest.max(OLDEST_LEVEL) }
     }
 
     /// Returns the highest version in both ranges.
@@ -78,14 +84,14 @@ pub enum Purpose {
     Bulk,
     /// One call to an address, regardless of the node that listens there.
     Address,
-    /// A lane or bulk stream that the listener is to relay. Since level 3.
+    /// A lane or bulk stream that the listener is to relay.
     Relay {
         /// The target.
         to: NodeId,
         /// Whether it is a bulk stream.
         is_bulk: bool,
     },
-    /// A lane or bulk stream that the dialler relays for another node. Since level 3.
+    /// A lane or bulk stream that the dialler relays for another node.
     Relayed {
         /// The node whose connection it is.
         node: NodeId,
@@ -191,6 +197,18 @@ pub(crate) fn version_mismatch(reason: &str) -> Option<String> {
         ));
     }
     reason.starts_with(NO_COMMON_VERSION).then(|| reason.to_owned())
+}
+
+/// Returns whether a result of [`version_mismatch`] says that the answering node supports only
+/// versions below `ours`.
+pub(crate) fn is_answer_of_older_release(mismatch: &str, ours: Protocols) -> bool {
+    // The second wording is that of release 0.1.0.
+    let parts =
+        ["the answering node ", ", this node "].iter().find_map(|it| mismatch.split_once(it));
+    let Some((_, answerer)) = parts else { return false };
+    let oldest = answerer.split(' ').next().and_then(|word| word.parse::<u16>().ok());
+    // The ranges do not overlap, so one end decides. A release without this format names no range.
+    oldest.is_none_or(|oldest| oldest < ours.oldest)
 }
 
 impl Hello {
@@ -311,6 +329,18 @@ mod tests {
         let damaged = decode::<Hello>(b"\x02\x01").unwrap_err().to_string();
         assert_eq!(version_mismatch(&damaged), None);
         assert_eq!(version_mismatch(&HelloRefusal::Secret.to_string()), None);
+    }
+
+    #[test]
+    fn a_mismatch_tells_whether_the_answering_node_is_older() {
+        let own = Protocols::OWN;
+        let is_older =
+            |text: &str| is_answer_of_older_release(&version_mismatch(text).unwrap(), own);
+        let refusal = |ours| HelloRefusal::Protocol { theirs: own, ours }.to_string();
+        assert!(is_older(&refusal(FIRST)) && is_older(UNKNOWN_FORMAT));
+        assert!(is_older("no common protocol version: peer speaks 4 to 5, this node 1 to 1"));
+        assert!(!is_older(&refusal(Protocols { oldest: 90, newest: 91 })));
+        assert!(!is_older(&HelloRefusal::Format { theirs: FORMAT }.to_string()));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Tests of whole services on in-memory networks, with the runtime's clock paused.
 
+mod retired;
 mod strangers;
 
 use std::collections::BTreeMap;
@@ -467,7 +468,7 @@ async fn a_starter_refuses_a_copy_of_itself() {
     let table = node.members.table();
     let own = table.get(node.id).unwrap();
     let join = |gossip| Join {
-        protocol: 1,
+        protocol: OLDEST,
         cluster: "test".parse().unwrap(),
         identity: Identity { gossip, ..own.identity.clone() },
         incarnation: 0,
@@ -494,7 +495,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
     let table = nodes[0].members.table();
     let other = table.get(nodes[1].id).unwrap();
     let join = Join {
-        protocol: 1,
+        protocol: OLDEST,
         cluster: "test".parse().unwrap(),
         identity: Identity {
             gossip: "127.0.0.1:9".parse().unwrap(),
@@ -704,11 +705,12 @@ async fn a_change_elsewhere_meanwhile_is_noticed_and_the_later_ring_wins_everywh
 }
 
 const NEWEST: u16 = Protocols::OWN.newest;
-const FIRST_RELEASE: Protocols = Protocols { oldest: 1, newest: 1 };
+const OLDEST: u16 = Protocols::OWN.oldest;
+const PREVIOUS_RELEASE: Protocols = Protocols { oldest: 1, newest: OLDEST };
 
-/// Starts three nodes at level 1. The third supports `third`, the others support all levels.
-async fn at_first_level(world: &World, third: Protocols) -> [Node; 3] {
-    let setup = |id, levels| Setup { level: 1, levels, ..Setup::new(id, &SEEDS) };
+/// Starts three nodes at the oldest level. The third supports `third`, the others all levels.
+async fn at_oldest_level(world: &World, third: Protocols) -> [Node; 3] {
+    let setup = |id, levels| Setup { level: OLDEST, levels, ..Setup::new(id, &SEEDS) };
     let setups = [setup(1, Protocols::OWN), setup(2, Protocols::OWN), setup(3, third)];
     let nodes = setups.map(|setup| world.start(setup));
     world.until(20, "three nodes are one cluster", || converged(&nodes)).await;
@@ -722,7 +724,7 @@ fn level(node: &Node) -> u16 {
 #[tokio::test(start_paused = true)]
 async fn the_level_rises_at_all_nodes_after_the_grace_period() {
     let world = World::new();
-    let nodes = at_first_level(&world, Protocols::OWN).await;
+    let nodes = at_oldest_level(&world, Protocols::OWN).await;
     world.until(5, "a time is set", || nodes[0].members.table().level.raise_at.is_some()).await;
     let took =
         world.until(130, "one raises it", || nodes.iter().any(|it| level(it) == NEWEST)).await;
@@ -733,13 +735,13 @@ async fn the_level_rises_at_all_nodes_after_the_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_member_of_an_older_release_holds_the_level_until_it_is_forgotten() {
     let world = World::new();
-    let nodes = at_first_level(&world, FIRST_RELEASE).await;
+    let nodes = at_oldest_level(&world, PREVIOUS_RELEASE).await;
     world.crash(&nodes[2]);
     tokio::time::sleep(UPGRADE_GRACE * 2).await;
     assert_eq!(state(&nodes[0], &nodes[2]), Some(MemberState::Dead));
-    let refused = UpgradeError::Unsupported { level: 1, members: vec!["n3".to_owned()] };
+    let refused = UpgradeError::Unsupported { level: OLDEST, members: vec!["n3".to_owned()] };
     assert_eq!(nodes[0].members.upgrade().await, Err(refused));
-    assert_eq!([level(&nodes[0]), level(&nodes[1])], [1, 1]);
+    assert_eq!([level(&nodes[0]), level(&nodes[1])], [OLDEST; 2]);
     assert!(nodes[0].members.forget(nodes[2].id).await);
     assert_eq!(nodes[0].members.upgrade().await, Ok(NEWEST));
     world.until(1, "the other follows", || level(&nodes[1]) == NEWEST).await;
@@ -748,7 +750,7 @@ async fn a_dead_member_of_an_older_release_holds_the_level_until_it_is_forgotten
 #[tokio::test(start_paused = true)]
 async fn a_dead_member_that_supported_the_level_does_not_hold_it() {
     let world = World::new();
-    let nodes = at_first_level(&world, Protocols::OWN).await;
+    let nodes = at_oldest_level(&world, Protocols::OWN).await;
     world.until(5, "all are known", || nodes[0].members.table().level.raise_at.is_some()).await;
     world.crash(&nodes[2]);
     world.until(130, "it rises", || level(&nodes[0]) == NEWEST && level(&nodes[1]) == NEWEST).await;
@@ -760,7 +762,7 @@ async fn nodes_of_an_older_release_are_refused_and_form_no_cluster() {
     let nodes = world.three().await;
     assert_eq!(level(&nodes[0]), NEWEST, "a new cluster has the newest level");
     let seeds = ["127.0.0.1:7404", "127.0.0.1:7405", SEEDS[0]];
-    let setup = |id| Setup { levels: FIRST_RELEASE, ..Setup::new(id, &seeds) };
+    let setup = |id| Setup { levels: PREVIOUS_RELEASE, ..Setup::new(id, &seeds) };
     let older = [4, 5].map(|id| world.start(setup(id)));
     tokio::time::sleep(Duration::from_mins(1)).await;
     for node in &older {
@@ -781,7 +783,7 @@ async fn nodes_of_an_older_release_are_refused_and_form_no_cluster() {
 #[tokio::test(start_paused = true)]
 async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_cluster() {
     let world = World::new();
-    let old = |id| world.start(Setup { levels: FIRST_RELEASE, ..Setup::new(id, &SEEDS) });
+    let old = |id| world.start(Setup { levels: PREVIOUS_RELEASE, ..Setup::new(id, &SEEDS) });
     let pair = [old(1), old(2)];
     world.until(20, "two nodes are one cluster", || converged(&pair)).await;
     // The next node starts at the third address of the others' seed list. It has no seeds of its
@@ -791,7 +793,7 @@ async fn a_seed_that_is_replaced_by_a_newer_release_rejoins_at_the_level_of_its_
     let [first, second] = pair;
     let nodes = [first, second, seed];
     world.until(60, "they merge", || converged(&nodes)).await;
-    assert_eq!(nodes.each_ref().map(level), [1, 1, 1]);
+    assert_eq!(nodes.each_ref().map(level), [OLDEST; 3]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,14 +13,14 @@ fn id(node: &Node) -> Option<ClusterId> {
 }
 
 impl World {
-    async fn until_one(&self, nodes: &[Node]) {
+    pub(super) async fn until_one(&self, nodes: &[Node]) {
         let agrees = |node: &Node| id(node).is_some() && id(node) == id(&nodes[0]);
         self.until(60, "one cluster with one id", || converged(nodes) && nodes.iter().all(agrees))
             .await;
     }
 
     /// Crashes a node, and returns the options for a restart from its data folder.
-    fn stop(&self, node: &Node, seeds: &[&str]) -> Setup {
+    pub(super) fn stop(&self, node: &Node, seeds: &[&str]) -> Setup {
         let table = node.members.table();
         self.crash(node);
         Setup {
@@ -156,19 +156,16 @@ async fn a_cluster_keeps_its_id_when_nodes_lose_their_folders() {
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_ends_with_one_id_despite_a_split_and_an_absent_member() {
     let world = World::new();
-    let mut nodes = at_first_level(&world, Protocols::OWN).await;
-    let is_due = |node: &Node| node.members.table().level.raise_at.is_some();
-    world.until(5, "all are known", || nodes.iter().all(is_due)).await;
-    assert_eq!(id(&nodes[0]), None);
-    let away = world.stop(&nodes[2], &[]);
+    let mut nodes = world.three().await;
+    let [first, mut second, away] =
+        nodes.each_ref().map(|node| world.stop_at_retired_level(node, &[]));
+    second.facts.as_mut().unwrap().revision += 1;
     world.set_split(&nodes[..1], &nodes[1..], true);
-    let change = FactsChange { replicas: Some(3), ..FactsChange::default() };
-    nodes[0].members.set_facts(change).await.unwrap();
-    world.until(200, "both sides upgrade", || nodes[..2].iter().all(|it| id(it).is_some())).await;
+    nodes[0] = world.start(Setup { form: true, ..first });
+    nodes[1] = world.start(Setup { form: true, ..second });
+    world.until(20, "both sides form", || nodes[..2].iter().all(|it| id(it).is_some())).await;
     assert_ne!(id(&nodes[0]), id(&nodes[1]));
-    let restart = world.stop(&nodes[0], &SEEDS);
     world.set_split(&nodes[..1], &nodes[1..], false);
-    nodes[0] = world.start(restart);
     nodes[2] = world.start(away);
     world.until_one(&nodes).await;
 }
