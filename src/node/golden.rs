@@ -10,12 +10,13 @@ use crate::golden::Golden;
 use crate::metrics::Metrics;
 use crate::peer::wire::keys::{KeyBytes, KeyRingRecord};
 use crate::persist::{
-    Files, MemoryStorage, NodeFile, Seed, SnapshotHead, SnapshotReader, SnapshotWriter, Storage,
+    Files, MemoryStorage, NodeFile, Owner, Seed, SnapshotHead, SnapshotReader, SnapshotWriter,
+    Storage,
 };
 use crate::runtime::rng::Randomness;
 use crate::runtime::tasks::Executor;
 use crate::tls::{FileSeal, Secret};
-use crate::types::{ClusterFacts, ClusterName, Generation, NodeId, WallMillis};
+use crate::types::{ClusterFacts, ClusterId, ClusterName, Generation, NodeId, WallMillis};
 
 use super::key_file::KeyFile;
 use super::start;
@@ -62,6 +63,12 @@ fn the_node_file_keeps_its_bytes() {
     let new = NodeFile { facts: None, members: Vec::new(), level: 0, ..member.clone() };
     let level_2 = NodeFile { level: 2, ..member.clone() };
     let level_3 = NodeFile { level: 3, ..member.clone() };
+    let level_4 = NodeFile { level: 4, ..member.clone() };
+    let owner = Owner { name: "ada".parse().unwrap(), cluster: Some(ClusterId(311)) };
+    let written = MemoryStorage::default();
+    level_4.write_with_owner(&written, Some(&owner)).unwrap();
+    let pinned = check_file(&mut golden, "level-4", "node", &written);
+    assert_eq!(NodeFile::read_with_owner(&pinned).unwrap(), Some((level_4, Some(owner))));
     for (line, file) in
         [("member", member), ("new", new), ("level-2", level_2), ("level-3", level_3)]
     {

@@ -21,8 +21,6 @@ fn old_nodes_read_the_payloads_of_new_ones_and_both_are_exported() {
         let copy = format!("copy:{key}");
         assert_eq!(old.run(&[b"RESTORE", copy.as_bytes(), b"0", &payload]), ok());
     }
-    // The old node keeps the cluster at its level. At level 1, a command over several slots
-    // fetches its values with `DUMP`.
     let union = [vec!["SUNION".to_owned()], keys].concat();
     for client in [&mut new, &mut old] {
         let reply = client.run(&union);

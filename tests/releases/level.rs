@@ -58,15 +58,8 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     assert_eq!(node.terminate(), Some(0));
     node.program.clone_from(&previous);
     node.start();
-    // An unknown file version is a failure, and an unsupported level an error of configuration.
-    assert_eq!(node.wait_exit(), Some(if old_level == 1 { 1 } else { 2 }));
-    // A release without levels knows neither the node file's version nor the seed's exact reason.
-    let [of_folder, of_seed] = if old_level == 1 {
-        ["was written by a later release", "upgrade the older one"]
-    } else {
-        ["belongs to a cluster at level", "upgrade that node"]
-    };
-    assert!(node.log().contains(of_folder));
+    assert_eq!(node.wait_exit(), Some(2));
+    assert!(node.log().contains("belongs to a cluster at level"));
     node.program = PROGRAM.into();
     node.start();
     cluster.wait_settled(2);
@@ -76,7 +69,7 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     let seeds = [free_port(), cluster.nodes[0].address("peer").port()];
     let old = cluster.add_with_seeds(&seeds, 0);
     wait_for("both sides name the mismatch", || {
-        let is_named = verdict(&cluster.nodes[old])?.contains(of_seed)
+        let is_named = verdict(&cluster.nodes[old])?.contains("upgrade that node")
             && verdict(&cluster.nodes[0])?.contains("n2 runs version");
         is_named.then_some(())
     });

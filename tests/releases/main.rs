@@ -1,7 +1,7 @@
 //! Compatibility tests: the interfaces of earlier releases still work, and their data still opens.
 //!
 //! Most tests read the fixtures that `tests/releases/record` made with the program of each release.
-//! The ignored ones run the previous release beside this one: `tests/releases/run` builds it and
+//! The ignored ones run an earlier release beside this one: `tests/releases/run` builds it and
 //! runs them.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its fixtures has failed")]
@@ -14,12 +14,14 @@ mod dump;
 mod ledger;
 mod level;
 mod library;
+mod older;
 mod probe;
 mod record;
 mod release;
 mod replay;
 mod rolling;
 mod sessions;
+mod stopped;
 mod stored;
 mod surface;
 mod watermark;

@@ -47,6 +47,8 @@ const ACTIONS: &[&str] = &[
     "forget",
     "cluster",
     "cluster/upgrade",
+    "cluster/merge",
+    "reload",
     "keys/add",
     "keys/use",
     "keys/remove",
@@ -72,6 +74,7 @@ const JSON_VERBS: &[&str] = &[
     "del --pattern bird* --dry-run",
     "del --pattern bird*",
     "cluster upgrade",
+    "reload",
 ];
 
 /// The metric labels of which only the name is recorded, because their values depend on the

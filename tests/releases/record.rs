@@ -13,10 +13,11 @@ use crate::probe::{Surface, wait_for_overview};
 use crate::release::{
     add_key, ask, cluster_level, cluster_of, fixtures, offers, released_program, run,
 };
+use crate::stopped::{Seeding, StoppedCluster};
 use crate::stored::{Contents, EXPORT, identity, opened, read};
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, Node, wait_for};
-use crate::{ledger, replay, surface, watermark};
+use crate::{ledger, replay, stopped, surface, watermark};
 
 /// The start of the year 2200, in milliseconds since 1970.
 const FAR_FUTURE: &str = "7258118400000";
@@ -93,6 +94,26 @@ fn script() -> Vec<(String, String)> {
     plain.chain(made).map(|(write, read)| (write, read.to_owned())).collect()
 }
 
+/// Writes a hash with an index of its expiries, and a stream with one of its consumers. Returns the
+/// commands that read through these indexes.
+fn write_indexed_values(client: &mut Client) -> [String; 4] {
+    for number in 1..=LARGE {
+        read(client, &format!("XADD large:stream {number}-1 f v"));
+    }
+    read(client, &format!("HPEXPIREAT large:hash {FAR_FUTURE} FIELDS 2 f1 f2"));
+    read(client, "XGROUP CREATE large:stream flock 0");
+    for name in ["ada", "bob"] {
+        read(client, &format!("XREADGROUP GROUP flock {name} COUNT 297 STREAMS large:stream >"));
+    }
+    [
+        "HLEN large:hash",
+        "HPEXPIRETIME large:hash FIELDS 2 f2 f3",
+        "XPENDING large:stream flock",
+        "XREADGROUP GROUP flock bob STREAMS large:stream 0",
+    ]
+    .map(str::to_owned)
+}
+
 /// Runs those commands of `script` that the release supports, and returns the node's contents.
 fn fill(node: &Node) -> Contents {
     let client = &mut Client::connect(node.address("client"));
@@ -116,6 +137,9 @@ fn fill(node: &Node) -> Contents {
             ["FCALL_RO song 1 string", "FUNCTION LIST WITHCODE", "MGET left right"]
                 .map(str::to_owned),
         );
+    }
+    if cluster_level(node) >= 4 {
+        reads.extend(write_indexed_values(client));
     }
     for line in ["SET deleted soon", "DEL deleted", "SELECT 9", "SET string nine", "SELECT 0"] {
         read(client, line);
@@ -197,4 +221,54 @@ fn record_interrupted_transactions(program: &Path) {
         ledger::has_value_only_in_a_ledger(&fixture, &contents).then_some(contents)
     });
     write_json(&format!("{}/contents.json", ledger::FOLDER), &contents);
+}
+
+/// Stops the first `count` nodes in turn, and copies their folders and the secret to a fixture.
+fn record_stopped(mut cluster: Cluster, count: usize, name: &str) {
+    let running = &cluster.nodes[..count];
+    let recorded = StoppedCluster {
+        level: cluster_level(&running[0]),
+        id: stopped::cluster_id(&running[0]),
+        identities: running.iter().map(identity).collect(),
+        ports: cluster.nodes.iter().map(|node| node.peer_port).collect(),
+    };
+    for node in &mut cluster.nodes[..count] {
+        assert_eq!(node.terminate(), Some(0));
+        let to = folder().join(name).join(&node.name);
+        fs::create_dir_all(&to).unwrap();
+        for (file, bytes) in stopped::files(&node.data()) {
+            fs::write(to.join(file), bytes).unwrap();
+        }
+    }
+    fs::copy(cluster.secret(), folder().join(name).join("secret")).unwrap();
+    write_json(&format!("{name}/{}", stopped::FILE), &recorded);
+}
+
+#[test]
+#[ignore = "writes fixtures: tests/releases/record"]
+fn three_stopped_nodes_are_recorded() {
+    let program = released_program();
+    let cluster = stopped::filled_cluster(&program);
+    let level = cluster_level(&cluster.nodes[0]);
+    record_stopped(cluster, 3, stopped::FOLDER);
+    if level == 4 {
+        let cluster = stopped::restarted(&program, stopped::LEVEL_THREE, Seeding::All);
+        record_stopped(cluster, 3, stopped::UNRAISED);
+    }
+}
+
+#[test]
+#[ignore = "writes fixtures: tests/releases/record"]
+fn provisional_writes_are_recorded() {
+    let mut cluster = stopped::filled_cluster(&released_program());
+    if cluster_level(&cluster.nodes[0]) < 4 {
+        return;
+    }
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    wait_for("the last node has accepted a provisional write", || {
+        let reply = cluster.client(0).try_run(&["SET", stopped::PROVISIONAL_KEY, "kept"]).ok()?;
+        let is_listed = cluster.nodes[0].data().join(stopped::PROVISIONAL_FILE).exists();
+        (is_listed && !reply.is_error()).then_some(())
+    });
+    record_stopped(cluster, 1, stopped::PROVISIONAL);
 }

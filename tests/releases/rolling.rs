@@ -81,7 +81,7 @@ fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
     cluster.wait_settled(NODES);
     let ids = member_ids(&cluster, 0);
     let level = cluster_level(&cluster.nodes[0]);
-    let writers = ["ada", "bob"].map(|name| Writer::new(name, level));
+    let writers = ["ada", "bob"].map(Writer::new);
 
     for program in [Path::new(PROGRAM), &previous] {
         let version: Value = serde_json::from_str(&run(program, &["version", "--json"])).unwrap();
@@ -94,9 +94,7 @@ fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
                 writer.verify(&mut connect(node.address("client")));
             }
             assert_eq!(cluster_level(node), level);
-            if level >= 2 {
-                cluster.nodes.iter().for_each(sessions::check);
-            }
+            cluster.nodes.iter().for_each(sessions::check);
         }
     }
 }

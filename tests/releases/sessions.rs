@@ -1,5 +1,5 @@
-//! Features of a connection that depend on what its node and a key's primary tell each other, from
-//! cluster level 2: the writer of a key event, and the commands of a script.
+//! Features of a connection that depend on what its node and a key's primary tell each other:
+//! the writer of a key event, and the commands of a script.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

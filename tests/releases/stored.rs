@@ -75,7 +75,7 @@ pub(crate) fn contents(release: &str) -> Contents {
 }
 
 /// Copies a file and sets the mode that a node uses, which git does not preserve.
-fn install(from: &Path, to: &Path) {
+pub(crate) fn install(from: &Path, to: &Path) {
     fs::copy(from, to).unwrap();
     fs::set_permissions(to, fs::Permissions::from_mode(0o600)).unwrap();
 }

@@ -36,11 +36,11 @@ pub(crate) fn retire_a_tombstone(node: &Node) {
 }
 
 #[test]
-fn the_folder_of_948f281_keeps_its_level_and_its_watermark() {
+fn the_folder_of_948f281_is_raised_to_level_four_and_keeps_its_watermark() {
     let recorded = saved_watermark(&fixtures("948f281").join("data")).unwrap();
     let cluster = opened(Path::new(PROGRAM), "948f281");
     let node = &cluster.nodes[0];
-    assert_eq!(cluster_level(node), 3);
+    assert_eq!(cluster_level(node), 4);
     read(&mut cluster.client(0), "SAVE");
     assert_eq!(saved_watermark(&node.data()), Some(recorded));
 }

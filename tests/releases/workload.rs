@@ -17,8 +17,9 @@ pub(crate) const USERS: &str =
 /// A script that increments its declared key, and the undeclared key that its argument names.
 const INCREMENT_BOTH: &str = "return{redis.call('INCR',KEYS[1]),redis.call('INCR',ARGV[1])}";
 
-/// The counters of a group that only level 2 writes.
-const LEVEL_TWO_COUNTERS: [&str; 7] = [
+/// The counters of a group that transactions and scripts write.
+const COUNTERS: [&str; 8] = [
+    "hashed",
     "left",
     "right",
     "declared",
@@ -32,15 +33,13 @@ const LEVEL_TWO_COUNTERS: [&str; 7] = [
 #[derive(Debug)]
 pub(crate) struct Writer {
     name: &'static str,
-    /// The cluster level.
-    level: u64,
     /// Rounds of which every write was acknowledged.
     rounds: AtomicUsize,
 }
 
 impl Writer {
-    pub(crate) const fn new(name: &'static str, level: u64) -> Self {
-        Self { name, level, rounds: AtomicUsize::new(0) }
+    pub(crate) const fn new(name: &'static str) -> Self {
+        Self { name, rounds: AtomicUsize::new(0) }
     }
 
     pub(crate) fn rounds(&self) -> usize {
@@ -72,12 +71,9 @@ impl Writer {
         ] {
             read(client, &line);
         }
-        if self.level >= 2 {
-            write_at_level_two(client, &group);
-        }
-        if self.level >= 3 {
-            write_at_level_three(client, &group, round);
-        }
+        write_across_slots(client, &group);
+        write_with_contention(client, &group, round);
+        write_by_reference(client, &group, round);
         self.rounds.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -121,21 +117,18 @@ impl Writer {
         ] {
             assert_eq!(read(client, &line), expected, "{line}");
         }
-        if self.level >= 2 {
-            for name in LEVEL_TWO_COUNTERS {
-                assert_eq!(read(client, &format!("GET {name}:{group}")), count, "{name}:{group}");
-            }
+        for name in COUNTERS {
+            assert_eq!(read(client, &format!("GET {name}:{group}")), count, "{name}:{group}");
         }
-        if self.level >= 3 {
-            assert_eq!(read(client, &format!("BITCOUNT large:{group}")), count, "large:{group}");
-        }
+        assert_eq!(read(client, &format!("BITCOUNT large:{group}")), count, "large:{group}");
+        assert_eq!(read(client, &format!("HLEN {{{group}}}:fields")), count, "{group}");
         let expiring = format!("string:{}:{}", self.name, rounds[0]);
         assert!(client.run(&["TTL", &expiring]).int() > Some(0), "{expiring} lost its expiry");
     }
 }
 
 /// Writes with transactions and scripts over several slots, and with scripts of a restricted user.
-fn write_at_level_two(client: &mut Client, group: &str) {
+fn write_across_slots(client: &mut Client, group: &str) {
     for line in [
         format!("EVAL {INCREMENT_BOTH} 1 declared:{group} undeclared:{group}"),
         "MULTI".to_owned(),
@@ -164,7 +157,7 @@ fn write_at_level_two(client: &mut Client, group: &str) {
 
 /// Writes with a transaction that loads a chunk of a large string, deletes a missing key and sends
 /// a message. Both writers increment one key in it, so their nodes contend.
-fn write_at_level_three(client: &mut Client, group: &str, round: usize) {
+fn write_with_contention(client: &mut Client, group: &str, round: usize) {
     let bit = 1_000_000 + round;
     for line in [
         "MULTI".to_owned(),
@@ -179,4 +172,20 @@ fn write_at_level_three(client: &mut Client, group: &str, round: usize) {
     assert!(replies.starts_with("0 0 0 "), "{group}: {replies}");
     // A replica may answer this under a lease.
     assert_eq!(read(client, &format!("GETBIT large:{group} {bit}")), "1");
+}
+
+/// Writes with a script that travels by its hash, and with renames that travel without the value.
+/// That value is a hash which grows large enough for an index of its expiries.
+fn write_by_reference(client: &mut Client, group: &str, round: usize) {
+    let padding = "x".repeat(600);
+    let hash = read(client, &format!("SCRIPT LOAD return(redis.call('INCR',KEYS[1]))--{padding}"));
+    for line in [
+        format!("EVALSHA {hash} 1 hashed:{group}"),
+        format!("HSET {{{group}}}:fields {round} {padding}"),
+        format!("HEXPIRE {{{group}}}:fields 86400 FIELDS 1 {round}"),
+        format!("RENAME {{{group}}}:fields {{{group}}}:moved"),
+        format!("RENAME {{{group}}}:moved {{{group}}}:fields"),
+    ] {
+        read(client, &line);
+    }
 }

@@ -124,7 +124,8 @@ pub(crate) struct Node {
     pub(crate) name: String,
     folder: PathBuf,
     child: Option<Child>,
-    peer_port: u16,
+    /// The port on which it listens for peers.
+    pub(crate) peer_port: u16,
     /// The arguments for the next start.
     pub(crate) args: Vec<String>,
     /// The executable to run at the next start.
@@ -186,6 +187,18 @@ impl Cluster {
 
     /// Starts a node with the given peer port, seeds and extra settings. Returns its number.
     pub(crate) fn add_at(&mut self, peer_port: u16, seeds: &[u16], settings: &[&str]) -> usize {
+        let number = self.add_stopped(peer_port, seeds, settings);
+        self.nodes[number].start();
+        number
+    }
+
+    /// Like [`Self::add_at`], but does not start the node.
+    pub(crate) fn add_stopped(
+        &mut self,
+        peer_port: u16,
+        seeds: &[u16],
+        settings: &[&str],
+    ) -> usize {
         let number = self.nodes.len();
         let name = format!("n{number}");
         let folder = self.folder.path().join(&name);
@@ -211,9 +224,7 @@ impl Cluster {
         let variables = self.variables.clone();
         let open_files = None;
         let program = self.program.clone();
-        let mut node =
-            Node { name, folder, child, peer_port, args, program, variables, open_files };
-        node.start();
+        let node = Node { name, folder, child, peer_port, args, program, variables, open_files };
         self.nodes.push(node);
         number
     }

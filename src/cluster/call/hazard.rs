@@ -19,7 +19,7 @@ pub(in crate::cluster) fn must_wait(row: &CommandSpec) -> bool {
 }
 
 /// Hashes a command with its key, or with all arguments if it may be slow. All nodes must agree.
-fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
+pub(in crate::cluster) fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
     let count = if may_be_slow(row) { args.len() } else { 1 };
     // A script must have one fingerprint, whether it travels with its source or with its hash.
     let (seed, first) = match (row.id, args) {
