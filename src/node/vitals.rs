@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::limits::SHARD_STUCK;
 use crate::metrics::level;
-use crate::peer::Directory;
 use crate::peer::quarantine::{INSPECTION_INTERVAL, Quarantine, thread};
 use crate::runtime::beat;
 use crate::runtime::tasks::Executor;

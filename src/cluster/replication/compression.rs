@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn receivers_read_both_forms() {
-        let shared = node_among([0; 4], 2);
+        let shared = node_among([0; 4]);
         let payload = vec![1; 5000];
         for setting in [Compression::Off, Compression::Lz4] {
             shared.set_compression(setting, GossipProfile::Lan);

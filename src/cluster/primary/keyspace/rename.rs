@@ -1,7 +1,6 @@
 //! Moves a value to another key of its slot, and replicates the move instead of the value.
 
 use crate::collections::HashRef;
-use crate::command::Keyspace;
 use crate::peer::wire::replication::ReplicationOp;
 use crate::store::EditOutcome;
 use crate::types::{BodyRef, Db, Kind, RenameRef, Version};
