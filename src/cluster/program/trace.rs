@@ -52,7 +52,7 @@ pub(super) fn substitute_args(
 
 /// Returns the random number that a traced command carries.
 pub(super) fn random_of(step: Step<'_, '_>) -> Option<u64> {
-    let name = step.args.first().filter(|_| is_random(step.row.id))?;
+    let name = step.args.first().filter(|_| step.row.id.has(Property::Random))?;
     (*name).try_into().ok().map(u64::from_le_bytes)
 }
 
