@@ -275,9 +275,14 @@ impl Bootstrap {
         };
         let shared = ClusterState::new(self.cluster_options(), parts);
         shared.set_compression(self.config.peer.compression, self.config.gossip.profile);
-        let stored = library_file::read(&*self.seams.storage, &self.config.cluster.name)?;
-        shared.registry().restore(&stored);
-        let provisional = provisional_file::read(&*self.seams.storage, &self.config.cluster.name)?;
+        let storage = &*self.seams.storage;
+        let name = &self.config.cluster.name;
+        let (libraries, provisional) = if self.is_on_hold {
+            (library_file::FILE.peek(storage, name)?, provisional_file::FILE.peek(storage, name)?)
+        } else {
+            (library_file::read(storage, name)?, provisional_file::read(storage, name)?)
+        };
+        shared.registry().restore(&libraries);
         shared.inherit_provisional_writes(provisional);
         Ok(shared)
     }

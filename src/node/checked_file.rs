@@ -11,6 +11,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::persist::{Storage, StorageError, aside};
 use crate::types::ClusterName;
 
+use super::NodeState;
+
 /// A kind of file.
 pub(super) struct CheckedFile {
     /// The file's name in the node's storage.
@@ -36,6 +38,16 @@ impl CheckedFile {
         Ok(T::default())
     }
 
+    /// Like [`Self::read`], but leaves a file that cannot be used in place.
+    pub(super) fn peek<T: DeserializeOwned + Default>(
+        &self,
+        storage: &dyn Storage,
+        cluster: &ClusterName,
+    ) -> Result<T, StorageError> {
+        let bytes = storage.read(self.name)?;
+        Ok(bytes.and_then(|bytes| self.decode(&bytes, cluster)).unwrap_or_default())
+    }
+
     pub(super) fn encode(&self, contents: &impl Serialize, cluster: &ClusterName) -> Vec<u8> {
         let bytes = postcard::to_extend(&(cluster.as_str(), contents), self.marker.to_vec());
         let mut bytes = bytes.expect("plain fields can be encoded");
@@ -53,5 +65,23 @@ impl CheckedFile {
         let body = checked.strip_prefix(self.marker).filter(|_| is_intact)?;
         let (name, contents): (&str, T) = postcard::from_bytes(body).ok()?;
         (name == cluster.as_str()).then_some(contents)
+    }
+}
+
+impl NodeState {
+    /// Waits until the data folder may be changed. If it was on hold, calls `read`, which sets a
+    /// file aside that the start could not use.
+    pub(super) async fn check_after_hold<T: 'static>(
+        &self,
+        read: fn(&dyn Storage, &ClusterName) -> Result<T, StorageError>,
+    ) {
+        if !self.node_file.is_on_hold() {
+            return;
+        }
+        self.node_file.hold_ended().await;
+        let cluster = self.config.cluster.name.clone();
+        if let Err(error) = self.disk.files.run(move |it| read(it, &cluster).map(drop)).await {
+            tracing::warn!(%error, "file could not be checked");
+        }
     }
 }

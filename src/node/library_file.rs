@@ -16,7 +16,7 @@ use super::checked_file::CheckedFile;
 
 /// The file's name in the node's storage.
 pub(super) const NAME: &str = "functions";
-const FILE: CheckedFile = CheckedFile { name: NAME, marker: b"CHKFUNC1" };
+pub(super) const FILE: CheckedFile = CheckedFile { name: NAME, marker: b"CHKFUNC1" };
 /// The pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -36,7 +36,7 @@ impl NodeState {
         let mut saved = registry.saved_revision();
         let mut revisions = registry.revisions();
         let maintaining = async {
-            self.node_file.hold_ended().await;
+            self.check_after_hold(read).await;
             loop {
                 let changed = revisions.wait_for(|it| it.libraries > saved);
                 let Ok(revision) = changed.await.map(|it| it.libraries) else { return };

@@ -26,15 +26,19 @@ const NODE_FILE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Publishes member tables to the cluster layer, and disconnects dead members.
 pub(super) async fn follow_members(inner: Arc<NodeState>) {
-    let mut is_unstored = inner.node_file.is_on_hold();
     let mut tables = inner.members.subscribe();
     let mut stop = inner.tasks.stop_signal();
     let mut has_had_peer = inner.node_file.names_a_member();
     let mut compared_facts = None;
     loop {
-        let table = Arc::clone(&tables.borrow_and_update());
-        if table.formed && std::mem::take(&mut is_unstored) {
+        let mut table = Arc::clone(&tables.borrow_and_update());
+        if table.formed && inner.node_file.is_on_hold() {
             stop.until(store_identity(&inner)).await;
+        }
+        let is_unstored = table.formed && inner.node_file.is_on_hold();
+        if is_unstored {
+            let waiting_for = "waiting until its node file can be written".to_owned();
+            table = Arc::new(MemberTable { formed: false, waiting_for, ..(*table).clone() });
         }
         if !has_had_peer && table.last_known().next().is_some() {
             has_had_peer = true;
@@ -53,6 +57,7 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
         tokio::select! {
             biased;
             () = stop.stopped() => return,
+            () = inner.node_file.hold_ended(), if is_unstored => {}
             next = next => if next.is_none() { return },
         }
     }
@@ -72,12 +77,10 @@ fn log_ignored_facts(inner: &NodeState, facts: &ClusterFacts) {
     }
 }
 
-/// Writes the node file of a folder that was on hold, so that the node's id, its generation and
-/// the level are on disk before it has any data of the cluster.
+/// Writes the node file of a folder on hold. The cluster layer must not serve until the node's id,
+/// its generation and the level are on disk.
 async fn store_identity(inner: &NodeState) {
-    if within(NODE_FILE_TIMEOUT, inner.update_node_file()).await.is_none() {
-        tracing::warn!("node file was not written in time after the join");
-    }
+    within(NODE_FILE_TIMEOUT, inner.update_node_file()).await;
 }
 
 /// Writes the node file before the node that formed the cluster shares any slot. Its seeds may not

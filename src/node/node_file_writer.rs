@@ -61,8 +61,8 @@ fn reserved(mark: u64, newest: u64) -> u64 {
 }
 
 impl NodeFileWriter {
-    /// Creates the writer of a folder on hold. The first member table of a cluster ends the hold,
-    /// and causes a write because it changes the level.
+    /// Creates the writer of a folder on hold. The first member table of a cluster changes the
+    /// level, and the hold ends once that is on disk.
     pub(super) fn on_hold(file: NodeFile, owner: Option<Owner>, files: Files) -> Self {
         let floor = file.clock_high;
         let wanted = Content { file, owner };
@@ -101,9 +101,6 @@ impl NodeFileWriter {
     /// normally does not pass the mark before the next call.
     /// `current` is this node's name and cluster id.
     pub(super) async fn note(&self, table: &MemberTable, current: Owner, newest: u64) {
-        if table.formed {
-            self.end_hold();
-        }
         let mut absent = lock(&self.state).remembered.clone();
         absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
         self.update(|Content { file, owner }| {
@@ -143,18 +140,21 @@ impl NodeFileWriter {
         {
             let mut state = lock(&self.state);
             change(&mut state.wanted);
-            if state.wanted == state.stored || self.is_on_hold() {
+            let must_wait = self.is_on_hold() && state.wanted.file.level == state.stored.file.level;
+            if state.wanted == state.stored || must_wait {
                 state.failures = 0;
                 return;
             }
         }
         let state = Arc::clone(&self.state);
+        let writable = self.writable.clone();
         let written = self.files.run(move |storage| {
             let wanted = lock(&state).wanted.clone();
             // An earlier queued write may have stored this content already.
             if wanted != lock(&state).stored {
                 wanted.file.write_with_owner(storage, wanted.owner.as_ref())?;
                 lock(&state).stored = wanted;
+                writable.open();
             }
             Ok::<(), NodeFileError>(())
         });
@@ -234,6 +234,7 @@ mod tests {
         assert_eq!(NodeFile::read(&storage).unwrap(), Some(first));
         node_file.note(&table(), owner(), 0).await;
         let stored = NodeFile::read(&storage).unwrap().unwrap();
+        assert!(!node_file.is_on_hold());
         assert_eq!((stored.generation, stored.level), (Generation(9), 4));
     }
 

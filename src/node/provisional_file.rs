@@ -13,7 +13,8 @@ use crate::types::ClusterName;
 use super::NodeState;
 use super::checked_file::CheckedFile;
 
-const FILE: CheckedFile = CheckedFile { name: "provisional-writes", marker: b"CHKPROV1" };
+pub(super) const FILE: CheckedFile =
+    CheckedFile { name: "provisional-writes", marker: b"CHKPROV1" };
 /// The shortest time between two updates of the number.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -29,7 +30,7 @@ impl NodeState {
     /// Keeps the number in the file current, until the node begins to stop.
     pub(super) async fn maintain_provisional_file(self: Arc<Self>) {
         let maintaining = async {
-            self.node_file.hold_ended().await;
+            self.check_after_hold(read).await;
             let mut saved = 0;
             while !self.stopping.is_open() {
                 let revision = self.shared.provisional_revision();

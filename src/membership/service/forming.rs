@@ -231,7 +231,11 @@ impl ClusterSearch {
         if node == self.me {
             return;
         }
-        self.rejections.retain(|known, rejection| *known != at && rejection.node != Some(node));
+        // A starter that meets an older cluster asks with priority, and answers that it is busy.
+        self.rejections.retain(|known, rejection| {
+            let is_other = *known != at && rejection.node != Some(node);
+            is_other || (first && rejection.kind == RefuserKind::Unclear)
+        });
         if self.starters.len() >= STARTERS_MAX && !self.starters.contains_key(&node) {
             return;
         }
@@ -283,7 +287,17 @@ impl ClusterSearch {
     /// Returns whether other starters should leave the forming to this node: it is the first seed,
     /// or it meets an older cluster that they may not know of.
     pub(super) fn claims_priority(&self) -> bool {
-        self.is_first() || self.rejections.values().any(|it| it.kind == RefuserKind::Older)
+        self.is_first() || self.meets_older_cluster()
+    }
+
+    pub(super) fn meets_older_cluster(&self) -> bool {
+        self.rejections.values().any(|it| it.kind == RefuserKind::Older)
+    }
+
+    /// Returns whether an older cluster answers, or a seed has not had the time to reveal one.
+    pub(super) fn may_meet_older_cluster(&self, now: Instant) -> bool {
+        let has_unasked = self.seeds.iter().any(|(_, state)| *state == SeedState::Unasked);
+        self.meets_older_cluster() || (has_unasked && self.waited(now) < FORM_DELAY)
     }
 
     /// Decides whether to form the cluster now.

@@ -342,6 +342,10 @@ impl MembershipTask {
                     self.lineage.note_starter(now, theirs);
                 }
             }
+            if self.forming.as_ref().is_some_and(ClusterSearch::meets_older_cluster) {
+                // This keeps a starter that does not know the older cluster from forming another.
+                return MemberAnswer::Busy;
+            }
             return MemberAnswer::Starter { node: me, first };
         }
         self.look_for_predecessor(&join);

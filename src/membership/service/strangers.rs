@@ -119,7 +119,13 @@ impl MembershipTask {
         self.update_lineage(now);
         let have_seeds_answered = self.seeds.iter().all(|seed| !seed.asking);
         let is_staying = !self.has_left && self.leaving.is_empty();
-        if is_staying && let Some(choice) = self.lineage.choose(now, have_seeds_answered) {
+        // Entering a cluster would raise the level of a folder whose own cluster may still run.
+        let must_wait = self.level.is_retired()
+            && self.forming.as_ref().is_some_and(|search| search.may_meet_older_cluster(now));
+        if is_staying
+            && !must_wait
+            && let Some(choice) = self.lineage.choose(now, have_seeds_answered)
+        {
             let contacts: Vec<Contact> = self.lineage.contacts_with(choice).copied().collect();
             for Contact { with, seed_rank, .. } in contacts {
                 self.send_join(JoinRoute { seed: None, seed_rank }, with.peer.to_string());

@@ -45,7 +45,18 @@ async fn a_node_whose_seed_meets_an_older_cluster_waits_too() {
     let world = World::new();
     let _older = world.older_cluster().await;
     let seed = world.start(Setup::new(9, &SEEDS));
-    let other = world.start(Setup::new(8, &["127.0.0.1:7404"]));
+    let other = world.start(Setup::new(8, &["127.0.0.1:7405", "127.0.0.1:7404"]));
     tokio::time::sleep(Duration::from_mins(1)).await;
     assert!(!seed.members.table().formed && !other.members.table().formed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_joins_no_new_seed_while_its_older_cluster_runs() {
+    let world = World::new();
+    let older = world.older_cluster().await;
+    let seed = world.start(Setup::new(9, &[]));
+    let node = world.start(world.stop_at_retired_level(&older[0], &["127.0.0.1:7404"]));
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert!(!node.members.table().formed);
+    assert_eq!(state(&seed, &node), None);
 }
