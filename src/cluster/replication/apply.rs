@@ -226,7 +226,7 @@ impl Replication {
         let mut is_whole = true;
         let mut lacks_parts = false;
         for item in items {
-            let refused = if lacks_parts && self.must_follow_parts(item, applied) {
+            let refused = if lacks_parts && Self::must_follow_parts(item, applied) {
                 Some(ApplyOutcome::Partial)
             } else if is_late && may_revive(shard, slot, &item.op) {
                 None
@@ -245,7 +245,7 @@ impl Replication {
     /// Returns whether an item is a ledger that has to wait for the large values of its group. If
     /// this copy took over with only the ledger, it would apply a part of a transaction.
     #[cold]
-    fn must_follow_parts(&self, item: &Item<'_>, applied: ApplyOutcome) -> bool {
+    fn must_follow_parts(item: &Item<'_>, applied: ApplyOutcome) -> bool {
         is_ledger(item) && applied != ApplyOutcome::OutOfSync && !Rule::LedgerAfterParts.is_broken()
     }
 
