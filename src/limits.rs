@@ -209,9 +209,6 @@ pub(crate) const FAN_OUT_MAX: usize = 512;
 /// Keys of one command that are processed without yielding, or each time a shard is locked.
 pub(crate) const FAN_OUT_STEP: usize = 4096;
 
-/// Maximum attempts of such a transaction while others change its keys. After that, the replies of
-/// the last attempt are used.
-pub(crate) const CONSISTENT_READ_ATTEMPTS_MAX: usize = 4;
 /// The number of keys after which a `MULTI` without `WATCH` commits and continues in a new
 /// transaction, so that a bulk load holds few locks at a time. A script does the same after its
 /// first `SCAN` or `KEYS`.

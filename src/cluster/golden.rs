@@ -314,7 +314,7 @@ fn the_arguments_of_a_transaction_keep_their_bytes() {
     let seen = WatchedState { version, is_live: true };
     let db = Db::new(6).unwrap();
     let mut args = transaction::begin();
-    transaction::put_watch(&mut args, db, Bytes::from("watched"), Some(seen));
+    transaction::put_watch(&mut args, db, Bytes::from("watched"), seen);
     let command = ["hset", "key", "field", "value"];
     transaction::put(&mut args, Id::HSet.row(), db, command.map(Bytes::from).into_iter());
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();

@@ -90,11 +90,9 @@ pub(crate) fn begin() -> Vec<Bytes> {
     vec![Bytes::from_static(b"exec")]
 }
 
-/// Appends a step that compares a key with `seen`. Without `seen`, the step replies with the key's
-/// current state.
-pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: Option<WatchedState>) {
-    let mut step = vec![Bytes::from_static(b"watch"), key];
-    step.extend(seen.map(|seen| Bytes::copy_from_slice(&seen.to_bytes())));
+/// Appends a step that compares a key with `seen`.
+pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: WatchedState) {
+    let step = [Bytes::from_static(b"watch"), key, Bytes::copy_from_slice(&seen.to_bytes())];
     put(out, Id::Watch.row(), db, step.into_iter());
 }
 
@@ -143,22 +141,9 @@ fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'
 }
 
 /// Runs `WATCH` at the slot of its key: replies with the state that `EXEC` will compare.
-///
-/// If the `WATCH` is an operation of its own, and not a comparison inside `EXEC`, the key may be
-/// followed by an earlier state. The reply is then the current state if the key counts as
-/// unchanged since, and otherwise null.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> CommandResult {
-    let ([key], earlier) = call.first()?;
-    let is_unchanged = match earlier {
-        [] => true,
-        [earlier] => is_unchanged(call, key, earlier),
-        _ => false,
-    };
-    if is_unchanged {
-        call.reply.bulk(call.keyspace.begin_watch(key).to_bytes());
-    } else {
-        call.reply.null();
-    }
+    let ([key], _) = call.first()?;
+    call.reply.bulk(call.keyspace.begin_watch(key).to_bytes());
     Ok(())
 }
 

@@ -28,8 +28,7 @@ the client and select the RESP protocol version at the same time";
 pub(crate) const NOPROTO: &str = "NOPROTO unsupported protocol version";
 /// `CLIENT UNBLOCK` with `ERROR`.
 pub(crate) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-/// A request names several slots where that is not supported: on the cluster port, or at cluster
-/// level 1, which has no atomic operations over several slots.
+/// A request names several slots on the cluster port.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The memory budget is exhausted and nothing can be evicted.
 pub(crate) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";

@@ -25,7 +25,6 @@ use smallvec::SmallVec;
 use crate::cluster::call::ordering::{CommandOutcome, Route};
 use crate::cluster::call::outcome::not_sent;
 use crate::cluster::roles::route::Target;
-use crate::command::Runs;
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use crate::peer::Answer;
 use crate::peer::wire::bundle::{parts, put};
@@ -145,7 +144,7 @@ impl Coordinator {
 
     /// Sends a bundle. `is_early` says that its connection may pipeline more commands behind it.
     fn send_bundle(&self, bundle: Bundle, is_early: bool) -> BundleCall {
-        let Bundle { number, to, mut request, members, .. } = bundle;
+        let Bundle { number, to, mut request, members } = bundle;
         let turns = members.iter().map(|member| (member.row, &member.turn));
         let chained = members
             .first()

@@ -78,7 +78,7 @@ impl Coordinator {
 pub(in crate::cluster) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
     let mut args = transaction::begin();
     for WatchedKey { db, key, seen } in watched {
-        transaction::put_watch(&mut args, *db, key.clone(), Some(*seen));
+        transaction::put_watch(&mut args, *db, key.clone(), *seen);
     }
     args
 }

@@ -274,13 +274,7 @@ impl SlotExecutor {
 
     /// Returns whether a program's watched keys are unchanged. Their states alone would not show a
     /// key that was created and has vanished while the program ran.
-    fn watches_hold(
-        &self,
-        shard: &Shard,
-        slot: Slot,
-        whole: Step<'_, '_>,
-        now: WallMillis,
-    ) -> bool {
+    fn watches_hold(shard: &Shard, slot: Slot, whole: Step<'_, '_>, now: WallMillis) -> bool {
         steps(whole.row, whole.db, whole.args).all(|step| {
             let Some((name, watched)) = step.compared() else { return true };
             let place = shard.place(slot, step.db, name);
@@ -326,7 +320,7 @@ impl SlotExecutor {
             let whole = Step { row, db: run.db, args: &run.args };
             let has_effects = writes.is_some() || !messages.is_empty();
             if !reads.iter().all(is_unchanged)
-                || has_effects && !self.watches_hold(&shard, slot, whole, now)
+                || has_effects && !Self::watches_hold(&shard, slot, whole, now)
             {
                 return None;
             }

@@ -333,12 +333,6 @@ impl<'a, 'c> Attempt<'a, 'c> {
         response: SlotResponse,
     ) -> Result<(), SlotResponse> {
         self.messenger.note(slot, node, &response);
-        let response = match response {
-            SlotResponse::Values(stored) => {
-                SlotResponse::Granted(stored.into_iter().map(Into::into).collect())
-            }
-            other => other,
-        };
         if matches!(response, SlotResponse::Granted(_) | SlotResponse::Unconfirmed) {
             lock(&self.leases.0).insert(slot, node);
         }

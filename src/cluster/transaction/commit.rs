@@ -239,10 +239,7 @@ impl Attempt<'_, '_> {
                     .contention
                     .note_busy(slot, self.transactor.context.clock.wall());
             }
-            let is_done = matches!(
-                response,
-                SlotResponse::Done | SlotResponse::Values(_) | SlotResponse::Granted(_)
-            );
+            let is_done = matches!(response, SlotResponse::Done | SlotResponse::Granted(_));
             if !is_done && !matches!(result, Err(Interruption::Refused(_))) {
                 result = Err(response.into());
             }
