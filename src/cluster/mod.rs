@@ -58,7 +58,7 @@ mod snapshot_requests;
 mod state;
 mod status;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod transaction;
 mod transient_memory;
 mod usage;

@@ -14,6 +14,7 @@ use crate::cluster::state::{ClusterHandle, ClusterState};
 use crate::collections::ListMut;
 use crate::command::Id;
 use crate::config::{Acks, AcksShortfall, ReadPolicy};
+pub(in crate::cluster) use crate::membership::service::sample::table_of;
 use crate::membership::service::{MemberInfo, MemberTable};
 use crate::metrics::Metrics;
 use crate::peer::memory::MemoryNetwork;
@@ -34,43 +35,6 @@ use crate::types::{
 use super::*;
 
 const ME: NodeId = NodeId(0);
-
-/// Returns the member table of `me` in a cluster with two copies of each slot. `members` are the
-/// ids and phases.
-pub(crate) fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
-    let member = |(node, phase): &(u128, Phase)| MemberInfo {
-        identity: Identity {
-            node: NodeId(*node),
-            gossip: ([127, 0, 0, 1], 7400).into(),
-            generation: Generation(1),
-            revision: 0,
-            phase: *phase,
-            weight: Weight::DEFAULT,
-            zone: 0,
-        },
-        state: MemberState::Alive,
-        since: WallMillis(0),
-        removed: false,
-        meta: None,
-        newest_level: None,
-        ports: crate::types::OptionalPorts::NONE,
-    };
-    let facts = ClusterFacts {
-        name: "test".parse().unwrap(),
-        replicas: 2,
-        virtual_nodes: 64,
-        ring_grace: Duration::from_secs(30),
-        tombstone_grace: Duration::from_hours(1),
-        revision: 1,
-        origin: 0,
-    };
-    let members = members.iter().map(member).collect();
-    let refutations = 0;
-    let formed = true;
-    let waiting_for = String::new();
-    let level = crate::types::LevelReport { current: 4, ..Default::default() };
-    MemberTable { me, members, facts, level, refutations, formed, waiting_for }
-}
 
 /// A membership service in which nothing happens.
 pub(super) struct FixedMembers;

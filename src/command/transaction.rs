@@ -18,7 +18,7 @@ use crate::command::table::parse;
 use crate::command::table::spec::{CommandSpec, Runs};
 use crate::command::table::{self, Id};
 use crate::resp::{Reply, errors};
-use crate::types::{Db, Version};
+use crate::types::Db;
 
 pub use crate::types::watch::WatchedState;
 
@@ -48,40 +48,6 @@ impl<'a> Step<'_, 'a> {
             [_, name, seen] if self.row.id == Id::Watch => Some((name, seen)),
             _ => None,
         }
-    }
-}
-
-impl WatchedState {
-    /// The encoded size in bytes.
-    pub const BYTES: usize = Version::BYTES + 1;
-
-    /// Encodes the version, followed by whether there is a live value.
-    #[must_use]
-    pub fn to_bytes(self) -> [u8; Self::BYTES] {
-        let mut bytes = [u8::from(self.is_live); Self::BYTES];
-        if let Some(version) = bytes.first_chunk_mut() {
-            *version = self.version.to_bytes();
-        }
-        bytes
-    }
-
-    /// Decodes the output of [`WatchedState::to_bytes`]. Returns `None` for any other input.
-    #[must_use]
-    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (version, rest) = bytes.split_first_chunk()?;
-        let is_live = match rest {
-            [0] => false,
-            [1] => true,
-            _ => return None,
-        };
-        Some(Self { version: Version::from_bytes(*version), is_live })
-    }
-
-    /// Decodes the reply to `WATCH` at a slot. Returns `None` if it is an error.
-    #[must_use]
-    pub fn from_reply(reply: &[u8]) -> Option<Self> {
-        let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(reply) else { return None };
-        Self::from_bytes(&seen)
     }
 }
 

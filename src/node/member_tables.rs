@@ -169,7 +169,7 @@ fn differs_only_by_joins(last: &MemberTable, next: &MemberTable) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::tests::table_of;
+    use crate::membership::service::sample::table_of;
     use crate::types::Phase::{Active, Joining, Paused};
     use crate::types::{Generation, NodeId};
 

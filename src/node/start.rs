@@ -76,8 +76,20 @@ pub(super) async fn on_caller(config: Config, seams: Seams) -> Result<Node, Erro
     Ok(Node { inner, _threads: threads })
 }
 
+/// Erases the type of the future. The code of an `async fn` is generated in each crate that awaits
+/// it, with that crate's optimization, and this one includes the node's tasks.
+#[inline(never)]
+fn start(
+    config: Config,
+    seams: Seams,
+    executors: Executors,
+    descriptors: Descriptors,
+) -> BoxFuture<'static, Result<Arc<NodeState>, Error>> {
+    Box::pin(start_parts(config, seams, executors, descriptors))
+}
+
 #[expect(clippy::too_many_lines, reason = "the steps of the start, in their order")]
-async fn start(
+async fn start_parts(
     config: Config,
     seams: Seams,
     Executors { control, gossip, admin, files, scripts, spare_scripts, shards, port }: Executors,

@@ -9,6 +9,7 @@ use memchr::memchr;
 use thiserror::Error;
 
 use crate::limits;
+use crate::types::watch::WatchedState;
 
 /// A reply of either protocol version.
 #[derive(Clone, Debug, PartialEq)]
@@ -271,6 +272,15 @@ fn length(text: &[u8]) -> Result<Option<usize>, DecodeError> {
 
 fn some_length(text: &[u8]) -> Result<usize, DecodeError> {
     length(text)?.ok_or(DecodeError::Number)
+}
+
+impl WatchedState {
+    /// Decodes the reply to `WATCH` at a slot. Returns `None` if it is an error.
+    #[must_use]
+    pub fn from_reply(reply: &[u8]) -> Option<Self> {
+        let Ok(Some((Reply::Bulk(seen), _))) = Reply::decode(reply) else { return None };
+        Self::from_bytes(&seen)
+    }
 }
 
 #[cfg(test)]

@@ -122,6 +122,28 @@ pub struct Identity {
     pub zone: u32,
 }
 
+impl foca::Identity for Identity {
+    type Addr = NodeId;
+
+    /// Returns `None`, so that foca never renews the identity. Chickadee's own SWIM code moves to a
+    /// new generation instead, at a bounded rate and never while the node is leaving.
+    fn renew(&self) -> Option<Self> {
+        None
+    }
+
+    fn addr(&self) -> NodeId {
+        self.node
+    }
+
+    /// The higher generation wins, then the higher revision. The remaining fields are compared so
+    /// that all members pick the same winner if one node id was started twice.
+    fn win_addr_conflict(&self, other: &Self) -> bool {
+        let rank =
+            |id: &Self| (id.generation, id.revision, id.phase, id.weight, id.zone, id.gossip);
+        rank(self) > rank(other)
+    }
+}
+
 /// The metadata of a node that is not part of its `Identity`. Of two records for one node, the one
 /// with the higher (generation, revision) wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

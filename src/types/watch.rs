@@ -13,6 +13,31 @@ pub struct WatchedState {
 }
 
 impl WatchedState {
+    /// The encoded size in bytes.
+    pub const BYTES: usize = Version::BYTES + 1;
+
+    /// Encodes the version, followed by whether there is a live value.
+    #[must_use]
+    pub fn to_bytes(self) -> [u8; Self::BYTES] {
+        let mut bytes = [u8::from(self.is_live); Self::BYTES];
+        if let Some(version) = bytes.first_chunk_mut() {
+            *version = self.version.to_bytes();
+        }
+        bytes
+    }
+
+    /// Decodes the output of [`WatchedState::to_bytes`]. Returns `None` for any other input.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (version, rest) = bytes.split_first_chunk()?;
+        let is_live = match rest {
+            [0] => false,
+            [1] => true,
+            _ => return None,
+        };
+        Some(Self { version: Version::from_bytes(*version), is_live })
+    }
+
     /// Returns whether a key in this state counts as unchanged since a watch. `last_change` is the
     /// version after which the key has had no write that counts.
     pub(crate) fn continues(self, watched: Self, last_change: Version) -> bool {

@@ -41,6 +41,8 @@ mod lineage;
 mod peer_calls;
 mod push_pull;
 mod quarantine;
+#[cfg(test)]
+pub(crate) mod sample;
 mod strangers;
 mod task;
 #[cfg(test)]
