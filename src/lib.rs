@@ -65,83 +65,26 @@
 //! The API consists of the crate root and the types that are reachable from it. Other items
 //! exist for the program and the tests, and may change with any release.
 //!
-//! # Modules
+//! # Structure
 //!
-//! A module imports only from its own layer and from lower ones; `tests/checks/tidy` has the exact
-//! table. The [manual] explains how they work together. Start with its
-//! [architecture](manual::architecture) page.
-//!
-//! ```text
-//!   WIRING        cli ──► node
-//!     │           creates and connects all other parts
-//!     ▼
-//!   DRIVERS       server   admin   peer/quic   membership/socket   persist   tls
-//!     │           one kind of I/O each
-//!     ▼
-//!   SERVICES      cluster   membership/service   peer   pubsub
-//!     │           async, with no socket or clock of their own
-//!     ▼
-//!   CORES         command   script   store   collections   ring   hlc   resp
-//!     │           membership/swim   peer/wire   overview   rdb   usage
-//!     │           functions of state, input and the current time
-//!     ▼
-//!   FOUNDATIONS   types   limits   config   metrics   runtime   audit   pending_connections
-//! ```
+//! This crate has the command line (`cli`) and the library's public paths (`exports`). It may use
+//! all internal crates of the workspace, which have the rest. Start reading at the
+//! [architecture](manual::architecture) page of the [manual].
 
-pub mod admin;
-mod audit;
 #[doc(hidden)]
 pub mod cli;
-#[doc(hidden)]
-pub mod cluster;
-mod collections;
-#[doc(hidden)]
-pub mod command;
-pub mod config;
-#[cfg(test)]
-mod golden;
-#[doc(hidden)]
-pub mod hlc;
-#[doc(hidden)]
-pub mod internals;
-mod limits;
+mod exports;
 pub mod manual;
-mod membership;
-#[doc(hidden)]
-pub mod metrics;
-#[doc(hidden)]
-pub mod node;
-pub mod overview;
-mod peer;
-mod pending_connections;
-#[doc(hidden)]
-pub mod persist;
-mod pubsub;
-#[doc(hidden)]
-pub mod rdb;
-mod released_paths;
-#[doc(hidden)]
-pub mod resp;
-#[doc(hidden)]
-pub mod ring;
-mod runtime;
-mod script;
-#[doc(hidden)]
-pub mod server;
-#[doc(hidden)]
-pub mod store;
-#[doc(hidden)]
-pub mod tls;
-pub mod types;
-mod usage;
 
-pub use admin::status::{Addresses, Member, Status};
-pub use config::Config;
+pub use chickadee_base::config::Config;
+pub use chickadee_base::resp::Reply;
+pub use chickadee_base::types::{Db, Event, NodeName};
 #[doc(hidden)]
-pub use node::Seams;
-pub use node::{Cache, Error, LoadError, Node, Outcome, Stats};
-pub use pubsub::{KeyEvent, KeyEvents};
+pub use chickadee_node::Seams;
+pub use chickadee_node::admin::status::{Addresses, Member, Status};
+pub use chickadee_node::{Cache, Error, LoadError, Node, Outcome, Stats};
+pub use chickadee_peer::pubsub::{KeyEvent, KeyEvents};
+
+pub use crate::exports::documented::{admin, config, overview, types};
 #[doc(hidden)]
-pub use released_paths::{channels, clock, members, net, rng, tasks, transport, value, wire};
-pub use resp::Reply;
-pub use types::{Db, Event, NodeName};
+pub use crate::exports::{hidden::*, internals, released_paths::*};

@@ -3,18 +3,18 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use chickadee_base::config::keys;
+use chickadee_base::config::settings::find;
+use chickadee_base::types::units::{format_span, parse_span};
+use chickadee_base::types::{ClusterId, Phase};
+use chickadee_node::admin::status::{Left, ReloadReport};
 use serde_json::Value;
 
-use crate::admin::status::{Left, ReloadReport};
 use crate::cli::admin_client::{AdminClient, query_escaped};
 use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
 use crate::cli::inspect::facts_page;
 use crate::cli::output::{self, Output, Page};
-use crate::config::keys;
-use crate::config::settings::find;
-use crate::types::units::{format_span, parse_span};
-use crate::types::{ClusterId, Phase};
 
 /// The time that an action may take beyond the node's own timeout.
 const SLACK: Duration = Duration::from_secs(10);

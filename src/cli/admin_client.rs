@@ -1,11 +1,16 @@
 //! A client of a node's admin HTTP API, over TCP or the Unix socket.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
+use chickadee_base::config::keys;
+use chickadee_base::config::settings::find;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks;
+use chickadee_base::types::text::escaped;
+use chickadee_node::admin::status::Refusal;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode};
@@ -15,17 +20,11 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::admin::status::Refusal;
 use crate::cli::answer::Field;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::{renamed, sources};
-use crate::config::keys;
-use crate::config::settings::find;
-use crate::runtime::clock::within;
-use crate::runtime::tasks;
-use crate::types::text::escaped;
 
 /// The timeout of a query (a `GET` request). For an action (a `POST` request, such as that of
 /// `leave`), the caller passes the timeout.

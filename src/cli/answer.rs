@@ -7,12 +7,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use chickadee_base::types::text::escaped;
+use chickadee_base::types::{ByteSize, WallMillis};
+use chickadee_node::admin::status::Stamp;
 use serde_json::Value;
 
-use crate::admin::status::Stamp;
 use crate::cli::output::span;
-use crate::types::text::escaped;
-use crate::types::{ByteSize, WallMillis};
 
 /// The table cell for a value that the node did not send.
 pub(super) const ABSENT: &str = "-";

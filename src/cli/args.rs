@@ -4,20 +4,19 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chickadee_base::config::load::Flag;
+use chickadee_base::config::setting::Setting;
+use chickadee_base::config::settings::SETTINGS;
+use chickadee_base::config::value::Kind;
+use chickadee_base::types::units::parse_span;
+use chickadee_base::types::{ClusterId, ClusterName, Db, NodeName};
+use chickadee_node::admin::usage::{COUNT_DEFAULT, COUNT_MAX, DEPTH_MAX};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-use crate::admin::usage::{COUNT_DEFAULT, COUNT_MAX, DEPTH_MAX};
 use crate::cli::export::ExportArgs;
 use crate::cli::output::Format;
-use crate::config::load::Flag;
-use crate::config::setting::Setting;
-use crate::config::settings::SETTINGS;
-use crate::config::value::Kind;
-use crate::types::ClusterId;
-use crate::types::units::parse_span;
-use crate::types::{ClusterName, Db, NodeName};
 
 /// Builds the examples below a verb's help, each with a description.
 macro_rules! examples {

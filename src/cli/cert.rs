@@ -6,17 +6,18 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::admin::status::Stamp;
+use chickadee_base::limits::CERTIFICATE_FILE_MAX;
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::runtime::input_file::InputFile;
+use chickadee_base::tls::authority::{Authority, Pair, Validity};
+use chickadee_base::tls::pem::{self, CertificateSummary};
+use chickadee_base::types::WallMillis;
+use chickadee_node::admin::status::Stamp;
+
 use crate::cli::args::{CertVerb, IssueArgs};
 use crate::cli::failure::Failure;
 use crate::cli::file_report;
 use crate::cli::output::{self, Output, Page, span};
-use crate::limits::CERTIFICATE_FILE_MAX;
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::runtime::input_file::InputFile;
-use crate::tls::authority::{Authority, Pair, Validity};
-use crate::tls::pem::{self, CertificateSummary};
-use crate::types::WallMillis;
 
 /// The base name of the authority's files.
 const CA: &str = "ca";

@@ -5,6 +5,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use chickadee_base::config::keys;
+use chickadee_base::config::load::{PASSWORD_VARIABLE, USER_VARIABLE};
+use chickadee_base::config::settings::find;
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::input_file::InputFile;
+use chickadee_base::types::text_file;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -13,13 +20,6 @@ use crate::cli::admin_client::AdminClient;
 use crate::cli::connection::{Connection, Endpoint, error_text};
 use crate::cli::failure::Failure;
 use crate::cli::resp_client::{connect_failure, refusal};
-use crate::config::keys;
-use crate::config::load::{PASSWORD_VARIABLE, USER_VARIABLE};
-use crate::config::settings::find;
-use crate::resp::Reply;
-use crate::runtime::clock::within;
-use crate::runtime::input_file::InputFile;
-use crate::types::text_file;
 
 /// How long each candidate for the client port may take to answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,6 +6,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::{Buf, BytesMut};
+use chickadee_base::resp::{Encoder, Proto, Reply};
+use chickadee_base::runtime::clock::within;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -13,8 +15,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::cli::output::printable;
-use crate::resp::{Encoder, Proto, Reply};
-use crate::runtime::clock::within;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::{Clock, SystemClock};
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
-use crate::runtime::clock::{Clock, SystemClock};
 
 /// How often the members are queried while it is unknown whether one of them is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

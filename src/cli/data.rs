@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::types::Db;
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
@@ -12,8 +14,6 @@ use crate::cli::delete_pattern::{PatternArgs, delete_pattern};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
 use crate::cli::resp_client::RespClient;
-use crate::resp::Reply;
-use crate::types::Db;
 
 /// How many keys one SCAN asks for.
 const SCAN_COUNT: &[u8] = b"1000";

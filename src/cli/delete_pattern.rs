@@ -6,16 +6,17 @@
 
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::types::{Instant, SLOTS};
+use chickadee_command::key::delete_match::DeletionStep;
+
 use crate::cli::admin_client::AdminClient;
 use crate::cli::connection::error_text;
 use crate::cli::copies::RingMembers;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
 use crate::cli::resp_client::{RespClient, refusal};
-use crate::command::key::delete_match::DeletionStep;
-use crate::resp::Reply;
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::types::{Instant, SLOTS};
 
 /// The most passes over all slots.
 const PASSES_MAX: usize = 4;
@@ -173,8 +174,9 @@ fn decode_step(reply: &Reply) -> Option<DeletionStep> {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::resp::{Encoder, Proto};
+
     use super::*;
-    use crate::resp::{Encoder, Proto};
 
     #[test]
     fn a_step_is_read_as_the_node_writes_it() {

@@ -10,13 +10,14 @@ use std::process::ExitStatus;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::admin::status::Status;
+use chickadee_base::runtime::clock::within;
+use chickadee_node::admin::status::Status;
+
 use crate::cli::args::DevArgs;
 use crate::cli::dev_nodes::{DevNode, Folder, Plan};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
 use crate::cli::serve::one_signal;
-use crate::runtime::clock::within;
 
 /// How long the cluster may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);

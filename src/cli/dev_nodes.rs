@@ -10,6 +10,11 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chickadee_base::config::keys;
+use chickadee_base::config::load::VARIABLE_PREFIX;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{self, lock};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
@@ -17,14 +22,8 @@ use tokio::task::JoinHandle;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
 use crate::cli::serve::{THROWAWAY_MARK, remove_throwaway};
-use crate::cli::service;
 use crate::cli::sources::CREDENTIALS_VARIABLE;
-use crate::cli::{generate, output};
-use crate::config::keys;
-use crate::config::load::VARIABLE_PREFIX;
-use crate::runtime::clock::within;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::{self, lock};
+use crate::cli::{generate, output, service};
 
 /// The default client port of the first node.
 const DEFAULT_PORT: u16 = 6379;

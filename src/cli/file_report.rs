@@ -5,18 +5,18 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::config::keys;
+use chickadee_base::config::load::{Loaded, Origin};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::tls::{PemError, SecretError};
+use chickadee_node::persist::{NodeFileError, StorageError};
+use chickadee_node::{Error, FileGroup, UsersError};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 
 use crate::cli::output;
-use crate::config::keys;
-use crate::config::load::{Loaded, Origin};
-use crate::node::{Error, FileGroup, UsersError};
-use crate::persist::{NodeFileError, StorageError};
-use crate::runtime::tasks::lock;
-use crate::tls::{PemError, SecretError};
 
 /// The result of reading one group of files.
 #[derive(Clone, Debug)]

@@ -5,15 +5,16 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use chickadee_base::config::describe::{Example, Shown};
+use chickadee_base::config::setting::Setting;
+use chickadee_base::config::settings::SETTINGS;
+use chickadee_base::runtime::rng::Randomness;
+
 use crate::cli::args::ConfigVerb;
 use crate::cli::failure::Failure;
 use crate::cli::file_report::{FileVerdict, file_reports, note_warnings};
 use crate::cli::output::{self, Format, Output, Page};
 use crate::cli::sources;
-use crate::config::describe::{Example, Shown};
-use crate::config::setting::Setting;
-use crate::config::settings::SETTINGS;
-use crate::runtime::rng::Randomness;
 
 /// 64-bit words of randomness in a secret.
 const SECRET_WORDS: usize = 4;

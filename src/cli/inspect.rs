@@ -3,20 +3,20 @@
 
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::types::units::format_span;
+use chickadee_base::types::{Instant, MemberState};
+use chickadee_cluster::overview::Level;
+use chickadee_node::admin::stats::Stats;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::admin::stats::Stats;
 use crate::cli::admin_client::{AdminClient, query_escaped};
 use crate::cli::answer::{ABSENT, Field};
 use crate::cli::args::{InspectVerb, RingVerb, Watch};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, Page, in_utc, printable, span};
 use crate::cli::report::{slots_rows, stats_rows};
-use crate::overview::Level;
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::types::units::format_span;
-use crate::types::{Instant, MemberState};
 
 /// How often `--watch` refreshes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::tls::Secret;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -14,7 +15,6 @@ use crate::cli::args::KeysVerb;
 use crate::cli::failure::Failure;
 use crate::cli::file_report;
 use crate::cli::output::{self, Output, Page};
-use crate::tls::Secret;
 
 /// The timeout of a request that changes the key ring. The node answers only after it has waited
 /// for the members to confirm the ring. It waits up to a second for each confirmation.

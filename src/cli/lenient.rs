@@ -137,11 +137,11 @@ impl<'a> Deserializer<'a> for Lenient<'a> {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Phase;
     use serde::Deserialize;
     use serde_json::json;
 
     use super::*;
-    use crate::types::Phase;
 
     #[derive(Debug, PartialEq, Deserialize)]
     struct Row {

@@ -41,6 +41,7 @@ mod import;
 mod inspect;
 mod keys;
 mod lenient;
+mod limits;
 mod logging;
 mod notify_socket;
 mod output;

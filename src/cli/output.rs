@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use chickadee_base::types::text::escaped;
+use chickadee_cluster::overview::Level;
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use ratatui::crossterm::style::{Color, Stylize};
@@ -9,8 +11,6 @@ use ratatui::crossterm::terminal;
 use serde_json::Value;
 
 use crate::cli::failure::Failure;
-use crate::overview::Level;
-use crate::types::text::escaped;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,10 +1,10 @@
 //! Shell completions and man pages, generated from the subcommands (*verbs*) and the table of
 //! settings.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
+use chickadee_base::config::describe::{ManPage, NO_DATE};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man;
@@ -13,7 +13,6 @@ use roff::{Roff, bold, roman};
 use crate::cli::args::Args;
 use crate::cli::failure::{EXIT_CODES, Failure};
 use crate::cli::output;
-use crate::config::describe::{ManPage, NO_DATE};
 
 /// The name of the program.
 const PROGRAM: &str = "chickadee";

@@ -5,11 +5,11 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
+use chickadee_base::config::settings::SETTINGS;
 use clap::{Arg, Command};
 
 use crate::cli::args::{GROUPS, command};
 use crate::cli::failure::EXIT_CODES;
-use crate::config::settings::SETTINGS;
 
 const HEAD: &str = "# Command line
 

@@ -4,20 +4,19 @@
 
 use std::path::PathBuf;
 
+use chickadee_base::config::load::{Flag, Origin};
+use chickadee_base::config::{Config, keys};
+use chickadee_base::runtime::tasks::run_blocking;
+use chickadee_node::Node;
+use chickadee_node::admin::status::ReloadReport;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
-use crate::admin::status::ReloadReport;
 use crate::cli::args::ServeArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::Level;
 use crate::cli::service::ServiceManager;
 use crate::cli::sources;
-use crate::config::Config;
-use crate::config::keys;
-use crate::config::load::{Flag, Origin};
-use crate::node::Node;
-use crate::runtime::tasks::run_blocking;
 
 /// The sources of the settings, and their current values.
 pub(super) struct Reload {
@@ -96,9 +95,9 @@ impl Reload {
             warn!(%name, "a credential is read only when the service starts: the password stays as it was");
         }
         let owned = |keys: Vec<&str>| keys.into_iter().map(str::to_owned).collect();
-        Ok(ReloadReport {
-            changed: owned(reloaded.changed),
-            needs_restart: owned(reloaded.waiting),
-        })
+        let mut report = ReloadReport::default();
+        report.changed = owned(reloaded.changed);
+        report.needs_restart = owned(reloaded.waiting);
+        Ok(report)
     }
 }

@@ -5,10 +5,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::admin::stats::Stats;
+use chickadee_base::types::ByteSize;
+use chickadee_node::admin::stats::Stats;
+
 use crate::cli::answer::{ABSENT, Field};
 use crate::cli::output::short;
-use crate::types::ByteSize;
 
 /// A line of the report: its label, the metrics that it sums, and whether they are bytes. A metric
 /// name that ends in `_` stands for all metrics with that prefix.

@@ -4,10 +4,11 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::within;
+
 use crate::cli::connection::{Connection, Endpoint, error_text};
 use crate::cli::failure::Failure;
-use crate::resp::Reply;
-use crate::runtime::clock::within;
 
 /// How long one command may take.
 const TIMEOUT: Duration = Duration::from_secs(30);

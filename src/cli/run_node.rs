@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use chickadee_base::config::{Config, StopPolicy};
+use chickadee_base::runtime::tasks::{BoxFuture, Latch};
+use chickadee_node::persist::NodeFileError;
+use chickadee_node::{Error, Node};
+
 use crate::cli::file_report;
 use crate::cli::reload::Reload;
 use crate::cli::service::ServiceManager;
-use crate::config::{Config, StopPolicy};
-use crate::node::{Error, Node};
-use crate::persist::NodeFileError;
-use crate::runtime::tasks::{BoxFuture, Latch};
 
 /// The reason why a node failed to run.
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::Latch;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::runtime::{Builder, Runtime};
@@ -17,7 +18,6 @@ use crate::cli::failure::Failure;
 use crate::cli::reload::Reload;
 use crate::cli::run_node::{NodeFailure, run_node};
 use crate::cli::{logging, sources};
-use crate::runtime::tasks::Latch;
 
 /// Further signals that arrive within this time after the first one are ignored.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);

@@ -6,15 +6,15 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Phase;
+use chickadee_node::Node;
+use chickadee_node::admin::status::Status;
 use futures_util::future::join;
 use sd_notify::NotifyState;
 use tracing::{debug, warn};
 
-use crate::admin::status::Status;
 use crate::cli::notify_socket::Outbox;
-use crate::node::Node;
-use crate::runtime::tasks::lock;
-use crate::types::Phase;
 
 /// The variable that names the service manager's socket.
 pub(super) const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";

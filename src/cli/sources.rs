@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use chickadee_base::config::load::{
+    FileText, Flag, HOME_VARIABLE, Loaded, Machine, Sources, load, service_variables,
+};
+use chickadee_base::runtime::input_file::InputFile;
+use chickadee_node::persist::machine::{Folders, this_machine};
 use zeroize::Zeroizing;
 
 use crate::cli::failure::Failure;
-use crate::config::load::{
-    FileText, Flag, HOME_VARIABLE, Loaded, Machine, Sources, load, service_variables,
-};
-use crate::persist::machine::{Folders, this_machine};
-use crate::runtime::input_file::InputFile;
 
 /// The settings file that is read if it exists and no other is named.
 const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";

@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::types::{ByteSize, Instant};
+use chickadee_cluster::overview::{Level, Overview, Present, Row as NodeRow, RowFigures};
 use ratatui::Frame;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -17,9 +20,6 @@ use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, in_utc, printable, short, span};
 use crate::cli::{inspect, lenient};
-use crate::overview::{Level, Overview, Present, Row as NodeRow, RowFigures};
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::types::{ByteSize, Instant};
 
 /// How often the node is polled.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -317,11 +317,11 @@ fn draw_past(frame: &mut Frame<'_>, screen: &Screen, plot: Rect) {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_cluster::overview::{Event as JournalEvent, Kind, Verdict};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use crate::overview::{Event as JournalEvent, Kind, Verdict};
 
     #[test]
     fn the_screen_shows_the_verdict_and_the_events() {

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
+use chickadee_base::types::ByteSize;
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::{ABSENT, Field};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, Page, note, short, write};
-use crate::types::ByteSize;
 
 /// The lists of `hotkeys`. Each has its JSON field, its title in the table format, and the JSON
 /// field that holds the name in each of its rows.

@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::MemberState;
+use chickadee_base::types::units::format_span;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
@@ -12,9 +15,6 @@ use crate::cli::args::{Goal, Watch};
 use crate::cli::failure::Failure;
 use crate::cli::inspect;
 use crate::cli::output::Output;
-use crate::runtime::clock::within;
-use crate::types::MemberState;
-use crate::types::units::format_span;
 
 /// How often the node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,9 +3,10 @@
 
 #![expect(deprecated, reason = "the aliases are defined here")]
 
-use crate::cluster::state::ClusterState;
-use crate::cluster::status::facts::SlotFacts;
-use crate::types::{Slot, SlotSet, Term};
+use chickadee_base::types::{Slot, SlotSet, Term};
+
+use crate::state::ClusterState;
+use crate::status::facts::SlotFacts;
 
 /// Deprecated form of [`SlotFacts`].
 #[deprecated(note = "use `SlotFacts`")]

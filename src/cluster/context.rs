@@ -5,21 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chickadee_base::config::{Acks, AcksShortfall, ReadPolicy};
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::{
+    ByteSize, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis,
+};
+use chickadee_peer::Caller;
+use chickadee_peer::membership::service::{MemberInfo, Members};
+use chickadee_peer::wire::member::{MemberAnswer, MemberRequest};
+use chickadee_peer::wire::message::PrimaryHint;
+use chickadee_store::Store;
 
-use crate::cluster::transient_memory::TransientMemory;
-use crate::cluster::view::View;
-use crate::config::{Acks, AcksShortfall, ReadPolicy};
-use crate::limits::{LANE_PAYLOAD_MAX, TRANSFER_RATE_MIN};
-use crate::membership::service::{MemberInfo, Members};
-use crate::metrics::Metrics;
-use crate::peer::Caller;
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
-use crate::peer::wire::message::PrimaryHint;
-use crate::runtime::clock::SharedClock;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::BoxFuture;
-use crate::store::Store;
-use crate::types::{ByteSize, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis};
+use crate::limits::TRANSFER_RATE_MIN;
+use crate::transient_memory::TransientMemory;
+use crate::view::View;
 
 /// The settings of the cluster layer, fixed at startup.
 #[derive(Clone, Debug)]

@@ -8,62 +8,63 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::bundle::{Bundles, ReplySink, SentBundle};
-use crate::cluster::call::outcome::{finish, unknown_outcome};
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, StartResult};
-use crate::cluster::coordinator::multi::Transaction;
-use crate::cluster::coordinator::watch::WatchedKey;
-use crate::cluster::keyspace::explain::CopyFacts;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::link::waits::WaitSample;
-use crate::cluster::observers::{ClientService, SlowLogSink};
-use crate::cluster::ownership::agreement::Agreement;
-use crate::cluster::ownership::progress::Progress;
-use crate::cluster::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
-use crate::cluster::recovery::snapshot::Loaded;
-use crate::cluster::registry::Registry;
-use crate::cluster::registry::table::Changes;
-use crate::cluster::remote_clients::RemoteClients;
-use crate::cluster::roles::fence::FenceReason;
-use crate::cluster::roles::provisional::restart::SavedJournal;
-use crate::cluster::roles::warm_restart::SnapshotLag;
-use crate::cluster::snapshot_requests::{SaveMode, SnapshotRequests};
-use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::cluster::status::facts::{
-    GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts,
-};
-use crate::cluster::transaction::recovery::StalledIntent;
-use crate::cluster::view::View;
-use crate::config::{Compression, GossipProfile, MinorityPolicy};
-use crate::membership::service::MemberTable;
-use crate::overview::{Minority, Scene};
-use crate::peer::wire::message::Request;
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::peer::wire::snapshot::DecodeError;
-use crate::peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
-use crate::pubsub::Channels;
-use crate::resp::Proto;
-use crate::runtime::tasks::{BoxFuture, Executor, Stop};
-use crate::store::{KeyPlace, Store};
-use crate::types::{
+use chickadee_base::config::{Compression, GossipProfile, MinorityPolicy};
+use chickadee_base::resp::Proto;
+use chickadee_base::runtime::tasks::{BoxFuture, Executor, Stop};
+use chickadee_base::types::{
     ByteSize, Db, Figures, Generation, Instant, NodeId, Slot, SlotSet, Span, WallMillis,
 };
+use chickadee_peer::membership::service::MemberTable;
+use chickadee_peer::pubsub::Channels;
+use chickadee_peer::wire::message::Request;
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use chickadee_peer::wire::snapshot::DecodeError;
+use chickadee_peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
+use chickadee_store::{KeyPlace, Store};
+
+use crate::call::bundle::{Bundles, ReplySink, SentBundle};
+use crate::call::outcome::{finish, unknown_outcome};
+use crate::call::plan::Port;
+use crate::call::{CommandCall, StartResult};
+use crate::coordinator::multi::Transaction;
+use crate::coordinator::watch::WatchedKey;
+use crate::keyspace::explain::CopyFacts;
+use crate::link::quorum::PendingWrite;
+use crate::link::waits::WaitSample;
+use crate::observers::{ClientService, SlowLogSink};
+use crate::overview::{Minority, Scene};
+use crate::ownership::agreement::Agreement;
+use crate::ownership::progress::Progress;
+use crate::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
+use crate::recovery::snapshot::Loaded;
+use crate::registry::Registry;
+use crate::registry::table::Changes;
+use crate::remote_clients::RemoteClients;
+use crate::roles::fence::FenceReason;
+use crate::roles::provisional::restart::SavedJournal;
+use crate::roles::warm_restart::SnapshotLag;
+use crate::snapshot_requests::{SaveMode, SnapshotRequests};
+use crate::state::{ClusterHandle, ClusterState};
+use crate::status::facts::{GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
+use crate::transaction::recovery::StalledIntent;
+use crate::view::View;
 
 impl ClusterState {
     /// Records that the node runs at `now`, so that a blocked control thread causes no fence.
-    pub(crate) fn tick(&self, now: Instant) {
+    #[doc(hidden)]
+    pub fn tick(&self, now: Instant) {
         self.roles.tick(now);
     }
 
     /// Sets the function that is told about slow commands of other nodes.
-    pub(crate) fn set_slow_log(&self, sink: SlowLogSink) {
+    #[doc(hidden)]
+    pub fn set_slow_log(&self, sink: SlowLogSink) {
         self.observers.slow_log.get_or_init(|| sink);
     }
 
     /// Sets the function that answers other nodes' requests about this node's clients.
-    pub(crate) fn set_client_service(&self, service: ClientService) {
+    #[doc(hidden)]
+    pub fn set_client_service(&self, service: ClientService) {
         self.observers.clients.get_or_init(|| service);
     }
 
@@ -90,7 +91,8 @@ impl ClusterState {
     }
 
     /// Returns the number of operations that other nodes have sent to this one.
-    pub(crate) fn operations_for_peers(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn operations_for_peers(&self) -> u64 {
         self.primary.peer_operations.total()
     }
 
@@ -100,17 +102,20 @@ impl ClusterState {
     }
 
     /// Sets the time limit of the scripts that start from now on.
-    pub(crate) fn set_script_time_limit(&self, limit: Duration) {
+    #[doc(hidden)]
+    pub fn set_script_time_limit(&self, limit: Duration) {
         self.programs.scripts.set_time_limit(limit);
     }
 
     /// Returns the registry: the settings and function libraries that all nodes share.
-    pub(crate) fn registry(&self) -> &Registry {
+    #[doc(hidden)]
+    pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
     /// Returns the requests for snapshots of this node.
-    pub(crate) fn snapshot_requests(&self) -> &SnapshotRequests {
+    #[doc(hidden)]
+    pub fn snapshot_requests(&self) -> &SnapshotRequests {
         &self.snapshot_requests
     }
 
@@ -125,7 +130,8 @@ impl ClusterState {
     }
 
     /// Sets the executor that builds usage reports, and the prefixes that have metrics.
-    pub(crate) fn configure_usage(&self, executor: Executor, listed: &[String]) {
+    #[doc(hidden)]
+    pub fn configure_usage(&self, executor: Executor, listed: &[String]) {
         self.usage.recorder.configure(executor, listed);
     }
 
@@ -151,7 +157,8 @@ impl ClusterState {
     }
 
     /// Like [`Self::wake`], at the current time.
-    pub(crate) fn fence_if_stalled(&self) {
+    #[doc(hidden)]
+    pub fn fence_if_stalled(&self) {
         self.roles.wake(self.context.clock.now());
     }
 
@@ -167,29 +174,34 @@ impl ClusterState {
     }
 
     /// Records that a client's slot map names this node for `slots`.
-    pub(crate) fn note_mapped(&self, slots: &SlotSet) {
+    #[doc(hidden)]
+    pub fn note_mapped(&self, slots: &SlotSet) {
         self.roles.note_mapped(slots);
     }
 
     /// Returns whether a slot map has named this node for a slot since the node started.
-    pub(crate) fn is_mapped(&self, slot: Slot) -> bool {
+    #[doc(hidden)]
+    pub fn is_mapped(&self, slot: Slot) -> bool {
         self.roles.is_mapped(slot)
     }
 
     /// Returns the other node to which a cluster client can be redirected for a slot.
-    pub(crate) fn other_master(&self, slot: Slot) -> Option<NodeId> {
+    #[doc(hidden)]
+    pub fn other_master(&self, slot: Slot) -> Option<NodeId> {
         self.roles.other_master(slot)
     }
 
     /// Marks a peer as unresponsive, and requests a round to ping it.
-    pub(crate) fn note_unresponsive(&self, node: NodeId) {
+    #[doc(hidden)]
+    pub fn note_unresponsive(&self, node: NodeId) {
         if let Some(link) = self.links.link(node) {
             self.roles.note_unresponsive(&link);
         }
     }
 
     /// Returns the generation with which a peer's process started, if it has sent a slot report.
-    pub(crate) fn first_generation(&self, node: NodeId) -> Option<Generation> {
+    #[doc(hidden)]
+    pub fn first_generation(&self, node: NodeId) -> Option<Generation> {
         self.roles.reports().known(node).map(|(generation, _)| generation)
     }
 
@@ -200,48 +212,57 @@ impl ClusterState {
     }
 
     /// Records which writes the snapshot that this node loads may lack.
-    pub(crate) fn note_snapshot_lag(&self, lag: SnapshotLag) {
+    #[doc(hidden)]
+    pub fn note_snapshot_lag(&self, lag: SnapshotLag) {
         self.roles.warm_restart().note_lag(lag);
     }
 
     /// Records that the snapshot that this node loads was taken without a majority.
-    pub(crate) fn note_snapshot_provisional(&self) {
+    #[doc(hidden)]
+    pub fn note_snapshot_provisional(&self) {
         self.roles.warm_restart().note_provisional();
     }
 
     /// Returns whether the store may have writes that were acknowledged without a majority.
-    pub(crate) fn has_provisional_data(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_provisional_data(&self) -> bool {
         self.roles.has_provisional_data()
     }
 
     /// Returns whether another member is active and answers.
-    pub(crate) fn has_serving_peer(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_serving_peer(&self) -> bool {
         let view = self.context.view();
         view.peers().any(|node| self.roles.is_serving(&view, node))
     }
 
     /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
-    pub(crate) fn give_up_former_members(&self) -> bool {
+    #[doc(hidden)]
+    pub fn give_up_former_members(&self) -> bool {
         self.roles.give_up_former_members()
     }
 
     /// Returns a number that changes whenever [`Self::provisional_summary`] may.
-    pub(crate) fn provisional_revision(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn provisional_revision(&self) -> u64 {
         self.roles.provisional.revision()
     }
 
     /// Returns the number of provisional writes in each slot.
-    pub(crate) fn provisional_summary(&self) -> SavedJournal {
+    #[doc(hidden)]
+    pub fn provisional_summary(&self) -> SavedJournal {
         self.roles.provisional.summary()
     }
 
     /// Removes and returns all provisional writes, because the node stops.
-    pub(crate) fn take_provisional_writes(&self) -> SavedJournal {
+    #[doc(hidden)]
+    pub fn take_provisional_writes(&self) -> SavedJournal {
         self.roles.provisional.take_all(&self.context.store)
     }
 
     /// Takes over the provisional writes of the run before the restart.
-    pub(crate) fn inherit_provisional_writes(&self, saved: SavedJournal) {
+    #[doc(hidden)]
+    pub fn inherit_provisional_writes(&self, saved: SavedJournal) {
         self.roles.provisional.inherit(saved);
     }
 
@@ -285,7 +306,8 @@ impl ClusterState {
     }
 
     /// Applies `peer.compression`.
-    pub(crate) fn set_compression(&self, setting: Compression, profile: GossipProfile) {
+    #[doc(hidden)]
+    pub fn set_compression(&self, setting: Compression, profile: GossipProfile) {
         self.replication.set_compression(setting, profile);
     }
 
@@ -297,14 +319,16 @@ impl ClusterState {
 
     /// Adds this node's operations per second as a primary, in total and in its busiest slot, to
     /// the figures that it sends to its peers. Adds nothing if that total is zero.
-    pub(crate) fn add_load(&self, figures: &mut Figures) {
+    #[doc(hidden)]
+    pub fn add_load(&self, figures: &mut Figures) {
         self.usage.add_load(figures);
     }
 
     /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
     /// totals since the start. If there are such prefixes, it samples the store to estimate their
     /// keys and bytes.
-    pub(crate) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
+    #[doc(hidden)]
+    pub fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
         self.usage.listed_prefixes()
     }
 
@@ -405,7 +429,8 @@ impl ClusterState {
     }
 
     /// Counts this node's in-sync copies whose slots have no confirmed primary on another node.
-    pub(crate) fn held_without_other_primary(&self) -> usize {
+    #[doc(hidden)]
+    pub fn held_without_other_primary(&self) -> usize {
         self.status.held_without_other_primary()
     }
 
@@ -465,22 +490,26 @@ impl ClusterState {
     }
 
     /// Returns the waits for each replica since the last call.
-    pub(crate) fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
+    #[doc(hidden)]
+    pub fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
         self.status.sample_waits()
     }
 
     /// Returns the mean wait for a replica in the last sample.
-    pub(crate) fn replica_wait(&self, node: NodeId) -> Duration {
+    #[doc(hidden)]
+    pub fn replica_wait(&self, node: NodeId) -> Duration {
         self.status.replica_wait(node)
     }
 
     /// Returns the minority that this node is in, if any.
-    pub(crate) fn minority(&self) -> Option<Minority> {
+    #[doc(hidden)]
+    pub fn minority(&self) -> Option<Minority> {
         self.status.minority()
     }
 
     /// Applies `cluster.minority`.
-    pub(crate) fn set_minority_policy(&self, policy: MinorityPolicy) {
+    #[doc(hidden)]
+    pub fn set_minority_policy(&self, policy: MinorityPolicy) {
         self.roles.set_minority_policy(policy);
     }
 
@@ -490,7 +519,8 @@ impl ClusterState {
     }
 
     /// Returns the activity of this node in its last completed span (five-second interval).
-    pub(crate) fn last_span(&self) -> Span {
+    #[doc(hidden)]
+    pub fn last_span(&self) -> Span {
         self.status.last_span()
     }
 
@@ -534,28 +564,29 @@ impl ClusterHandle {
 
     /// Collects the reports of all live members, including this node. A peer's report is `None` if
     /// the peer sent none in time.
-    pub(crate) async fn gather_usage(
-        self,
-        query: UsageQuery,
-    ) -> Vec<(NodeId, Option<UsageReport>)> {
+    #[doc(hidden)]
+    pub async fn gather_usage(self, query: UsageQuery) -> Vec<(NodeId, Option<UsageReport>)> {
         Arc::clone(&self.services.usage_collector).gather_usage(query).await
     }
 
     /// Returns a future that waits until no peer skips this node for any of its current
     /// subscriptions; `None` if none does. Except just after this node has joined, the wait takes
     /// at most the length of a lease.
-    pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+    #[doc(hidden)]
+    pub fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
         self.services.publisher.await_publishers()
     }
 
     /// Announces new subscriptions to the holders of leases, until the node stops.
-    pub(crate) async fn run_announcer(self, stop: Stop) {
+    #[doc(hidden)]
+    pub async fn run_announcer(self, stop: Stop) {
         Arc::clone(&self.services.publisher).run_announcer(stop).await;
     }
 
     /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
     /// only this node writes one. The error is the text of the reply.
-    pub(crate) async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
+    #[doc(hidden)]
+    pub async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
         Arc::clone(&self.services.snapshot_requester).save_snapshots(port, mode).await
     }
 
@@ -566,7 +597,8 @@ impl ClusterHandle {
     }
 
     /// Returns the access to other nodes' clients.
-    pub(crate) fn remote_clients(&self) -> RemoteClients {
+    #[doc(hidden)]
+    pub fn remote_clients(&self) -> RemoteClients {
         RemoteClients {
             context: Arc::clone(&self.shared.context),
             links: Arc::clone(&self.shared.links),
@@ -575,7 +607,8 @@ impl ClusterHandle {
     }
 
     /// Lets other nodes fetch the last key events of this node, which is about to stop.
-    pub(crate) async fn end_event_log(&self) {
+    #[doc(hidden)]
+    pub async fn end_event_log(&self) {
         self.services.event_reader.end_log().await;
     }
 
@@ -588,30 +621,32 @@ impl ClusterHandle {
     /// Applies changes at this node, and sends them to all live members. The future waits until
     /// they are in effect at each member that answers. It returns whether at least one node has the
     /// current function libraries on disk, also if only settings changed.
-    pub(crate) fn change_registry(
-        &self,
-        changes: Changes,
-    ) -> impl Future<Output = bool> + Send + use<> {
+    #[doc(hidden)]
+    pub fn change_registry(&self, changes: Changes) -> impl Future<Output = bool> + Send + use<> {
         self.services.registry_exchange.change_registry(changes)
     }
 
     /// Waits until this node has the registry of its cluster. Returns `false` after a timeout.
-    pub(crate) async fn wait_for_registry(&self) -> bool {
+    #[doc(hidden)]
+    pub async fn wait_for_registry(&self) -> bool {
         self.services.registry_exchange.wait_for_registry().await.is_ok()
     }
 
     /// Makes this node's registry equal to a member's, if that member answers.
-    pub(crate) async fn exchange_registry(&self, node: NodeId) {
+    #[doc(hidden)]
+    pub async fn exchange_registry(&self, node: NodeId) {
         self.services.registry_exchange.exchange(node).await;
     }
 
     /// Returns whether a peer answers a ping. One that misses it becomes unresponsive.
-    pub(crate) async fn answers_ping(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub async fn answers_ping(&self, node: NodeId) -> bool {
         self.services.registry_exchange.calls.answers_ping(node).await
     }
 
     /// Tells a peer that a client's slot map names it for `slots`. Returns whether it answered.
-    pub(crate) async fn report_mapped(&self, node: NodeId, slots: SlotSet) -> bool {
+    #[doc(hidden)]
+    pub async fn report_mapped(&self, node: NodeId, slots: SlotSet) -> bool {
         let request = Request::Mapped(slots).encode();
         self.services
             .registry_exchange
@@ -622,7 +657,8 @@ impl ClusterHandle {
     }
 
     /// Exchanges entries with the members whose copy may differ, until the node stops.
-    pub(crate) async fn run_registry_exchange(self, stop: Stop) {
+    #[doc(hidden)]
+    pub async fn run_registry_exchange(self, stop: Stop) {
         Arc::clone(&self.services.registry_exchange).run_registry_exchange(stop).await;
     }
 
@@ -666,7 +702,8 @@ impl ClusterHandle {
     }
 
     /// Like [`Self::start`], for a command with a context.
-    pub(crate) fn start_with(
+    #[doc(hidden)]
+    pub fn start_with(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -677,7 +714,8 @@ impl ClusterHandle {
 
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
     /// appended to `out`, its details are stored in `details`.
-    pub(crate) fn start_script(
+    #[doc(hidden)]
+    pub fn start_script(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -692,7 +730,7 @@ impl ClusterHandle {
     /// `places`. See [`Store::warm`].
     pub fn warm<'k>(
         &self,
-        access: (Db, crate::store::Access),
+        access: (Db, chickadee_store::Access),
         names: impl Iterator<Item = Option<&'k [u8]>>,
         places: &mut Vec<Option<KeyPlace>>,
     ) {
@@ -716,7 +754,8 @@ impl ClusterHandle {
     }
 
     /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
-    pub(crate) fn transact_with(
+    #[doc(hidden)]
+    pub fn transact_with(
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,

@@ -1,40 +1,40 @@
 //! Tests that compare encodings with recorded bytes, so that they cannot change unnoticed: the
 //! values of every type as a node stores, replicates and dumps them, and the numbers that nodes
-//! must agree on (see `crate::golden`).
+//! must agree on (see `chickadee_base::golden`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
-
-use crate::cluster::call::hazard::hash_of;
-use crate::cluster::call::operation::Operation;
-use crate::cluster::link::ToDrive;
-use crate::cluster::program::base::{blocks_of, copy_cell};
-use crate::cluster::recovery::repair::answer_list;
-use crate::cluster::serve::PeerService;
-use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::cluster::tests::{FixedMembers, cache_beside, node, table_of};
-use crate::command::lookups::Lookups;
-use crate::command::table::parse;
-use crate::command::{Id, WatchedState, blocking, transaction};
-use crate::golden::Golden;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::bundle;
-use crate::peer::wire::envelope::{decode_reply, put_part};
-use crate::peer::wire::message::{Request, Response, SlotOperation};
-use crate::peer::wire::operation::{NO_CONTEXT, OperationContext};
-use crate::peer::wire::raw::{Args, Raw};
-use crate::peer::wire::split::Severity;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::Reply;
-use crate::ring::slot_of;
-use crate::store::SlotCopy;
-use crate::types::{
+use chickadee_base::golden::Golden;
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{
     ClusterFacts, ClusterId, Db, Event, FigureId, Generation, Kind, NodeId, Phase, Slot, SlotSet,
     Term, Version, Zone,
 };
+use chickadee_command::lookups::Lookups;
+use chickadee_command::table::parse;
+use chickadee_command::{Id, WatchedState, blocking, transaction};
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::wire::bundle;
+use chickadee_peer::wire::envelope::{decode_reply, put_part};
+use chickadee_peer::wire::message::{Request, Response, SlotOperation};
+use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext};
+use chickadee_peer::wire::raw::{Args, Raw};
+use chickadee_peer::wire::split::Severity;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::SlotCopy;
+use tokio::sync::mpsc;
+
+use crate::call::hazard::hash_of;
+use crate::call::operation::Operation;
+use crate::link::ToDrive;
+use crate::program::base::{blocks_of, copy_cell};
+use crate::recovery::repair::answer_list;
+use crate::serve::PeerService;
+use crate::state::{ClusterHandle, ClusterState};
+use crate::tests::{FixedMembers, cache_beside, node, table_of};
 
 const PRIMARY: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(1);
@@ -267,7 +267,9 @@ async fn the_changes_of_every_type_keep_their_bytes() {
             let mut to_drive = ToDrive::new();
             run(&cache.shared, command, &mut to_drive);
             cache.services.replicator.drive(to_drive);
-            let batch = crate::runtime::clock::within(Duration::from_secs(1), batches.recv()).await;
+            let batch =
+                chickadee_base::runtime::clock::within(Duration::from_secs(1), batches.recv())
+                    .await;
             sent.extend(batch.flatten().expect("each write is replicated"));
         }
         let replica = with_copy(member(REPLICA), SlotCopy::IN_SYNC);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
+use chickadee_base::types::NodeId;
 
-use crate::cluster::link::Link;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::view::View;
-use crate::types::NodeId;
+use crate::link::Link;
+use crate::link::peer_health::Liveness;
+use crate::view::View;
 
 /// The links from this node to the other members.
 pub(super) struct Links {

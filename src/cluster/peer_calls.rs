@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::types::NodeId;
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::{Answer, Call, CallError, Peers};
 
-use crate::cluster::call::identity::{CallIds, OpenCall};
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::roles::Roles;
+use crate::call::identity::{CallIds, OpenCall};
+use crate::context::NodeContext;
 use crate::limits::FAILOVER_TIMEOUT;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::{Answer, Call, CallError, Peers};
-use crate::types::NodeId;
+use crate::links::Links;
+use crate::roles::Roles;
 
 /// One thread's calls to other nodes.
 pub(super) struct PeerCalls {

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use chickadee_base::types::NodeId;
+use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
+use chickadee_peer::wire::message::{Request, Response};
 use futures_util::future::join_all;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::links::Links;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
-use crate::peer::wire::message::{Request, Response};
-use crate::types::NodeId;
+use crate::context::NodeContext;
+use crate::link::peer_health::Liveness;
+use crate::links::Links;
+use crate::peer_calls::PeerCalls;
 
 /// One thread's access to the clients of other nodes.
 pub struct RemoteClients {
@@ -21,7 +21,8 @@ pub struct RemoteClients {
 
 impl RemoteClients {
     /// Sends a request to one node. Returns `None` if the node does not answer.
-    pub(crate) async fn ask(&self, node: NodeId, request: &ClientRequest) -> Option<ClientAnswer> {
+    #[doc(hidden)]
+    pub async fn ask(&self, node: NodeId, request: &ClientRequest) -> Option<ClientAnswer> {
         let request = Request::Clients(request.clone()).encode();
         let answers = self.links.answers_of(node);
         let answer = self.calls.peers.call(node, request, self.context.options.op_timeout).await;
@@ -31,7 +32,8 @@ impl RemoteClients {
     }
 
     /// Sends a request to all responsive peers, and returns the answers that arrive.
-    pub(crate) async fn ask_all(&self, request: &ClientRequest) -> Vec<(NodeId, ClientAnswer)> {
+    #[doc(hidden)]
+    pub async fn ask_all(&self, request: &ClientRequest) -> Vec<(NodeId, ClientAnswer)> {
         let view = self.context.view();
         let nodes = view.peers().filter(|node| self.links.is_answering(&view, *node));
         let calls: Vec<_> =
@@ -40,7 +42,8 @@ impl RemoteClients {
     }
 
     /// Returns whether a node is dead or has left.
-    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+    #[doc(hidden)]
+    pub fn is_gone(&self, node: NodeId) -> bool {
         self.context.view().standing(node) == Liveness::Gone
     }
 }

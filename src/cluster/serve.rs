@@ -4,24 +4,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::types::{Db, Instant, NodeId, Slot, SlotSet};
+use chickadee_peer::shipment::{LaneSession, Shipment};
+use chickadee_peer::wire::bundle;
+use chickadee_peer::wire::envelope::Envelope;
+use chickadee_peer::wire::message::{Request, Response, SlotOperation};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::Access;
 
-use crate::cluster::call::operation::ExecutionResult;
-use crate::cluster::context::MemberPort;
-use crate::cluster::executor::shipment::BundleTurn;
-use crate::cluster::keyspace::explain::explain_local;
-use crate::cluster::publisher::commands::serve_channels;
-use crate::cluster::recovery::repair::{answer_list, digests, fetch_records};
-use crate::cluster::replication::compression::decompress_from;
-use crate::cluster::state::ClusterHandle;
-use crate::cluster::state::ClusterState;
-use crate::peer::shipment::{LaneSession, Shipment};
-use crate::peer::wire::bundle;
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::message::{Request, Response, SlotOperation};
-use crate::peer::wire::raw::Raw;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::store::Access;
-use crate::types::{Db, Instant, NodeId, Slot, SlotSet};
+use crate::call::operation::ExecutionResult;
+use crate::context::MemberPort;
+use crate::executor::shipment::BundleTurn;
+use crate::keyspace::explain::explain_local;
+use crate::publisher::commands::serve_channels;
+use crate::recovery::repair::{answer_list, digests, fetch_records};
+use crate::replication::compression::decompress_from;
+use crate::state::{ClusterHandle, ClusterState};
 
 /// Serves peers on one thread.
 pub struct PeerService {

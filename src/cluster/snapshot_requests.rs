@@ -7,16 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::NodeId;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::{Request, Response, SnapshotProgress};
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
-use crate::cluster::call::plan::Port;
-use crate::cluster::context::NodeContext;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response, SnapshotProgress};
-use crate::runtime::clock::within;
-use crate::types::NodeId;
+use crate::call::plan::Port;
+use crate::context::NodeContext;
+use crate::peer_calls::PeerCalls;
 
 /// The moment at which a request for snapshots is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum SaveMode {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Tickets {
+pub(crate) struct Tickets {
     issued: u64,
     finished: u64,
     /// The reason why the last snapshot was not written.
@@ -37,17 +37,17 @@ pub(in crate::cluster) struct Tickets {
 
 /// The requests for snapshots of this node.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotRequests(watch::Sender<Tickets>);
+pub struct SnapshotRequests(watch::Sender<Tickets>);
 
 impl SnapshotRequests {
     /// Waits for a request, and returns the highest ticket that the next snapshot will cover.
-    pub(crate) async fn next(&self) -> u64 {
+    pub async fn next(&self) -> u64 {
         let mut tickets = self.0.subscribe();
         tickets.wait_for(|it| it.issued > it.finished).await.map_or(0, |it| it.issued)
     }
 
     /// Records the result of the snapshot for the tickets up to `ticket`.
-    pub(crate) fn finish(&self, ticket: u64, result: Result<(), String>) {
+    pub fn finish(&self, ticket: u64, result: Result<(), String>) {
         self.0.send_modify(|tickets| {
             tickets.finished = ticket;
             tickets.failure = result.err();
@@ -55,7 +55,7 @@ impl SnapshotRequests {
     }
 
     /// Returns whether a requested snapshot is not written yet.
-    pub(crate) fn is_pending(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         let tickets = self.0.borrow();
         tickets.issued > tickets.finished
     }

@@ -4,35 +4,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::call::ReplyOptions;
-use crate::cluster::link::{self, Link, ToDrive, group, quorum};
-use crate::cluster::observers::event_handover::FinalExpiries;
-use crate::cluster::ownership::handover::is_handed_over;
-use crate::cluster::recovery::repair::{answer_list, fetch_records};
-use crate::cluster::replication::followers::forget_follower;
-use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::collections::ListMut;
-use crate::command::Id;
-use crate::config::{Acks, AcksShortfall, ReadPolicy};
-pub(in crate::cluster) use crate::membership::service::sample::table_of;
-use crate::membership::service::{MemberInfo, MemberTable};
-use crate::metrics::Metrics;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
-use crate::peer::wire::message::{Request, Response, SlotHandover, SlotReport};
-use crate::peer::wire::raw::Raw;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::Proto;
-use crate::runtime::clock::{SimulatedClock, SteadyClock};
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::{BoxFuture, Executor};
-use crate::store::{Policy, SlotCopy, Store, StoreOptions};
-use crate::types::{
-    BlocksRef, BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, Kind, MemberState,
-    NodeId, Notices, OwnBlocks, Phase, RecordRef, Slot, SlotSet, Term, Version, WallMillis, Weight,
+use chickadee_base::config::{Acks, AcksShortfall, ReadPolicy};
+use chickadee_base::metrics::Metrics;
+use chickadee_base::resp::Proto;
+use chickadee_base::runtime::clock::{SimulatedClock, SteadyClock};
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{BoxFuture, Executor};
+use chickadee_base::types::{
+    BlocksRef, BodyRef, ByteSize, Db, Generation, Kind, NodeId, Notices, OwnBlocks, Phase,
+    RecordRef, Slot, SlotSet, Term, Version, WallMillis,
 };
+use chickadee_command::Id;
+use chickadee_command::collections::ListMut;
+use chickadee_peer::membership::service::MemberTable;
+pub(crate) use chickadee_peer::membership::service::sample::table_of;
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::wire::member::{MemberAnswer, MemberRequest};
+use chickadee_peer::wire::message::{Request, Response, SlotHandover, SlotReport};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::{Policy, SlotCopy, Store, StoreOptions};
 
 use super::*;
+use crate::call::ReplyOptions;
+use crate::link::{self, Link, ToDrive, group, quorum};
+use crate::observers::event_handover::FinalExpiries;
+use crate::ownership::handover::is_handed_over;
+use crate::recovery::repair::{answer_list, fetch_records};
+use crate::replication::followers::forget_follower;
+use crate::state::{ClusterHandle, ClusterState};
 
 const ME: NodeId = NodeId(0);
 
@@ -115,7 +115,7 @@ pub(super) fn node_with(
         policy: Policy::Evict,
         digest_seed: 1,
         hash_seed: 2,
-        slot_of: crate::ring::slot_of,
+        slot_of: chickadee_base::ring::slot_of,
     });
     let parts = ClusterParts {
         store: Arc::new(store),
@@ -194,8 +194,8 @@ fn a_queue_check_restarts_after_every_change_drop_and_repair() {
     link.dirty_slots().end_repair(&begun, &SlotSet::new());
     assert_eq!(arrives(1), [false, true], "the slot was repaired");
 
-    let op = crate::peer::wire::replication::ReplicationOp::Primary;
-    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op };
+    let op = chickadee_peer::wire::replication::ReplicationOp::Primary;
+    let item = chickadee_peer::wire::replication::Item { slot, term: Term::default(), op };
     let group = group::Group::of(&item);
     assert!(
         link.push(link::OutgoingGroup::unawaited(slot, &group)).is_some(),
@@ -223,8 +223,8 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
     let slot = slot.expect("the two nodes share a slot");
     let write = || {
         let term = Term { counter: 3, node: 9 };
-        let op = crate::peer::wire::replication::ReplicationOp::Primary;
-        let item = crate::peer::wire::replication::Item { slot, term, op };
+        let op = chickadee_peer::wire::replication::ReplicationOp::Primary;
+        let item = chickadee_peer::wire::replication::Item { slot, term, op };
         let group = group::Group::of(&item);
         let shard = shared.context.store.lock(slot);
         shared.replication.queue(&shared.view(), &shard, slot, &group, &mut ToDrive::new());
@@ -310,9 +310,12 @@ fn a_former_replica_is_dismissed_once_its_set_has_everything() {
     let dismissed = node(table_of(former, &members).into());
     dismissed.publish(table_of(former, &members).into());
     dismissed.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    let op = crate::peer::wire::replication::ReplicationOp::Dismissed;
-    let group =
-        group::Group::of(&crate::peer::wire::replication::Item { slot, term: Term::default(), op });
+    let op = chickadee_peer::wire::replication::ReplicationOp::Dismissed;
+    let group = group::Group::of(&chickadee_peer::wire::replication::Item {
+        slot,
+        term: Term::default(),
+        op,
+    });
     assert_eq!(
         dismissed.replication.apply_batch(ME, group.items()),
         Response::Replicated(Vec::new())
@@ -342,10 +345,10 @@ fn a_replica_that_was_fenced_is_repaired() {
 /// timeout on every retry.
 #[test]
 fn a_fetch_of_large_values_is_answered_in_parts() {
-    use crate::types::{BodyRef, RecordRef, Version};
+    use chickadee_base::types::{BodyRef, RecordRef, Version};
     let shared = node(table(&[(0, Phase::Active)]));
     let slot = Slot::all().next().unwrap();
-    let value = vec![b'x'; crate::limits::SYNC_MESSAGE_BYTES / 2 + 1];
+    let value = vec![b'x'; limits::SYNC_MESSAGE_BYTES / 2 + 1];
     let mut hashes = Vec::new();
     for key in [&b"\0one"[..], b"\0two", b"\0three"] {
         let version = Version { term: 1, clock: 5, origin: 1 };
@@ -355,7 +358,7 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
     }
     let keys = |hashes: &[u64]| {
         let records = fetch_records(&shared.context.store, slot, hashes);
-        let mut reader = crate::peer::wire::snapshot::Reader::new(&records);
+        let mut reader = chickadee_peer::wire::snapshot::Reader::new(&records);
         let mut keys = Vec::new();
         while !reader.is_empty() {
             keys.push(reader.record().expect("it is whole").key.to_vec());
@@ -381,8 +384,8 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     let slot = Slot::all().next().unwrap();
     let term = Term { counter: 3, node: 9 };
 
-    let op = crate::peer::wire::replication::ReplicationOp::Primary;
-    let group = group::Group::of(&crate::peer::wire::replication::Item { slot, term, op });
+    let op = chickadee_peer::wire::replication::ReplicationOp::Primary;
+    let group = group::Group::of(&chickadee_peer::wire::replication::Item { slot, term, op });
     let link = |node| shared.links.link(node).expect("it is known");
     assert!(link(late).push(link::OutgoingGroup::unawaited(slot, &group)).is_some());
 
@@ -491,8 +494,8 @@ fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
 /// The unreadable part of a damaged batch must not count as applied.
 #[test]
 fn nothing_of_a_damaged_batch_is_acknowledged() {
-    use crate::peer::wire::message::Response;
-    use crate::peer::wire::replication::{Item, ReplicationOp, put_item};
+    use chickadee_peer::wire::message::Response;
+    use chickadee_peer::wire::replication::{Item, ReplicationOp, put_item};
     let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
     let slot = Slot::all().next().expect("there are slots");
     shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
@@ -521,8 +524,8 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
     }
-    let op = crate::peer::wire::replication::ReplicationOp::Primary;
-    let item = crate::peer::wire::replication::Item { slot, term: Term::default(), op };
+    let op = chickadee_peer::wire::replication::ReplicationOp::Primary;
+    let item = chickadee_peer::wire::replication::Item { slot, term: Term::default(), op };
     let group = group::Group::of(&item);
     let acks = quorum::AckCounter::new(1, 1);
     let awaited = PendingWrite::new(Arc::clone(&acks), Duration::ZERO);
@@ -533,14 +536,14 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     shared.roles.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(shared.context.store.lock(slot).header(slot).copy.is_doubtful());
-    acks.record_answer(crate::peer::wire::message::ApplyOutcome::InSync);
+    acks.record_answer(chickadee_peer::wire::message::ApplyOutcome::InSync);
     assert!(link.queued_bytes() > 0, "the write is still sent");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stall_fences_as_soon_as_a_failover_is_possible() {
     let members = [(0, Phase::Active), (1, Phase::Active)];
-    let failover = crate::peer::vitals::SIGN_HOLDS + crate::limits::PROBE_TIMEOUT;
+    let failover = chickadee_peer::vitals::SIGN_HOLDS + limits::PROBE_TIMEOUT;
     for (nodes, stall, is_fenced) in [
         (2, failover, true),
         (2, Duration::from_millis(350), false),
@@ -709,7 +712,7 @@ async fn a_returning_node_drops_deleted_keys_whose_tombstones_are_gone() {
 #[tokio::test(start_paused = true)]
 async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     let other = NodeId(1);
-    let slot = crate::ring::slot_of(b"q");
+    let slot = chickadee_base::ring::slot_of(b"q");
     let network = MemoryNetwork::new();
     let members = [(0, Phase::Active), (1, Phase::Active)];
     let shared = node(table(&members));
@@ -734,7 +737,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
 
     let cache = cache_beside(Arc::clone(&shared), &network);
     let beside = cache.clone();
-    crate::runtime::tasks::spawn("repair", async move {
+    chickadee_base::runtime::tasks::spawn("repair", async move {
         beside.services.transfer.finish_writes().await;
     });
     let args = ["rpush", "q", "last"].map(bytes::Bytes::from);
@@ -763,10 +766,10 @@ fn any_answer_makes_a_peer_reachable_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shipment_applies_only_the_next_write_of_the_current_term() {
-    use crate::peer::wire::replication::{Item, ReplicationOp};
+    use chickadee_peer::wire::replication::{Item, ReplicationOp};
 
     let shared = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
-    let slot = crate::ring::slot_of(b"k");
+    let slot = chickadee_base::ring::slot_of(b"k");
     shared.context.store.lock(slot).header_mut(slot).copy =
         SlotCopy::IN_SYNC.under(Term { counter: 2, node: 1 });
     let ship = |counter, number: u32| {

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::metrics::{ClusterMetrics, level};
 use metrics::Gauge;
 
-use crate::limits::{LANE_PAYLOAD_MAX, TRANSIENT_MEMORY_DIVISOR, TRANSIENT_MEMORY_MIN};
-use crate::metrics::{ClusterMetrics, level};
+use crate::limits::{TRANSIENT_MEMORY_DIVISOR, TRANSIENT_MEMORY_MIN};
 
 /// The factor by which a command's timeout grows while a node has no memory for it.
 pub(super) const MEMORY_WAIT_FACTOR: u32 = 4;
@@ -181,21 +182,22 @@ impl Drop for MemoryPermit {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::ring::slot_of;
+    use chickadee_base::types::{Db, NodeId, Phase};
+    use chickadee_command::CommandSpec;
+    use chickadee_command::table::parse;
+    use chickadee_peer::memory::MemoryNetwork;
+    use chickadee_peer::wire::envelope::Envelope;
+    use chickadee_peer::wire::message::{Response, SlotOperation};
+    use chickadee_peer::wire::operation::NO_CONTEXT;
+    use chickadee_peer::wire::raw::{Args, Raw};
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::call::operation::{ExecutionResult, Operation};
-    use crate::cluster::link::ToDrive;
-    use crate::cluster::link::peer_health::Liveness;
-    use crate::cluster::tests::{cache_beside, node, table};
-    use crate::command::CommandSpec;
-    use crate::command::table::parse;
-    use crate::peer::memory::MemoryNetwork;
-    use crate::peer::wire::envelope::Envelope;
-    use crate::peer::wire::message::{Response, SlotOperation};
-    use crate::peer::wire::operation::NO_CONTEXT;
-    use crate::peer::wire::raw::{Args, Raw};
-    use crate::ring::slot_of;
-    use crate::store::SlotCopy;
-    use crate::types::{Db, NodeId, Phase};
+    use crate::call::operation::{ExecutionResult, Operation};
+    use crate::link::ToDrive;
+    use crate::link::peer_health::Liveness;
+    use crate::tests::{cache_beside, node, table};
 
     const MIB: usize = 1 << 20;
 
@@ -213,7 +215,7 @@ mod tests {
     }
 
     /// Returns one node of two, which is the primary of the slot of `k`.
-    fn primary() -> Arc<crate::cluster::ClusterState> {
+    fn primary() -> Arc<crate::ClusterState> {
         let members = [(0, Phase::Active), (1, Phase::Active)];
         let shared = node(table(&members));
         shared.publish(table(&members));

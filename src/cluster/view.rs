@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use chickadee_base::ring::{Placement, RingMember};
+use chickadee_base::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
+use chickadee_peer::membership::service::{MemberInfo, MemberTable};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::Link;
-use crate::cluster::link::peer_health::Liveness;
+use crate::fault_injection::Rule;
 use crate::limits::SMALL_CLUSTER;
-use crate::membership::service::{MemberInfo, MemberTable};
-use crate::ring::{Placement, RingMember};
-use crate::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
+use crate::link::Link;
+use crate::link::peer_health::Liveness;
 
 /// A ring member with its liveness and its replication link.
 #[derive(Clone, Debug)]

@@ -8,16 +8,17 @@
 
 use std::time::Duration;
 
+use chickadee_base::types::{BlocksRef, Kind};
+
+use crate::call::Args;
 use crate::collections::StreamRef;
-use crate::command::call::Args;
-use crate::command::error::CommandError;
-use crate::command::sorted_set::score::parse_score;
-use crate::command::stream::id::parse_id;
-use crate::command::stream::read::{OptionArgs, ReadOptions, entries_after};
-use crate::command::table::parse::{keys, streams};
-use crate::command::table::spec::{CommandSpec, Flags, Group};
-use crate::command::table::{Id, Property};
-use crate::types::{BlocksRef, Kind};
+use crate::error::CommandError;
+use crate::sorted_set::score::parse_score;
+use crate::stream::id::parse_id;
+use crate::stream::read::{OptionArgs, ReadOptions, entries_after};
+use crate::table::parse::{keys, streams};
+use crate::table::spec::{CommandSpec, Flags, Group};
+use crate::table::{Id, Property};
 
 /// A *wait marker* says what a client that is blocked on a stream waits for. A marker that starts
 /// with this byte names a consumer group. Other markers are entry ids.
@@ -27,7 +28,7 @@ const GROUP_MARKER: u8 = b'g';
 const POP_OPTIONS_MAX: usize = 3;
 
 /// Returns the type of value that a command waits for, or `None` if it does not block.
-pub(crate) fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
+pub fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
     let kind = match row.group {
         Group::SortedSet => Kind::Sorted,
         Group::Stream => Kind::Stream,
@@ -38,7 +39,7 @@ pub(crate) fn awaited_kind(row: &CommandSpec) -> Option<Kind> {
 
 /// Returns the keys from which a non-blocking command pops. Such a command could take the items
 /// that blocked clients are waiting for.
-pub(crate) fn popped_keys<'s, 'a>(
+pub fn popped_keys<'s, 'a>(
     row: &CommandSpec,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
@@ -48,7 +49,7 @@ pub(crate) fn popped_keys<'s, 'a>(
 
 /// Returns the wait marker for a stream key: either the id after which entries are awaited, or the
 /// consumer group whose undelivered entries are awaited.
-pub(crate) fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
+pub fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -> Vec<u8> {
     let member = ReadOptions::parse(row, args).ok().and_then(|reads| reads.member);
     match (member, id) {
         (Some(member), _) => [&[GROUP_MARKER], member.group].concat(),
@@ -60,13 +61,13 @@ pub(crate) fn wait_marker<'a>(row: &CommandSpec, args: Args<'a>, id: &'a [u8]) -
 }
 
 /// Returns the consumer group that a wait marker names, or an empty slice if it names none.
-pub(crate) fn group_of(mark: &[u8]) -> &[u8] {
+pub fn group_of(mark: &[u8]) -> &[u8] {
     mark.strip_prefix(&[GROUP_MARKER]).unwrap_or_default()
 }
 
 /// Returns whether a client that waits on a key with the value `found` should wake up. It should if
 /// the awaited data is present, or if its consumer group no longer exists.
-pub(crate) fn is_ready(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
+pub fn is_ready(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &[u8]) -> bool {
     let blocks = match found {
         Some((of, blocks)) if of == kind => blocks,
         _ => return mark.first() == Some(&GROUP_MARKER),
@@ -83,7 +84,7 @@ pub(crate) fn is_ready(kind: Kind, found: Option<(Kind, BlocksRef<'_>)>, mark: &
 }
 
 /// Returns the argument position and the key for each `$` id of an `XREAD`.
-pub(crate) fn last_ids<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
+pub fn last_ids<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<(usize, &'a [u8])> {
     let Some((keys, ids)) = streams(row, args).filter(|_| row.id == Id::XRead) else {
         return Vec::new();
     };
@@ -96,7 +97,7 @@ pub(crate) fn last_ids<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<(usize, &'a
 ///
 /// # Errors
 /// The timeout is not a valid number of seconds.
-pub(crate) fn timeout(row: &CommandSpec, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
+pub fn timeout(row: &CommandSpec, args: Args<'_>) -> Result<Option<Duration>, CommandError> {
     if row.group == Group::Stream {
         // If the options are invalid, return a zero duration, so that the command runs once without
         // waiting. The primary then reports the error.
@@ -109,19 +110,19 @@ pub(crate) fn timeout(row: &CommandSpec, args: Args<'_>) -> Result<Option<Durati
 
 /// Returns whether the command can be tried on one key at a time. `BLMOVE` and `BRPOPLPUSH` cannot,
 /// because they move an element between two keys.
-pub(crate) fn may_split(row: &CommandSpec) -> bool {
+pub fn may_split(row: &CommandSpec) -> bool {
     !row.id.has(Property::MovesItem)
 }
 
 /// Returns whether a blocked client keeps waiting if a key gets a value of another type. A group
 /// consumer must learn that its stream is gone, and a list move that its destination is no list.
-pub(crate) fn waits_despite_wrong_type(row: &CommandSpec) -> bool {
+pub fn waits_despite_wrong_type(row: &CommandSpec) -> bool {
     may_split(row) && row.id != Id::XReadGroup
 }
 
 /// Returns an equivalent command in which each option of a valid stream read occurs at most once.
 /// This bounds the work that is done for each key.
-pub(crate) fn without_repeated_options<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
+pub fn without_repeated_options<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
     let reads = (row.group == Group::Stream).then(|| ReadOptions::parse(row, args));
     let Some(Ok(reads)) = reads else { return args.to_vec() };
     let name = args.get(..1).unwrap_or_default();
@@ -131,7 +132,7 @@ pub(crate) fn without_repeated_options<'a>(row: &CommandSpec, args: Args<'a>) ->
 
 /// Splits a command into one single-key command for each of its keys. If the options are invalid,
 /// it may return only the first command, which fails.
-pub(crate) fn split_by_key<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
+pub fn split_by_key<'a>(row: &CommandSpec, args: Args<'a>) -> Vec<Vec<&'a [u8]>> {
     let Some((names, ids)) = streams(row, args) else {
         // The name, the timeout and the number of keys precede the keys.
         let options = args.len().saturating_sub(keys(row, args).count()).saturating_sub(3);
@@ -161,7 +162,7 @@ fn for_key<'a>(row: &CommandSpec, args: Args<'a>, key: &'a [u8]) -> Vec<&'a [u8]
 }
 
 /// Returns whether the timeout and the number of keys precede the keys, and options follow them.
-pub(crate) fn has_timeout_first(row: &CommandSpec) -> bool {
+pub fn has_timeout_first(row: &CommandSpec) -> bool {
     matches!(row.id, Id::BLMPop | Id::BZMPop)
 }
 
@@ -186,7 +187,7 @@ pub(super) fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, CommandErro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::table::parse::resolve;
+    use crate::table::parse::resolve;
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()

@@ -1,10 +1,11 @@
 //! The input of a command's function.
 
-use crate::command::error::CommandError;
-use crate::command::keyspace::Keyspace;
-use crate::command::table::Id;
-use crate::command::table::spec::CommandSpec;
-use crate::resp::Encoder;
+use chickadee_base::resp::Encoder;
+
+use crate::error::CommandError;
+use crate::keyspace::Keyspace;
+use crate::table::Id;
+use crate::table::spec::CommandSpec;
 
 /// The result of a command: either it has replied, or it failed without changing anything.
 pub(crate) type CommandResult = Result<(), CommandError>;

@@ -1,12 +1,12 @@
 //! Command errors. Where Redis has the same error, the text matches it byte for byte.
 
+use chickadee_base::resp::{Encoder, errors};
 use thiserror::Error;
 
 use crate::limits::{
     CHANNEL_MAX, COSTLY_PATTERNS_MAX, PATTERN_MAX, PATTERN_TAIL_MAX, PATTERNS_MAX,
     SUBSCRIPTIONS_MAX,
 };
-use crate::resp::{Encoder, errors};
 
 /// The reason that a command was refused, sent as an error reply. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

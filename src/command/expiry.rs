@@ -2,9 +2,10 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::types::WallMillis;
+use chickadee_base::types::WallMillis;
+
+use crate::error::CommandError;
+use crate::number::parse_integer;
 
 /// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,12 +3,12 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::CommandError;
+use crate::CommandError;
 use crate::limits::PATTERN_MAX;
 
 /// Refuses patterns whose total length exceeds the limit. The cost of matching grows with that
 /// length.
-pub(crate) fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
+pub fn check_length(patterns: &[&[u8]]) -> Result<(), CommandError> {
     let lengths = patterns.iter().map(|pattern| pattern.len().saturating_add(1));
     let total = lengths.fold(0, usize::saturating_add);
     if total > PATTERN_MAX.saturating_add(1) { Err(CommandError::PatternTooLong) } else { Ok(()) }
@@ -29,7 +29,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// Returns the texts between the wildcards of a pattern, without escapes. A matching text begins
 /// with the first, and contains all others. Any of them may be empty.
-pub(crate) fn literals(mut pattern: &[u8]) -> Vec<Vec<u8>> {
+pub fn literals(mut pattern: &[u8]) -> Vec<Vec<u8>> {
     let mut literals = Vec::new();
     let mut text = Vec::new();
     loop {
@@ -53,7 +53,7 @@ pub(crate) fn literals(mut pattern: &[u8]) -> Vec<Vec<u8>> {
 /// The quirks of Redis are kept: an unclosed `[` extends to the end of the pattern, and an empty
 /// text matches only the empty pattern and `*`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct GlobMatcher<'a> {
+pub struct GlobMatcher<'a> {
     pattern: &'a [u8],
     text: &'a [u8],
     /// The next positions to compare.
@@ -72,13 +72,13 @@ struct Positions {
 
 impl<'a> GlobMatcher<'a> {
     /// Creates a matcher that has not compared anything yet.
-    pub(crate) const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
+    pub const fn new(pattern: &'a [u8], text: &'a [u8]) -> Self {
         Self { pattern, text, at: Positions { pattern: 0, text: 0 }, star: None }
     }
 
     /// Continues matching, and subtracts the work done from `steps`. Returns `None` if `steps` runs
     /// out before the result is known.
-    pub(crate) fn resume(&mut self, steps: &mut usize) -> Option<bool> {
+    pub fn resume(&mut self, steps: &mut usize) -> Option<bool> {
         if self.text.is_empty() {
             return Some(matches!(self.pattern, b"" | b"*"));
         }

@@ -4,14 +4,15 @@
 
 use std::borrow::Cow;
 
+use chickadee_base::resp::{Encoder, Proto, double_text};
+
+use crate::call::{Args, CommandResult};
 use crate::collections::{Draw, HashRef, Scanned, SetRef, SortedRef};
-use crate::command::call::{Args, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::glob;
-use crate::command::key::scan::Scan;
-use crate::command::number::parse_signed_count;
-use crate::command::sampling::{REPEATING_MAX, SampleSize, Sampler, batches};
-use crate::resp::{Encoder, Proto, double_text};
+use crate::error::CommandError;
+use crate::glob;
+use crate::key::scan::Scan;
+use crate::number::parse_signed_count;
+use crate::sampling::{REPEATING_MAX, SampleSize, Sampler, batches};
 
 /// A collection of named items, each with an optional payload.
 pub(super) trait Items<'a>: Copy {

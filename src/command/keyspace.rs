@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use crate::collections::{
-    HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
-};
-use crate::command::error::CommandError;
-use crate::command::table::Id;
-use crate::command::table::spec::CommandSpec;
-use crate::command::transaction::WatchedState;
-use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
+use chickadee_base::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
 /// The name that earlier releases used for [`EntryStats`].
 #[doc(hidden)]
 pub use self::EntryStats as Kept;
+use crate::collections::{
+    HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
+};
+use crate::error::CommandError;
+use crate::table::Id;
+use crate::table::spec::CommandSpec;
+use crate::transaction::WatchedState;
 
 /// The data that a command runs against: usually one slot of one database, under its shard lock.
 ///
@@ -250,7 +250,8 @@ impl Value<'_> {
 
 impl<'a> EntryView<'a> {
     #[inline]
-    pub(crate) fn part(self, range: Range<usize>) -> EntryPart<'a> {
+    #[doc(hidden)]
+    pub fn part(self, range: Range<usize>) -> EntryPart<'a> {
         let (kind, value) = match self.value {
             Value::String(value) => (None, value),
             Value::Collection(kind, _) => (Some(kind), &[][..]),

@@ -4,15 +4,16 @@
 
 use std::ops::Range;
 
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::types::Kind;
+
+use crate::blocking::parse_timeout;
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{ListMut, ListRef, Popped};
-use crate::command::blocking::parse_timeout;
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::{counted_keys, parse_count, parse_integer, parse_signed_count};
-use crate::command::table::Id;
-use crate::command::table::spec::{CommandSpec, Flags};
-use crate::limits::REPLY_LIMIT_MIN;
-use crate::types::Kind;
+use crate::error::CommandError;
+use crate::number::{counted_keys, parse_count, parse_integer, parse_signed_count};
+use crate::table::Id;
+use crate::table::spec::{CommandSpec, Flags};
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
 const OUT_OF_RANGE: CommandError = CommandError::Refused("ERR index out of range");

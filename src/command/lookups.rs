@@ -5,11 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::keyspace::{Keyspace, NO_BYTES};
-use crate::command::string::{SetOptions, bit_field};
-use crate::command::table::Id;
-use crate::command::table::parse::keys;
-use crate::command::table::spec::{CommandSpec, Flags};
+use crate::keyspace::{Keyspace, NO_BYTES};
+use crate::string::{SetOptions, bit_field};
+use crate::table::Id;
+use crate::table::parse::keys;
+use crate::table::spec::{CommandSpec, Flags};
 
 /// The trailer for a single miss.
 const MISS: u8 = 0;
@@ -18,18 +18,20 @@ const HIT: u8 = 1;
 /// The end of any other trailer, after the two numbers.
 const COUNTS: u8 = 2;
 /// The size of the longest trailer.
-pub(crate) const TRAILER_MAX: usize = 17;
+pub const TRAILER_MAX: usize = 17;
 
 /// The numbers of keys that reads have found, and not found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lookups {
-    pub(crate) hits: u64,
-    pub(crate) misses: u64,
+pub struct Lookups {
+    /// The lookups that found a live value.
+    pub hits: u64,
+    /// The lookups that found none.
+    pub misses: u64,
 }
 
 /// Returns whether the keys that a command reads count as hits or misses.
 #[inline]
-pub(crate) fn is_counted(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub fn is_counted(row: &CommandSpec, args: &[&[u8]]) -> bool {
     row.flags.has(Flags::COUNTED) || args.len() > 3 && reads_by_option(row.id, args)
 }
 
@@ -67,18 +69,13 @@ const fn is_destination(command: Id, position: usize) -> bool {
 impl Lookups {
     /// Counts one lookup.
     #[inline]
-    pub(crate) const fn add_one(&mut self, is_hit: bool) {
+    pub const fn add_one(&mut self, is_hit: bool) {
         let count = if is_hit { &mut self.hits } else { &mut self.misses };
         *count = count.wrapping_add(1);
     }
 
     /// Counts the keys of a command that is about to run.
-    pub(crate) fn add_keys(
-        &mut self,
-        row: &CommandSpec,
-        args: &[&[u8]],
-        keyspace: &mut impl Keyspace,
-    ) {
+    pub fn add_keys(&mut self, row: &CommandSpec, args: &[&[u8]], keyspace: &mut impl Keyspace) {
         if is_counted(row, args) {
             for (position, name) in keys(row, args).enumerate() {
                 if !is_destination(row.id, position) {
@@ -90,7 +87,7 @@ impl Lookups {
 
     /// Appends the trailer to a reply, unless nothing was counted.
     #[inline]
-    pub(crate) fn put_trailer(self, reply: &mut Vec<u8>) {
+    pub fn put_trailer(self, reply: &mut Vec<u8>) {
         if self.hits.wrapping_add(self.misses) == 1 && reply.len() < reply.capacity() {
             reply.push(if self.hits == 0 { MISS } else { HIT });
         } else {
@@ -118,7 +115,7 @@ impl Lookups {
 
     /// Adds the counts of a reply's trailer, if it has one. Returns the length without it.
     #[inline]
-    pub(crate) fn add_trailer(&mut self, reply: &[u8]) -> usize {
+    pub fn add_trailer(&mut self, reply: &[u8]) -> usize {
         match reply {
             [rest @ .., last @ (MISS | HIT)] => {
                 self.add_one(*last == HIT);

@@ -3,11 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::types::{
+    BlocksMut, BlocksRef, Db, Kind, OwnBlocks, Splice, Version, WallMillis,
+};
+
 use crate::collections;
-use crate::command::error::CommandError;
-use crate::command::keyspace::{EntryStats, EntryView, Keyspace, Value};
-use crate::command::transaction::WatchedState;
-use crate::types::{BlocksMut, BlocksRef, Db, Kind, OwnBlocks, Splice, Version, WallMillis};
+use crate::error::CommandError;
+use crate::keyspace::{EntryStats, EntryView, Keyspace, Value};
+use crate::transaction::WatchedState;
 
 /// An owned value of any type, with its expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

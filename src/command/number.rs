@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::call::Args;
-use crate::command::error::CommandError;
+use crate::call::Args;
+use crate::error::CommandError;
 
 /// The maximum number of times that a command may name a key whose whole value it reads.
 const REPEATS_MAX: usize = 16;
@@ -13,7 +13,7 @@ const REPEATS_MAX: usize = 16;
 /// Parses a 64-bit integer: digits with an optional `-`, and no leading zero or space.
 ///
 /// Only the canonical form of a number is accepted, that is, the text that [`itoa`] writes for it.
-pub(crate) fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
+pub fn parse_integer(text: &[u8]) -> Result<i64, CommandError> {
     integer(text).ok_or(CommandError::NotAnInteger)
 }
 

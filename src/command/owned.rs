@@ -1,29 +1,30 @@
 //! A command that outlives the buffer of its request.
 
 use bytes::Bytes;
+use chickadee_base::types::Db;
 
-use crate::command::CommandSpec;
-use crate::types::Db;
+use crate::CommandSpec;
 
 /// A command that owns its arguments.
 #[derive(Debug)]
-pub(crate) struct OwnedCommand {
-    pub(crate) row: &'static CommandSpec,
+pub struct OwnedCommand {
+    /// The command's spec.
+    pub row: &'static CommandSpec,
     /// The database of its keys.
-    pub(crate) db: Db,
+    pub db: Db,
     /// Its name and arguments.
-    pub(crate) args: Vec<Bytes>,
+    pub args: Vec<Bytes>,
 }
 
 impl OwnedCommand {
     /// Copies a command. All its arguments share one buffer.
-    pub(crate) fn copy(row: &'static CommandSpec, db: Db, args: &[&[u8]]) -> Self {
+    pub fn copy(row: &'static CommandSpec, db: Db, args: &[&[u8]]) -> Self {
         let mut rest = Bytes::from(args.concat());
         Self { row, db, args: args.iter().map(|arg| rest.split_to(arg.len())).collect() }
     }
 
     /// Returns the arguments in the form that commands take.
-    pub(crate) fn borrowed_args(&self) -> Vec<&[u8]> {
+    pub fn borrowed_args(&self) -> Vec<&[u8]> {
         self.args.iter().map(|arg| &**arg).collect()
     }
 }

@@ -2,13 +2,14 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::error::CommandError;
-use crate::command::glob;
-use crate::command::table::Id;
-use crate::command::table::spec::CommandSpec;
+use chickadee_base::resp::errors;
+use chickadee_base::types::channel::ChannelKind;
+
+use crate::error::CommandError;
+use crate::glob;
 use crate::limits::CHANNEL_MAX;
-use crate::resp::errors;
-use crate::types::channel::ChannelKind;
+use crate::table::Id;
+use crate::table::spec::CommandSpec;
 
 /// A parsed pub/sub command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,17 +88,17 @@ impl ChannelCommand<'_, '_> {
 
 /// Refuses a channel name that is too long. The limit exists because each name is matched against
 /// all subscribed patterns.
-pub(crate) fn check_name(channel: &[u8]) -> Result<(), CommandError> {
+pub fn check_name(channel: &[u8]) -> Result<(), CommandError> {
     if channel.len() > CHANNEL_MAX { Err(CommandError::ChannelTooLong) } else { Ok(()) }
 }
 
 /// Returns whether a command publishes a message.
-pub(crate) const fn is_message(row: &CommandSpec) -> bool {
+pub const fn is_message(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Publish | Id::SPublish)
 }
 
 /// Returns whether a command adds subscriptions.
-pub(crate) const fn subscribes(row: &CommandSpec) -> bool {
+pub const fn subscribes(row: &CommandSpec) -> bool {
     matches!(row.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe)
 }
 

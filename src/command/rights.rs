@@ -7,11 +7,11 @@
 //! node that runs it, as [`Rights`] in the context of the script's operation, so their
 //! encoding is part of the protocol between nodes.
 
+use chickadee_base::types::Db;
 use serde::{Deserialize, Serialize};
 
-use crate::command::table::{self, parse};
-use crate::command::{CommandSpec, Flags, Id, Runs, glob, pubsub};
-use crate::types::Db;
+use crate::table::{self, parse};
+use crate::{CommandSpec, Flags, Id, Runs, glob, pubsub};
 
 /// A set of commands and subcommands, with one bit for each command id (`Id::wire`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,15 +49,18 @@ impl CommandSet {
 
 /// Keys that may be read, written, or both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyPattern {
-    pub(crate) read: bool,
-    pub(crate) write: bool,
-    pub(crate) pattern: String,
+pub struct KeyPattern {
+    /// Whether matching keys may be read.
+    pub read: bool,
+    /// Whether they may be written.
+    pub write: bool,
+    /// The glob pattern.
+    pub pattern: String,
 }
 
 impl KeyPattern {
     /// Formats the pattern as a rule of an ACL file.
-    pub(crate) fn rule(&self) -> String {
+    pub fn rule(&self) -> String {
         let access = match (self.read, self.write) {
             (true, false) => "%R~",
             (false, true) => "%W~",
@@ -86,7 +89,7 @@ struct FirstArgument {
 
 /// The reason that a user may not run a request, in the order of the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AclDenial {
+pub enum AclDenial {
     /// The user may not access a database.
     Database,
     /// The user may not run the command.
@@ -99,12 +102,13 @@ pub(crate) enum AclDenial {
 
 /// The part of a request that a user lacks the right for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Violation<'a> {
-    pub(crate) reason: AclDenial,
+pub struct Violation<'a> {
+    /// The kind of right that is missing.
+    pub reason: AclDenial,
     /// The number of keys or channels that precede the denied one in the request.
     position: usize,
     /// The key, the channel, the number of a database, or else the command's name.
-    pub(crate) object: &'a [u8],
+    pub object: &'a [u8],
 }
 
 impl<'a> Violation<'a> {
@@ -116,7 +120,7 @@ impl<'a> Violation<'a> {
 /// Checks a request in the database `db`. As in Redis, a denial reports the error of the selector
 /// that came closest to allowing the request: the one that failed latest in the order of the
 /// checks.
-pub(crate) fn check<'s, 'a>(
+pub fn check<'s, 'a>(
     selectors: impl IntoIterator<Item = &'s Selector>,
     row: &CommandSpec,
     args: &[&'a [u8]],
@@ -134,7 +138,7 @@ pub(crate) fn check<'s, 'a>(
 
 /// The permissions of a running script.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub(crate) struct Rights {
+pub struct Rights {
     selectors: Vec<Selector>,
     /// The database that the script has selected.
     db: Db,
@@ -142,25 +146,25 @@ pub(crate) struct Rights {
 
 impl Rights {
     /// Returns the bytes that travel with a script that starts in `db`.
-    pub(crate) fn encode(selectors: &[&Selector], db: Db) -> Vec<u8> {
+    pub fn encode(selectors: &[&Selector], db: Db) -> Vec<u8> {
         postcard::to_stdvec(&(selectors, db)).expect("plain values can be written to a vector")
     }
 
     /// Decodes the output of [`Self::encode`]. Trailing bytes are refused: they could hold a
     /// restriction that this release does not know.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (rights, rest) = postcard::take_from_bytes(bytes).ok()?;
         rest.is_empty().then_some(rights)
     }
 
     /// Checks a command of the script.
-    pub(crate) fn check(&self, row: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
+    pub fn check(&self, row: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
         check(&self.selectors, row, args, self.db).map_err(|violation| violation.reason)
     }
 
     /// Updates the selected database if the script's command was a successful `SELECT`, given that
     /// command and its reply.
-    pub(crate) fn follow_select(&mut self, args: &[&[u8]], reply: &[u8]) {
+    pub fn follow_select(&mut self, args: &[&[u8]], reply: &[u8]) {
         if let [name, number] = args
             && name.eq_ignore_ascii_case(b"select")
             && reply.ends_with(b"+OK\r\n")
@@ -179,25 +183,29 @@ fn named_db(number: &[u8]) -> Option<Db> {
 
 /// One set of permissions. The default allows no command, key or channel, and every database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Selector {
+pub struct Selector {
     commands: CommandSet,
     first_arguments: Vec<FirstArgument>,
-    pub(crate) all_keys: bool,
-    pub(crate) keys: Vec<KeyPattern>,
-    pub(crate) all_channels: bool,
-    pub(crate) channels: Vec<String>,
+    /// Whether every key is allowed.
+    pub all_keys: bool,
+    /// The patterns of the allowed keys.
+    pub keys: Vec<KeyPattern>,
+    /// Whether every channel is allowed.
+    pub all_channels: bool,
+    /// The patterns of the allowed channels.
+    pub channels: Vec<String>,
     /// The numbers of the allowed databases; `None` allows all.
-    pub(crate) databases: Option<Vec<u32>>,
+    pub databases: Option<Vec<u32>>,
 }
 
 impl Selector {
     /// Returns a selector that allows everything.
-    pub(crate) fn unrestricted() -> Self {
+    pub fn unrestricted() -> Self {
         Self { commands: CommandSet::all(), all_keys: true, all_channels: true, ..Self::default() }
     }
 
     /// Returns whether the selector allows everything, so that no check is needed.
-    pub(crate) fn is_unrestricted(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.all_keys
             && self.all_channels
             && self.databases.is_none()
@@ -205,26 +213,26 @@ impl Selector {
     }
 
     /// Allows or denies every command.
-    pub(crate) fn put_all_commands(&mut self, allowed: bool) {
+    pub fn put_all_commands(&mut self, allowed: bool) {
         self.commands = if allowed { CommandSet::all() } else { CommandSet::default() };
         self.first_arguments.clear();
     }
 
     /// Allows or denies a command with any arguments, or a subcommand.
-    pub(crate) fn put_command(&mut self, row: &CommandSpec, allowed: bool) {
+    pub fn put_command(&mut self, row: &CommandSpec, allowed: bool) {
         self.commands.put(row, allowed);
         self.first_arguments.retain(|first| first.command != row.id.wire());
     }
 
     /// Allows a command if its first argument is `argument`, ignoring ASCII case.
-    pub(crate) fn allow_first_argument(&mut self, row: &CommandSpec, argument: &str) {
+    pub fn allow_first_argument(&mut self, row: &CommandSpec, argument: &str) {
         let first = FirstArgument { command: row.id.wire(), argument: argument.to_owned() };
         self.first_arguments.push(first);
     }
 
     /// Returns whether a channel may be used. If `name` is a pattern, as in `PSUBSCRIBE`, it must
     /// be identical to one of the selector's channel patterns.
-    pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+    pub fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let fits = |own: &String| {
             if is_pattern { own.as_bytes() == name } else { glob::matches(own.as_bytes(), name) }
         };

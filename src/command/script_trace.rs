@@ -3,20 +3,20 @@
 //! The connection needs them for `MONITOR`, `INFO` and client-side caching, and asks for them in
 //! the context of the script's operation.
 
+use chickadee_base::types::Db;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{CommandSpec, Flags, table};
-use crate::types::Db;
+use crate::{CommandSpec, Flags, table};
 
 /// The maximum size of the commands in a trace, in bytes.
-pub(crate) const TRACED_BYTES_MAX: u32 = 64 * 1024;
+pub const TRACED_BYTES_MAX: u32 = 64 * 1024;
 
 /// The bytes that each argument counts towards the size limit, in addition to its length.
 const ARGUMENT_OVERHEAD: usize = 24;
 
 /// What one run of a script has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ScriptTrace {
+pub struct ScriptTrace {
     /// The id (`Id::wire`) of each command that was called, with the number of its calls.
     pub(crate) calls: Vec<(u16, u64)>,
     /// The script's first commands, as many as fit the size limit.
@@ -25,7 +25,7 @@ pub(crate) struct ScriptTrace {
     pub(crate) is_cut: bool,
     /// The number of bytes that are still available for further commands.
     #[serde(skip)]
-    pub(crate) room: usize,
+    pub room: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,22 +37,22 @@ pub(crate) struct TracedCommand {
 
 impl ScriptTrace {
     /// Returns an empty trace that keeps up to `limit` bytes of commands.
-    pub(crate) fn with_limit(limit: u32) -> Self {
+    pub fn with_limit(limit: u32) -> Self {
         Self { room: limit.min(TRACED_BYTES_MAX) as usize, ..Self::default() }
     }
 
     /// Returns the trace of a script that has run, but whose commands are unknown.
-    pub(crate) fn lost() -> Self {
+    pub fn lost() -> Self {
         Self { is_cut: true, ..Self::default() }
     }
 
     /// Returns whether this is the trace of [`Self::lost`].
-    pub(crate) const fn is_lost(&self) -> bool {
+    pub const fn is_lost(&self) -> bool {
         self.is_cut && self.calls.is_empty()
     }
 
     /// Adds a command of the script.
-    pub(crate) fn record(&mut self, row: &CommandSpec, db: Db, args: &[&[u8]]) {
+    pub fn record(&mut self, row: &CommandSpec, db: Db, args: &[&[u8]]) {
         let number = row.id.wire();
         self.count_calls(number, 1);
         let bytes: usize = args.iter().map(|arg| arg.len() + ARGUMENT_OVERHEAD).sum();
@@ -72,7 +72,7 @@ impl ScriptTrace {
     }
 
     /// Adds the trace of a later part of the same `MULTI`. If either is lost, so is the result.
-    pub(crate) fn append(&mut self, next: Self) {
+    pub fn append(&mut self, next: Self) {
         if self.is_lost() || next.is_lost() {
             *self = Self::lost();
             return;
@@ -90,17 +90,17 @@ impl ScriptTrace {
     }
 
     /// Returns each command that the script has called, with its number of calls.
-    pub(crate) fn calls(&self) -> impl Iterator<Item = (&'static CommandSpec, u64)> {
+    pub fn calls(&self) -> impl Iterator<Item = (&'static CommandSpec, u64)> {
         self.calls.iter().filter_map(|(number, calls)| Some((table::by_number(*number)?, *calls)))
     }
 
     /// Returns whether [`Self::visit`] sees all commands.
-    pub(crate) const fn is_whole(&self) -> bool {
+    pub const fn is_whole(&self) -> bool {
         !self.is_cut
     }
 
     /// Returns whether a read is among the commands that were left out.
-    pub(crate) fn omits_reads(&self) -> bool {
+    pub fn omits_reads(&self) -> bool {
         let recorded =
             |number| self.commands.iter().filter(|it| it.number == number).count() as u64;
         self.is_cut
@@ -110,7 +110,7 @@ impl ScriptTrace {
     }
 
     /// Calls `visit` with each recorded command, its database and its arguments.
-    pub(crate) fn visit(&self, mut visit: impl FnMut(&CommandSpec, Db, &[&[u8]])) {
+    pub fn visit(&self, mut visit: impl FnMut(&CommandSpec, Db, &[&[u8]])) {
         for TracedCommand { number, db, args } in &self.commands {
             if let Some((row, db)) = table::by_number(*number).zip(Db::new(*db)) {
                 visit(row, db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>());

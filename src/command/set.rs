@@ -2,17 +2,17 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use chickadee_base::types::{BlocksMut, Kind, OwnBlocks};
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::SetMut;
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::items::{self, RandomSelection};
-use crate::command::number::{counted_keys, parse_count, parse_cursor, refuse_repeats};
-use crate::command::sampling::Sampler;
-use crate::command::table::Id;
-use crate::types::{BlocksMut, Kind, OwnBlocks};
+use crate::error::CommandError;
+use crate::items::{self, RandomSelection};
+use crate::number::{counted_keys, parse_count, parse_cursor, refuse_repeats};
+use crate::sampling::Sampler;
+use crate::table::Id;
 
 pub(super) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
@@ -256,7 +256,7 @@ pub(super) fn limit_of(options: Args<'_>) -> Result<usize, CommandError> {
     match options {
         [] => Ok(0),
         [name, limit] if name.eq_ignore_ascii_case(b"LIMIT") => {
-            let limit = crate::command::number::parse_integer(limit)
+            let limit = crate::number::parse_integer(limit)
                 .ok()
                 .and_then(|limit| usize::try_from(limit).ok());
             limit.ok_or(CommandError::Refused("ERR LIMIT can't be negative"))

@@ -1,8 +1,8 @@
 //! Tests of commands against a slot in memory, with a clock that the test sets.
 
-use crate::limits::REPLY_LIMIT_MIN;
-use crate::resp::Proto;
-use crate::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::resp::Proto;
+use chickadee_base::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
 use super::*;
 
@@ -372,7 +372,8 @@ fn a_command_whose_reply_is_too_long_changes_nothing() {
         let is_unchanged = memory.entries.get(&key) == Some(&owned);
         (String::from_utf8(out).unwrap(), is_unchanged)
     };
-    let refused = (format!("+before\r\n-{}\r\n", crate::resp::errors::REPLY_TOO_LONG), true);
+    let refused =
+        (format!("+before\r\n-{}\r\n", chickadee_base::resp::errors::REPLY_TOO_LONG), true);
     for text in
         ["get k", "getrange k 0 -1", "getex k ex 10", "getset k w", "set k w get", "getdel k"]
     {

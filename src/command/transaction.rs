@@ -9,29 +9,26 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::execute;
-use crate::command::pubsub::is_message;
-use crate::command::table::parse;
-use crate::command::table::spec::{CommandSpec, Runs};
-use crate::command::table::{self, Id};
-use crate::resp::{Reply, errors};
-use crate::types::Db;
-
-pub use crate::types::watch::WatchedState;
+use chickadee_base::resp::errors;
+use chickadee_base::types::Db;
+pub use chickadee_base::types::watch::WatchedState;
 
 /// The name that earlier releases used for [`WatchedState`].
 #[doc(hidden)]
 pub use self::WatchedState as Seen;
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::execute;
+use crate::pubsub::is_message;
+use crate::table::spec::{CommandSpec, Runs};
+use crate::table::{self, Id, parse};
 
 /// The size of a header in bytes: command number, database and argument count.
 const HEADER_LEN: usize = 7;
 
 /// One command of an operation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Step<'s, 'a> {
+pub struct Step<'s, 'a> {
     /// The command's spec.
     pub row: &'s CommandSpec,
     /// The database of its keys.
@@ -43,7 +40,7 @@ pub(crate) struct Step<'s, 'a> {
 impl<'a> Step<'_, 'a> {
     /// Returns the key and its expected state, if this step is a `WATCH` comparison. A `WATCH`
     /// without an expected state replies with the current one instead.
-    pub(crate) fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
+    pub fn compared(&self) -> Option<(&'a [u8], &'a [u8])> {
         match self.args {
             [_, name, seen] if self.row.id == Id::Watch => Some((name, seen)),
             _ => None,
@@ -52,18 +49,18 @@ impl<'a> Step<'_, 'a> {
 }
 
 /// Returns the arguments of an operation that has no commands yet.
-pub(crate) fn begin() -> Vec<Bytes> {
+pub fn begin() -> Vec<Bytes> {
     vec![Bytes::from_static(b"exec")]
 }
 
 /// Appends a step that compares a key with `seen`.
-pub(crate) fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: WatchedState) {
+pub fn put_watch(out: &mut Vec<Bytes>, db: Db, key: Bytes, seen: WatchedState) {
     let step = [Bytes::from_static(b"watch"), key, Bytes::copy_from_slice(&seen.to_bytes())];
     put(out, Id::Watch.row(), db, step.into_iter());
 }
 
 /// Appends a command to the arguments of an operation.
-pub(crate) fn put(
+pub fn put(
     out: &mut Vec<Bytes>,
     row: &CommandSpec,
     db: Db,
@@ -77,7 +74,7 @@ pub(crate) fn put(
 
 /// Returns the commands of an operation: the operation itself, or the commands of its transaction.
 /// Stops at the first malformed one.
-pub(crate) fn steps<'s, 'a>(
+pub fn steps<'s, 'a>(
     row: &'s CommandSpec,
     db: Db,
     args: &'s [&'a [u8]],
@@ -152,14 +149,14 @@ pub(super) fn exec(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// Returns whether any command of an operation may change data.
-pub(crate) fn writes(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub fn writes(row: &CommandSpec, args: &[&[u8]]) -> bool {
     steps(row, Db::default(), args).any(|step| step.row.is_write())
 }
 
 /// Returns whether an operation runs as a script does: it is one, or it is a transaction that
 /// contains a script or a message.
 #[inline]
-pub(crate) fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub fn has_script(row: &CommandSpec, args: &[&[u8]]) -> bool {
     let is_script = |row: &CommandSpec| row.runs == Runs::Script;
     is_script(row)
         || row.id == Id::Exec

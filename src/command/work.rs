@@ -1,8 +1,8 @@
 //! Estimates the work of one command before it runs, from its row and its arguments.
 
-use crate::command::number::parse_integer;
-use crate::command::table::spec::{CommandSpec, Flags, Group};
-use crate::command::table::{Id, Property};
+use crate::number::parse_integer;
+use crate::table::spec::{CommandSpec, Flags, Group};
+use crate::table::{Id, Property};
 
 /// How much faster bytes are copied than items are visited.
 const COPY_SPEEDUP: usize = 64;
@@ -10,7 +10,7 @@ const COPY_SPEEDUP: usize = 64;
 /// Returns whether the work of a command can grow with the stored values, and not only with its
 /// arguments.
 #[inline]
-pub(crate) const fn may_be_slow(row: &CommandSpec) -> bool {
+pub const fn may_be_slow(row: &CommandSpec) -> bool {
     if row.flags.has(Flags::FAST) {
         row.id.has(Property::MayBeSlow)
     } else {
@@ -19,7 +19,7 @@ pub(crate) const fn may_be_slow(row: &CommandSpec) -> bool {
 }
 
 /// Returns the work of a command whose values have `bytes` bytes, in bytes of visited items.
-pub(crate) fn work_of(row: &CommandSpec, args: &[&[u8]], bytes: usize) -> usize {
+pub fn work_of(row: &CommandSpec, args: &[&[u8]], bytes: usize) -> usize {
     let is_on_strings = matches!(row.group, Group::String | Group::Bitmap);
     if !may_be_slow(row) || row.id.has(Property::PointAccess) {
         0
@@ -35,7 +35,7 @@ pub(crate) fn work_of(row: &CommandSpec, args: &[&[u8]], bytes: usize) -> usize 
 }
 
 /// Returns the bytes that a command may add to a value, beyond those of its arguments.
-pub(crate) fn padding_of(row: &CommandSpec, args: &[&[u8]]) -> usize {
+pub fn padding_of(row: &CommandSpec, args: &[&[u8]]) -> usize {
     match row.id {
         Id::SetRange => number_of(args),
         Id::SetBit => number_of(args) / 8,

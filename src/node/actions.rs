@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::tls::Secret;
+use chickadee_base::types::{ClusterId, MemberState, NodeId};
+use chickadee_peer::membership::service::{
+    FactsChange, FormError, KeyChange, KeysError, MemberInfo,
+};
+use chickadee_peer::membership::swim::GossipKey;
 use tokio::sync::oneshot;
 
+use super::admin_source::{NodeSource, count, shown_facts};
 use crate::admin::status::{
     ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left, ReloadReport,
 };
 use crate::admin::{ActionFuture, Actions};
-use crate::membership::service::{FactsChange, FormError, KeyChange, KeysError, MemberInfo};
-use crate::membership::swim::GossipKey;
-use crate::tls::Secret;
-use crate::types::{ClusterId, MemberState, NodeId};
-
-use super::admin_source::{NodeSource, count, shown_facts};
 
 /// The most bytes that are shown of the key of the largest value.
 const KEY_SHOWN: usize = 100;

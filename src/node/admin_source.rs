@@ -5,8 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::config::seed_address;
+use chickadee_base::hlc;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::tasks::{BoxFuture, Executor};
+use chickadee_base::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
+use chickadee_cluster::{Agreement, MemberProblem};
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::quic::PeerStats;
+use chickadee_peer::usage::Audience;
 use tokio::sync::watch;
 
+use super::NodeState;
 use crate::admin::status::{
     ClusterLevel, Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus,
     Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
@@ -14,17 +24,6 @@ use crate::admin::status::{
 };
 use crate::admin::usage::{HotKeys, PrefixMetrics, Usage};
 use crate::admin::{AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions};
-use crate::cluster::{Agreement, MemberProblem};
-use crate::config::seed_address;
-use crate::hlc;
-use crate::membership::service::MemberInfo;
-use crate::peer::quic::PeerStats;
-use crate::ring::slot_of;
-use crate::runtime::tasks::{BoxFuture, Executor};
-use crate::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
-use crate::usage::Audience;
-
-use super::NodeState;
 
 /// The admin API's handle to a running node.
 pub(super) struct NodeSource(pub(super) Arc<NodeState>);
@@ -454,6 +453,6 @@ pub(super) fn shown_facts(facts: &ClusterFacts, level: u16) -> Facts {
     }
 }
 
-fn version_text(version: crate::types::Version) -> String {
+fn version_text(version: chickadee_base::types::Version) -> String {
     format!("{:04x}-{:012x}-{:08x}", version.term, version.clock, version.origin)
 }

@@ -7,27 +7,26 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::{
+use chickadee_base::resp::Proto;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::platform::{processor_time, resident_memory};
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::{ByteSize, Db, Instant, SPAN_SECONDS, Slot};
+use chickadee_cluster::{
     Bundles, ClusterHandle, CommandCall, Port, RemoteClients, ReplySink, SaveMode, StartResult,
     Transaction, WatchedKey,
 };
-use crate::peer::Directory;
-use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
-use crate::pubsub::Channels;
-use crate::resp::Proto;
-use crate::ring::slot_of;
-use crate::runtime::platform::{processor_time, resident_memory};
-use crate::runtime::tasks::BoxFuture;
+use chickadee_peer::Directory;
+use chickadee_peer::pubsub::Channels;
+use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
+use chickadee_store::{Access, KeyPlace, Store};
+
+use super::NodeState;
+use super::slot_map::SlotMap;
 use crate::server::backend::SnapshotFacts;
 use crate::server::{
     Backend, ClientGroup, DatabaseFacts, Masters, PendingWrite, SentinelView, ServerFacts, Topology,
 };
-use crate::store::{Access, KeyPlace, Store};
-use crate::types::{ByteSize, Db, Instant, SPAN_SECONDS, Slot};
-
-use super::NodeState;
-use super::slot_map::SlotMap;
 
 /// The server's backend on one shard thread.
 pub(super) struct FrontEnd {

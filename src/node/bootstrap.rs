@@ -6,25 +6,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::cluster::{ClusterOptions, ClusterParts, ClusterState};
-use crate::config::{Config, MinorityPolicy, seed_address};
-use crate::hlc::Hlc;
-use crate::limits::STORE_SHARDS_MAX;
-use crate::membership::service::{MemberCodec, MemberTable, MembersOptions, VersionedKeys};
-use crate::metrics::Metrics;
-use crate::peer::quic::TransportOptions;
-use crate::peer::vitals::Vitals;
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::{Caller, Directory};
-use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file};
-use crate::runtime::clock::{SharedClock, SteadyClock};
-use crate::runtime::tasks::{Executor, TaskGroup};
-use crate::server::{Admission, Users};
-use crate::store::{Store, StoreOptions};
-use crate::tls::{Credentials, Secret};
-use crate::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
+use chickadee_base::config::{Config, MinorityPolicy, seed_address};
+use chickadee_base::hlc::Hlc;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::runtime::clock::{SharedClock, SteadyClock};
+use chickadee_base::runtime::tasks::{Executor, TaskGroup};
+use chickadee_base::tls::{Credentials, Secret};
+use chickadee_base::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
+use chickadee_cluster::{ClusterOptions, ClusterParts, ClusterState};
+use chickadee_peer::membership::service::{
+    MemberCodec, MemberTable, MembersOptions, VersionedKeys,
+};
+use chickadee_peer::quic::TransportOptions;
+use chickadee_peer::vitals::Vitals;
+use chickadee_peer::wire::member::{MemberAnswer, MemberRequest};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::{Caller, Directory};
+use chickadee_store::limits::STORE_SHARDS_MAX;
+use chickadee_store::{Store, StoreOptions};
 
 use super::certificates::{client_tls, peer_credentials};
 use super::key_file::KeyFile;
@@ -32,6 +31,8 @@ use super::node_file_writer::NodeFileWriter;
 use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
 use super::{Addresses, Error, Seams, library_file, provisional_file};
+use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file};
+use crate::server::{Admission, Users};
 
 /// The inputs from which a node's parts are built.
 pub(super) struct Bootstrap {
@@ -296,7 +297,7 @@ impl Bootstrap {
             policy,
             digest_seed: seed,
             hash_seed: seed.rotate_left(32),
-            slot_of: crate::ring::slot_of,
+            slot_of: chickadee_base::ring::slot_of,
         })
         .protecting(self.config.protected_prefixes.iter().map(|prefix| prefix.as_bytes().to_vec()));
         // Start above every timestamp of earlier runs, even if the wall clock was set back since.

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admin::status::Stamp;
-use crate::config::Config;
-use crate::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_PERIOD};
-use crate::runtime::clock::SharedClock;
-use crate::runtime::tasks::Executor;
-use crate::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
-use crate::types::WallMillis;
+use chickadee_base::config::Config;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
+use chickadee_base::types::WallMillis;
 
 use super::{Error, NodeState};
+use crate::admin::status::Stamp;
+use crate::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_PERIOD};
 
 /// How often the certificates are checked for expiry.
 const CHECK_INTERVAL: Duration = Duration::from_hours(1);
@@ -59,9 +60,9 @@ fn warn_of_expiry(used_for: &'static str, end: WallMillis, now: WallMillis) -> b
     }
     let ends = Stamp(end);
     if left.is_zero() {
-        tracing::warn!(%ends, used_for, "certificate has expired: it will be refused");
+        log::warn!(%ends, used_for, "certificate has expired: it will be refused");
     } else {
-        tracing::warn!(
+        log::warn!(
             %ends,
             used_for,
             "certificate expires soon: replace its files"

@@ -4,14 +4,14 @@
 //! marker (8) │ the cluster's name and the contents, in postcard │ XXH3 of all that (8)
 //! ```
 
+use chickadee_base::log;
+use chickadee_base::types::ClusterName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::persist::{Storage, StorageError, aside};
-use crate::types::ClusterName;
-
 use super::NodeState;
+use crate::persist::{Storage, StorageError, aside};
 
 /// A kind of file.
 pub(super) struct CheckedFile {
@@ -34,7 +34,7 @@ impl CheckedFile {
             return Ok(contents);
         }
         let file = aside::set_aside(storage, self.name)?;
-        tracing::warn!(file, "file is damaged or of another cluster, and set aside");
+        log::warn!(file, "file is damaged or of another cluster, and set aside");
         Ok(T::default())
     }
 
@@ -81,7 +81,7 @@ impl NodeState {
         self.node_file.hold_ended().await;
         let cluster = self.config.cluster.name.clone();
         if let Err(error) = self.disk.files.run(move |it| read(it, &cluster).map(drop)).await {
-            tracing::warn!(%error, "file could not be checked");
+            log::warn!(%error, "file could not be checked");
         }
     }
 }

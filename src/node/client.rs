@@ -6,18 +6,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::resp::{Proto, Reply, errors};
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{Executor, TaskGroup};
+use chickadee_base::types::Db;
+use chickadee_cluster::{self as cluster, CommandCall, Port, Queued, Transaction, WatchedKey};
+use chickadee_command::{self as command, CommandSpec, Runs};
+use chickadee_peer::pubsub::KeyEvents;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::cluster::{self, CommandCall, Port, Queued, Transaction, WatchedKey};
-use crate::command::{self, CommandSpec, Runs};
-use crate::pubsub::KeyEvents;
-use crate::resp::{Proto, Reply, errors};
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::{Executor, TaskGroup};
-use crate::types::Db;
 
 use super::loader::flights::Flights;
 use super::loader::lease_key::lease_key;
@@ -37,6 +36,7 @@ const BATCH_KEYS: usize = 512;
 /// ```
 /// use std::time::Duration;
 ///
+/// # use chickadee_node as chickadee;
 /// use chickadee::{Cache, Error};
 ///
 /// async fn record_visit(cache: &Cache) -> Result<i64, Error> {
@@ -230,6 +230,7 @@ impl Cache {
     /// # Examples
     ///
     /// ```
+    /// # mod chickadee { pub use {chickadee_peer::pubsub::KeyEvent, chickadee_node::*}; }
     /// use chickadee::{Cache, KeyEvent};
     ///
     /// async fn print_events(cache: &Cache) {
@@ -243,7 +244,7 @@ impl Cache {
     /// }
     /// ```
     ///
-    /// [`KeyEvent::Missed`]: crate::KeyEvent::Missed
+    /// [`KeyEvent::Missed`]: chickadee_peer::pubsub::KeyEvent::Missed
     pub fn events(&self) -> KeyEvents {
         self.shards[0].cache.shared().channels().events()
     }
@@ -253,6 +254,7 @@ impl Cache {
     /// # Examples
     ///
     /// ```
+    /// # mod chickadee { pub use {chickadee_base::resp::Reply, chickadee_node::*}; }
     /// use chickadee::{Cache, Error, Reply};
     ///
     /// async fn enqueue(cache: &Cache, job: &[u8]) -> Result<Reply, Error> {

@@ -4,13 +4,13 @@
 //! files, or even reject a client. So the process's soft limit of open files is raised to its hard
 //! limit, some descriptors are reserved for other uses, and the rest determines the client limit.
 
+use chickadee_base::config::{ClientConfig, Config, keys};
+use chickadee_base::log;
+use chickadee_base::runtime::platform::{HAS_LANE_SOCKETS, open_files_max};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::{ClientConfig, Config, keys};
-use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR, LANE_SOCKETS_MAX};
-use crate::runtime::platform::{HAS_LANE_SOCKETS, open_files_max};
-
 use super::shards::shards_of;
+use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR, LANE_SOCKETS_MAX};
 
 /// Descriptors reserved for files, ports, the control and admin threads, and descriptors inherited
 /// from the parent process.
@@ -42,7 +42,7 @@ impl Descriptors {
         if raised != limit
             && let Err(error) = setrlimit(Resource::Nofile, raised)
         {
-            tracing::debug!(%error, "the limit of open files could not be raised");
+            log::debug!(%error, "the limit of open files could not be raised");
         }
         Self::share(getrlimit(Resource::Nofile).current, shards)
     }
@@ -74,7 +74,7 @@ impl Descriptors {
         let wanted = config.max_clients;
         let possible = self.clients;
         if wanted > possible {
-            tracing::warn!(
+            log::warn!(
                 setting = keys::MAX_CLIENTS,
                 wanted,
                 possible,
@@ -86,7 +86,7 @@ impl Descriptors {
 }
 
 /// Returns the limit of open files that a node with these settings needs.
-pub(crate) fn files_for(config: &Config) -> u64 {
+pub fn files_for(config: &Config) -> u64 {
     needed(config.client.max_clients as u64, shards_of(&config.node))
 }
 

@@ -15,17 +15,17 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use chickadee_base::log;
+use chickadee_base::metrics::{Metrics, level};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_cluster::SnapshotLag;
 use metrics::{Counter, Gauge};
 use tokio::sync::Semaphore;
 
-use crate::cluster::SnapshotLag;
+use super::disk_health::DiskHealth;
 use crate::limits::UNUSED_SNAPSHOTS_MAX;
-use crate::metrics::{Metrics, level};
 use crate::persist::snapshot_file::{KEEP_NAME, NAME, SUPERSEDED_NAME};
 use crate::persist::{Files, SnapshotReader, Storage, StorageError, aside};
-use crate::runtime::tasks::lock;
-
-use super::disk_health::DiskHealth;
 
 /// The file that tells which writes the snapshot may lack.
 const LAG_NAME: &str = "served-since-snapshot";
@@ -120,7 +120,7 @@ impl Disk {
         };
         match self.files.run(mark).await {
             Ok(()) => *lock(&self.lag) = lag,
-            Err(error) => tracing::warn!(%error, "the snapshot's marker could not be updated"),
+            Err(error) => log::warn!(%error, "the snapshot's marker could not be updated"),
         }
     }
 
@@ -151,7 +151,7 @@ impl Disk {
         match self.files.run(|storage| aside::set_aside(storage, NAME)).await {
             Ok(file) => {
                 self.show_unused(self.unused() + 1);
-                tracing::warn!(file, reason, "snapshot was not loaded whole and is set aside");
+                log::warn!(file, reason, "snapshot was not loaded whole and is set aside");
             }
             Err(error) => self.note_stuck(reason, &error),
         }
@@ -167,7 +167,7 @@ impl Disk {
         match self.files.run(rename).await {
             Ok((file, replaces)) => {
                 self.superseded.increment(1);
-                tracing::warn!(file, reason, replaces, "snapshot is superseded and set aside");
+                log::warn!(file, reason, replaces, "snapshot is superseded and set aside");
             }
             Err(error) => self.note_stuck(reason, &error),
         }
@@ -177,7 +177,7 @@ impl Disk {
         let set_aside = self.unused();
         self.is_stuck.store(true, Ordering::Relaxed);
         self.show_unused(set_aside);
-        tracing::error!(
+        log::error!(
             %error,
             reason,
             "snapshot cannot be set aside: no new one is written until an operator moves the file"
@@ -187,7 +187,7 @@ impl Disk {
     /// Removes the snapshot file after it was loaded completely.
     pub(super) async fn discard(&self) {
         if let Err(error) = self.files.run(SnapshotReader::discard).await {
-            tracing::warn!(%error, "the old snapshot file could not be removed");
+            log::warn!(%error, "the old snapshot file could not be removed");
         }
     }
 }

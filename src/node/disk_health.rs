@@ -8,16 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::limits::DISK_RESERVE;
-use crate::metrics::level;
-use crate::persist::{Storage, StorageError};
-use crate::runtime::beat;
-use crate::runtime::tasks::Executor;
-use crate::server::backend::SnapshotFacts;
-use crate::store::Totals;
-use crate::types::WallMillis;
+use chickadee_base::log;
+use chickadee_base::metrics::level;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::types::WallMillis;
+use chickadee_store::Totals;
 
 use super::NodeState;
+use crate::limits::DISK_RESERVE;
+use crate::persist::{Storage, StorageError};
+use crate::server::backend::SnapshotFacts;
 
 /// How often the free space is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +48,7 @@ fn measure(storage: &dyn Storage) -> u64 {
     match storage.available() {
         Ok(bytes) => bytes.unwrap_or(UNBOUNDED),
         Err(error) => {
-            tracing::warn!(%error, "free disk space could not be measured");
+            log::warn!(%error, "free disk space could not be measured");
             0
         }
     }
@@ -110,7 +111,7 @@ impl NodeState {
         let measured = |storage: &dyn Storage| Ok::<_, StorageError>(measure(storage));
         match self.disk.files.run(measured).await {
             Ok(bytes) => self.disk.health.available.store(bytes, Ordering::Relaxed),
-            Err(error) => tracing::debug!(%error, "free disk space was not measured"),
+            Err(error) => log::debug!(%error, "free disk space was not measured"),
         }
     }
 

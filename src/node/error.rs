@@ -1,12 +1,12 @@
 //! The errors of an embedded node, and of the command line that runs one.
 
+use chickadee_base::tls::{PemError, SecretError};
+use chickadee_peer::quic::TransportError;
 use thiserror::Error;
 
 use crate::admin::AdminError;
-use crate::peer::quic::TransportError;
 use crate::persist::{NodeFileError, StorageError};
 use crate::server::UsersError;
-use crate::tls::{PemError, SecretError};
 
 /// The reason why a node did not start, or why a call on it failed.
 ///
@@ -107,6 +107,7 @@ impl Error {
     /// ```
     /// use std::time::Duration;
     ///
+    /// # use chickadee_node as chickadee;
     /// use chickadee::{Cache, Error, Outcome};
     ///
     /// /// Retries once, unless that could count the visit twice.
@@ -148,8 +149,9 @@ impl Error {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::resp::errors;
+
     use super::*;
-    use crate::resp::errors;
 
     #[test]
     fn error_replies_are_classified_by_their_outcome() {

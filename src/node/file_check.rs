@@ -5,19 +5,19 @@
 
 use std::sync::Arc;
 
-use crate::config::Config;
-use crate::peer::wire::hello::Protocols;
-use crate::persist::{NodeFile, read_in};
-use crate::runtime::clock::{SharedClock, SystemClock};
-use crate::server::Users;
+use chickadee_base::config::Config;
+use chickadee_base::runtime::clock::{SharedClock, SystemClock};
+use chickadee_peer::wire::hello::Protocols;
 
 use super::bootstrap::secret;
 use super::certificates::{client_tls, peer_credentials};
 use super::{Error, key_file, library_file};
+use crate::persist::{NodeFile, read_in};
+use crate::server::Users;
 
 /// Files that a node reads and checks together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileGroup {
+pub enum FileGroup {
     /// The cluster secret.
     Secret,
     /// The password file and the ACL file.
@@ -35,7 +35,7 @@ pub(crate) enum FileGroup {
 
 impl FileGroup {
     /// All groups.
-    pub(crate) const ALL: [Self; 6] = [
+    pub const ALL: [Self; 6] = [
         Self::Secret,
         Self::Users,
         Self::ClientTls,
@@ -45,7 +45,7 @@ impl FileGroup {
     ];
 
     /// Returns the error with which these files would end the start of a node.
-    pub(crate) fn check(self, config: &Config) -> Result<(), Error> {
+    pub fn check(self, config: &Config) -> Result<(), Error> {
         let clock: SharedClock = Arc::new(SystemClock::new());
         match self {
             Self::Secret => secret(config).map(drop),
@@ -64,6 +64,6 @@ impl FileGroup {
 }
 
 /// Returns whether a client can run commands without a login; `None` if the users cannot be read.
-pub(crate) fn allows_anonymous(config: &Config) -> Option<bool> {
+pub fn allows_anonymous(config: &Config) -> Option<bool> {
     Users::read(&config.client).ok().map(|users| users.allows_anonymous())
 }

@@ -1,25 +1,25 @@
 //! Tests that *pin* the files of the data folder and the keys derived from the secret: they compare
-//! them with recorded bytes (see `crate::golden`). The pieces within a snapshot file are pinned by
-//! `cluster::golden`.
+//! them with recorded bytes (see `chickadee_base::golden`). The pieces within a snapshot file are
+//! pinned by `cluster::golden`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Config;
-use crate::golden::Golden;
-use crate::metrics::Metrics;
-use crate::peer::wire::keys::{KeyBytes, KeyRingRecord};
+use chickadee_base::config::Config;
+use chickadee_base::golden::Golden;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::tls::{FileSeal, Secret};
+use chickadee_base::types::{ClusterFacts, ClusterId, ClusterName, Generation, NodeId, WallMillis};
+use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
+
+use super::key_file::KeyFile;
+use super::start;
 use crate::persist::{
     Files, MemoryStorage, NodeFile, Owner, Seed, SnapshotHead, SnapshotReader, SnapshotWriter,
     Storage,
 };
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::Executor;
-use crate::tls::{FileSeal, Secret};
-use crate::types::{ClusterFacts, ClusterId, ClusterName, Generation, NodeId, WallMillis};
-
-use super::key_file::KeyFile;
-use super::start;
 
 const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 

@@ -7,17 +7,18 @@
 
 use std::sync::Arc;
 
+use chickadee_base::log;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::tls::{FileSeal, Secret};
+use chickadee_base::types::ClusterName;
+use chickadee_peer::membership::service::VersionedKeys;
+use chickadee_peer::membership::swim::{GossipKey, KeyRing};
+use chickadee_peer::wire::keys::KeyRingRecord;
 use ring::aead::NONCE_LEN;
 use zeroize::Zeroizing;
 
-use crate::membership::service::VersionedKeys;
-use crate::membership::swim::{GossipKey, KeyRing};
-use crate::peer::wire::keys::KeyRingRecord;
 use crate::persist::{Files, Storage, StorageError, aside};
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::BoxFuture;
-use crate::tls::{FileSeal, Secret};
-use crate::types::ClusterName;
 
 /// The file's name in the node's storage.
 pub(super) const NAME: &str = "keys";
@@ -49,7 +50,7 @@ impl KeyFile {
             if let Some(keys) = decode(&self.seal, &self.cluster, &contents) {
                 return Ok(keys);
             }
-            tracing::warn!(
+            log::warn!(
                 file = storage.describe(NAME),
                 "key ring file is damaged or was written under another secret: using the key \
                  derived from the current secret"
@@ -76,14 +77,14 @@ impl KeyFile {
             let present = storage.read(NAME)?;
             if present.is_some_and(|contents| decode(&seal, &cluster, &contents).is_none()) {
                 let file = aside::set_aside(storage, NAME)?;
-                tracing::warn!(file, "key ring that could not be read is set aside");
+                log::warn!(file, "key ring that could not be read is set aside");
             }
             storage.write(NAME, &sealed)
         };
         Box::pin(async move {
             let written: Result<(), StorageError> = files.run(replace).await;
             if let Err(error) = written {
-                tracing::error!(%error, "key ring could not be written");
+                log::error!(%error, "key ring could not be written");
             }
         })
     }
@@ -96,11 +97,12 @@ fn decode(seal: &FileSeal, cluster: &ClusterName, contents: &[u8]) -> Option<Ver
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::metrics::Metrics;
+    use chickadee_base::runtime::tasks::Executor;
+    use chickadee_peer::wire::keys::KeyBytes;
+
     use super::*;
-    use crate::metrics::Metrics;
-    use crate::peer::wire::keys::KeyBytes;
     use crate::persist::MemoryStorage;
-    use crate::runtime::tasks::Executor;
 
     #[tokio::test]
     async fn a_ring_comes_back_under_its_secret_and_else_the_secrets_own() {

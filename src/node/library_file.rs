@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::wire::registry::RegistryEntry;
-use crate::persist::{Storage, StorageError};
-use crate::runtime::clock::within;
-use crate::types::ClusterName;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::ClusterName;
+use chickadee_peer::wire::registry::RegistryEntry;
 
 use super::NodeState;
 use super::checked_file::CheckedFile;
+use crate::persist::{Storage, StorageError};
 
 /// The file's name in the node's storage.
 pub(super) const NAME: &str = "functions";
@@ -50,7 +51,7 @@ impl NodeState {
                 match written {
                     Ok(()) => saved = revision,
                     Err(error) => {
-                        tracing::error!(%error, "function libraries could not be written");
+                        log::error!(%error, "function libraries could not be written");
                         let next = revisions.wait_for(|it| it.libraries > revision);
                         within(RETRY_PAUSE, async { next.await.is_ok() }).await;
                     }
@@ -63,12 +64,12 @@ impl NodeState {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::NodeId;
+    use chickadee_peer::wire::registry::{EntryVersion, Subject};
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
-    use crate::peer::wire::registry::{EntryVersion, Subject};
     use crate::persist::MemoryStorage;
-    use crate::types::NodeId;
 
     fn entries() -> Vec<RegistryEntry> {
         let version = EntryVersion { clock: 7, origin: NodeId(9) };

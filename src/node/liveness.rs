@@ -4,9 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::within;
 use tokio::sync::oneshot;
-
-use crate::runtime::clock::within;
 
 use super::client::ShardHandle;
 use super::{Node, NodeState};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::{FigureId, Figures, Instant, SPAN_SECONDS};
+use chickadee_base::types::{FigureId, Figures, Instant, SPAN_SECONDS};
 
 /// The least change of CPU use that is reported, in thousandths of a core. Figures that have
 /// changed are sent to all peers, so without this threshold the small fluctuations of an idle node

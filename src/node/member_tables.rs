@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{ClusterFacts, Identity, MemberState, Phase};
+use chickadee_cluster::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
+use chickadee_peer::membership::service::{MemberInfo, MemberTable};
 use tokio::sync::watch;
-
-use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
-use crate::membership::service::{MemberInfo, MemberTable};
-use crate::runtime::clock::within;
-use crate::types::{ClusterFacts, Identity, MemberState, Phase};
 
 use super::NodeState;
 
@@ -70,9 +70,9 @@ fn log_ignored_facts(inner: &NodeState, facts: &ClusterFacts) {
         let setting = fact.setting.key;
         let to_apply = fact.command();
         if fact.is_default() {
-            tracing::info!(setting, in_cluster = fact.actual, to_apply, "{MESSAGE}");
+            log::info!(setting, in_cluster = fact.actual, to_apply, "{MESSAGE}");
         } else {
-            tracing::warn!(setting, in_cluster = fact.actual, to_apply, "{MESSAGE}");
+            log::warn!(setting, in_cluster = fact.actual, to_apply, "{MESSAGE}");
         }
     }
 }
@@ -88,7 +88,7 @@ async fn store_identity(inner: &NodeState) {
 async fn store_first_peer(inner: &NodeState, table: &MemberTable) {
     let is_active = table.get(table.me).is_some_and(|own| own.identity.phase == Phase::Active);
     if is_active && within(NODE_FILE_TIMEOUT, inner.update_node_file()).await.is_none() {
-        tracing::warn!("first peer was not stored in time: a crash now may split the cluster");
+        log::warn!("first peer was not stored in time: a crash now may split the cluster");
     }
 }
 
@@ -168,10 +168,11 @@ fn differs_only_by_joins(last: &MemberTable, next: &MemberTable) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Phase::{Active, Joining, Paused};
+    use chickadee_base::types::{Generation, NodeId};
+    use chickadee_peer::membership::service::sample::table_of;
+
     use super::*;
-    use crate::membership::service::sample::table_of;
-    use crate::types::Phase::{Active, Joining, Paused};
-    use crate::types::{Generation, NodeId};
 
     #[test]
     fn only_joins_are_collected() {

@@ -4,9 +4,10 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::config::MinorityPolicy;
-use crate::overview::Minority;
-use crate::runtime::tasks::lock;
+use chickadee_base::config::MinorityPolicy;
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_cluster::overview::Minority;
 
 /// Whether this node was in a minority when it last counted the members that answer it, and the
 /// policy that applies in a minority.
@@ -46,14 +47,14 @@ impl MinorityGuard {
     pub(super) fn record(&self, minority: Option<Minority>) {
         let mut state = lock(&self.state);
         match (&state.minority, &minority) {
-            (None, Some(now)) => tracing::warn!(
+            (None, Some(now)) => log::warn!(
                 seen = now.seen,
                 voters = now.voters(),
                 silent = now.silent.join(" "),
                 refusing = state.policy == MinorityPolicy::Refuse,
                 "majority lost"
             ),
-            (Some(_), None) => tracing::info!("majority regained"),
+            (Some(_), None) => log::info!("majority regained"),
             (None, None) | (Some(_), Some(_)) => {}
         }
         state.minority = minority;

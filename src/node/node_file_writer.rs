@@ -13,11 +13,12 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use crate::hlc;
-use crate::membership::service::MemberTable;
+use chickadee_base::runtime::tasks::{Latch, lock};
+use chickadee_base::types::{Generation, NodeId};
+use chickadee_base::{hlc, log};
+use chickadee_peer::membership::service::MemberTable;
+
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
-use crate::runtime::tasks::{Latch, lock};
-use crate::types::{Generation, NodeId};
 
 /// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
 /// mark is an upper bound of the node's timestamps, and is stored in the node file. It is advanced
@@ -162,7 +163,7 @@ impl NodeFileWriter {
             Ok(()) => lock(&self.state).failures = 0,
             Err(error) => {
                 lock(&self.state).failures += 1;
-                tracing::error!(%error, "node file could not be written");
+                log::error!(%error, "node file could not be written");
             }
         }
     }
@@ -172,11 +173,12 @@ impl NodeFileWriter {
 mod tests {
     use std::time::Duration;
 
+    use chickadee_base::metrics::Metrics;
+    use chickadee_base::runtime::tasks::Executor;
+    use chickadee_base::types::{ClusterFacts, LevelReport, NodeId, WallMillis};
+
     use super::*;
-    use crate::metrics::Metrics;
     use crate::persist::{MemoryStorage, Storage};
-    use crate::runtime::tasks::Executor;
-    use crate::types::{ClusterFacts, LevelReport, NodeId, WallMillis};
 
     fn new_writer(storage: &MemoryStorage) -> (NodeFile, NodeFileWriter) {
         let waiting = Metrics::unregistered().cluster.files_waiting;

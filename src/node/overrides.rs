@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-
-use crate::cluster::{ClusterHandle, Port};
-use crate::config::tunables::{self, Tunables};
-use crate::config::{Config, MemoryPolicy};
-use crate::peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
-use crate::resp::errors;
-use crate::runtime::tasks::{BoxFuture, lock};
-use crate::store::Policy;
+use chickadee_base::config::tunables::{self, Tunables};
+use chickadee_base::config::{Config, MemoryPolicy};
+use chickadee_base::log;
+use chickadee_base::resp::errors;
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
+use chickadee_cluster::{ClusterHandle, Port};
+use chickadee_peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
+use chickadee_store::Policy;
 
 use super::NodeState;
 
@@ -61,8 +61,8 @@ impl Sources {
             };
             let value = String::from_utf8_lossy(value);
             match resolved.set(name, &value) {
-                Ok(()) => tracing::info!(name, %value, "CONFIG SET overrides a setting"),
-                Err(reason) => tracing::warn!(name, %value, reason, "CONFIG SET value is ignored"),
+                Ok(()) => log::info!(name, %value, "CONFIG SET overrides a setting"),
+                Err(reason) => log::warn!(name, %value, reason, "CONFIG SET value is ignored"),
             }
         }
         resolved

@@ -6,20 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chickadee_base::metrics::LogMessages;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::{Executor, lock};
+use chickadee_base::types::{FigureId, Figures, Instant, Span, Trailer};
+use chickadee_cluster::overview::{Scene, SnapshotState, Verdict};
 use tokio::sync::watch;
-
-use crate::admin::OverviewSnapshot;
-use crate::metrics::LogMessages;
-use crate::overview::{Scene, SnapshotState, Verdict};
-use crate::runtime::beat;
-use crate::runtime::tasks::{Executor, lock};
-use crate::server::stats::{BUCKETS, CommandClass, p99_micros};
-use crate::types::{FigureId, Figures, Instant, Span, Trailer};
 
 use super::NodeState;
 use super::backend::served_databases;
 use super::load::{LoadMeter, LoadSample};
 use super::symptoms::{SymptomMeter, SymptomSample};
+use crate::admin::OverviewSnapshot;
+use crate::server::stats::{BUCKETS, CommandClass, p99_micros};
 
 /// How often the cluster is observed. While the overview has readers, it is rebuilt each time.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::NodeId;
+use chickadee_cluster::ClusterHandle;
 use futures_util::future::join_all;
-
-use crate::cluster::ClusterHandle;
-use crate::runtime::clock::within;
-use crate::types::NodeId;
 
 use super::NodeState;
 

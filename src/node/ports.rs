@@ -5,20 +5,20 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use chickadee_base::config::{Config, keys, seed_address};
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::net::{Net, TcpListener};
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::types::OptionalPorts;
+use chickadee_peer::limits::UDP_BUFFER;
+use chickadee_peer::membership::socket::GossipSocket;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 
+use super::Error;
 use crate::admin;
 use crate::admin::status::Addresses;
-use crate::config::{Config, keys, seed_address};
-use crate::limits::UDP_BUFFER;
-use crate::membership::socket::GossipSocket;
-use crate::runtime::clock::within;
-use crate::runtime::net::{Net, TcpListener};
-use crate::runtime::tasks::Executor;
 use crate::server::{ClientSocket, ListenerKind, Port};
-use crate::types::OptionalPorts;
-
-use super::Error;
 
 /// How long the start waits for the DNS lookups of the seeds, which run concurrently. Without this
 /// limit, a lookup would take ten seconds or more to fail if the name server does not answer.
@@ -123,7 +123,7 @@ impl Ports {
             wanted.map(|(_, set, bound)| advertised(set, bound, host));
         let admin = admin.map(|admin| advertised(None, admin, host));
         if !lost.is_empty() && !seeds_are_local {
-            tracing::warn!(
+            log::warn!(
                 settings = lost.join(", "),
                 told = %host.any.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()),
                 "no address to advertise was found from the routes to the seeds: using a guess; \
@@ -186,7 +186,7 @@ impl Ports {
 /// service keeps trying, and reports the errors.
 async fn resolve_seed(net: Net, seed: &str) -> Vec<SocketAddr> {
     let Some(resolved) = within(RESOLVE_TIMEOUT, net.resolve(&seed_address(seed))).await else {
-        tracing::warn!(seed, "seed name was not resolved in time: the node starts anyway");
+        log::warn!(seed, "seed name was not resolved in time: the node starts anyway");
         return Vec::new();
     };
     resolved.unwrap_or_default()
@@ -245,7 +245,7 @@ impl HostAddresses {
 /// Logs a warning if the other hosts cannot reach a node's admin HTTP.
 fn warn_of_hidden_admin(admin: Option<SocketAddr>, peer: SocketAddr) {
     if admin.is_some_and(|admin| !is_reachable(admin, peer)) {
-        tracing::warn!(
+        log::warn!(
             setting = keys::ADMIN_LISTEN,
             "admin HTTP is reachable from this host only: the other members leave it out of /v1/sd"
         );

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::SavedJournal;
-use crate::persist::{Storage, StorageError};
-use crate::types::ClusterName;
+use chickadee_base::log;
+use chickadee_base::types::ClusterName;
+use chickadee_cluster::SavedJournal;
 
 use super::NodeState;
 use super::checked_file::CheckedFile;
+use crate::persist::{Storage, StorageError};
 
 pub(super) const FILE: CheckedFile =
     CheckedFile { name: "provisional-writes", marker: b"CHKPROV1" };
@@ -62,7 +63,7 @@ impl NodeState {
                 storage.write(FILE.name, &FILE.encode(&journal, &cluster))
             }
         });
-        let log = |error| tracing::error!(%error, "provisional writes could not be stored");
+        let log = |error| log::error!(%error, "provisional writes could not be stored");
         written.await.map_err(log).is_ok()
     }
 }

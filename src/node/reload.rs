@@ -3,27 +3,28 @@
 
 use std::sync::Arc;
 
+use chickadee_base::config::Config;
+use chickadee_base::runtime::tasks::{lock, run_blocking};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::admin::status::ReloadReport;
-use crate::config::Config;
-use crate::runtime::tasks::{lock, run_blocking};
-
 use super::{Error, Node, NodeState, bootstrap};
+use crate::admin::status::ReloadReport;
 
 /// A request to read the settings again. It takes the result.
 pub(crate) type ReloadRequest = oneshot::Sender<Result<ReloadReport, String>>;
 
 impl Node {
     /// Returns the reloads that the admin socket requests from now on.
-    pub(crate) fn reload_requests(&self) -> mpsc::Receiver<ReloadRequest> {
+    #[doc(hidden)]
+    pub fn reload_requests(&self) -> mpsc::Receiver<ReloadRequest> {
         let (sender, requests) = mpsc::channel(1);
         *lock(&self.inner.reload_requests) = Some(sender);
         requests
     }
 
     /// Like [`Node::reload`], but does not block the caller's thread while it reads the files.
-    pub(crate) async fn reload_in_background(&self, config: Arc<Config>) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn reload_in_background(&self, config: Arc<Config>) -> Result<(), Error> {
         let inner = Arc::clone(&self.inner);
         run_blocking(move || inner.apply_settings(&config)).await.ok_or(Error::Stopped)?
     }

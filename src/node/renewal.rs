@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::admin::status::Stamp;
-use crate::config::{Config, keys};
-use crate::runtime::beat;
-use crate::runtime::tasks::{Executor, lock, run_blocking};
-use crate::tls::pem::{self, PemFile};
+use chickadee_base::config::{Config, keys};
+use chickadee_base::log;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::{Executor, lock, run_blocking};
+use chickadee_base::tls::pem::{self, PemFile};
 
 use super::certificates::client_tls;
 use super::{Error, NodeState};
+use crate::admin::status::Stamp;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -84,10 +85,10 @@ impl WatchedFiles {
             match &failure {
                 None => {
                     self.loaded = *found;
-                    tracing::info!(used_for, "changed certificate files were loaded");
+                    log::info!(used_for, "changed certificate files were loaded");
                 }
                 Some(error) if failure != self.failure => {
-                    tracing::warn!(used_for, %error, "changed certificate files were not loaded");
+                    log::warn!(used_for, %error, "changed certificate files were not loaded");
                 }
                 Some(_) => {}
             }

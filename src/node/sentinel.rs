@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::cluster::ClusterHandle;
-use crate::membership::service::MemberInfo;
-use crate::peer::wire::registry::Subject;
-use crate::runtime::clock::within;
-use crate::server::{Availability, ClientGroup, Generations, Masters, SentinelNode, SentinelView};
-use crate::types::{OptionalPorts, Phase};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{OptionalPorts, Phase};
+use chickadee_cluster::ClusterHandle;
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::registry::Subject;
 
 use super::NodeState;
 use super::ports::{is_reachable, optional_ports};
+use crate::server::{Availability, ClientGroup, Generations, Masters, SentinelNode, SentinelView};
 
 /// How long a master waits for another node's assignments before it names itself.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);

@@ -1,9 +1,9 @@
 //! The threads of a node: control, admin HTTP, shards, peer port, files and long scripts. A node
 //! can also run entirely on the caller's runtime.
 
-use crate::config::NodeConfig;
-use crate::runtime::platform;
-use crate::runtime::tasks::{Executor, RuntimeThread};
+use chickadee_base::config::NodeConfig;
+use chickadee_base::runtime::platform;
+use chickadee_base::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
 

@@ -13,15 +13,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::{ClusterHandle, ClusterState, View};
-use crate::peer::wire::registry::Subject;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{Latch, lock};
-use crate::server::{SlotRange, Topology, TopologyNode};
-use crate::types::{Instant, MemberState, Phase, Slot};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{Latch, lock};
+use chickadee_base::types::{Instant, MemberState, Phase, Slot};
+use chickadee_cluster::{ClusterHandle, ClusterState, View};
+use chickadee_peer::wire::registry::Subject;
 
 use super::NodeState;
+use crate::server::{SlotRange, Topology, TopologyNode};
 
 /// How long a client waits for the check of the nodes.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(100);

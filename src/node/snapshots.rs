@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::metrics::level;
+use chickadee_base::runtime::tasks::{Executor, Stop};
+use chickadee_base::types::{Slot, WallMillis};
+use chickadee_cluster::SnapshotLag;
 use thiserror::Error;
-
-use crate::cluster::SnapshotLag;
-use crate::metrics::level;
-use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
-use crate::runtime::tasks::{Executor, Stop};
-use crate::types::{Slot, WallMillis};
 
 use super::NodeState;
 use super::disk::PROVISIONAL_NAME;
+use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
 
 /// Bytes that are written to or read from the file in one call.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -121,16 +121,16 @@ impl NodeState {
         }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
         let Some(clock) = self.shared.snapshot_clock() else {
-            tracing::info!("snapshot not written: the existing file was not loaded yet");
+            log::info!("snapshot not written: the existing file was not loaded yet");
             return Err(SnapshotError::NotLoaded);
         };
         if self.node_file.is_on_hold() {
-            tracing::info!("snapshot not written: this node is in no cluster yet");
+            log::info!("snapshot not written: this node is in no cluster yet");
             return Err(SnapshotError::OnHold);
         }
         if self.disk.is_blocked() {
             let unused = self.disk.unused();
-            tracing::error!(unused, "no snapshot is written until unused ones are removed");
+            log::error!(unused, "no snapshot is written until unused ones are removed");
             return Err(SnapshotError::Blocked);
         }
         let is_final = self.stopping.is_open();
@@ -142,7 +142,7 @@ impl NodeState {
                 let metrics = &self.metrics.cluster;
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
                 self.show_snapshot(head);
-                tracing::info!(keys, bytes, ?took, "snapshot written");
+                log::info!(keys, bytes, ?took, "snapshot written");
                 // Copies that are still those of the previous file are as complete as that was.
                 if !self.shared.has_unproved_copies() {
                     self.disk.set_lag(self.snapshot_lag(is_final)).await;
@@ -152,7 +152,7 @@ impl NodeState {
             Err(error) => {
                 self.disk.health.note_snapshot_failed();
                 self.metrics.cluster.snapshots_failed.increment(1);
-                tracing::error!(%error, "snapshot could not be written");
+                log::error!(%error, "snapshot could not be written");
                 Err(SnapshotError::Storage(error))
             }
         }

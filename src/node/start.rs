@@ -10,24 +10,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::{self, MemberPort, PeerService};
-use crate::config::Config;
-use crate::membership::service::{Datagrams, Members, MembersParts, Resolve};
-use crate::metrics::Metrics;
-use crate::metrics::striped::StripedMetrics;
-use crate::peer::quic::{Transport, TransportOptions};
-use crate::peer::vitals::Vitals;
-use crate::peer::wire::hello::Protocols;
-use crate::peer::{Directory, Peers};
-use crate::persist::Storage;
-use crate::runtime::beat;
-use crate::runtime::clock::SystemClock;
-use crate::runtime::net::Net;
-use crate::runtime::platform::resident_memory;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
-use crate::server::{ClientSocket, ListenerKind, Server};
-use crate::types::{NodeId, Phase};
+use chickadee_base::config::Config;
+use chickadee_base::log;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::metrics::striped::StripedMetrics;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::SystemClock;
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::platform::resident_memory;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
+use chickadee_base::types::{NodeId, Phase};
+use chickadee_cluster::{self as cluster, MemberPort, PeerService};
+use chickadee_peer::membership::service::{Datagrams, Members, MembersParts, Resolve};
+use chickadee_peer::quic::{Transport, TransportOptions};
+use chickadee_peer::vitals::Vitals;
+use chickadee_peer::wire::hello::Protocols;
+use chickadee_peer::{Directory, Peers};
 
 use super::backend::FrontEnd;
 use super::bootstrap::Bootstrap;
@@ -42,6 +41,8 @@ use super::renewal::CertificateWatch;
 use super::shards::{Executors, Threads, shards_of};
 use super::vitals::{attach_threads, watch_shards};
 use super::{Error, Node, NodeState, Seams};
+use crate::persist::Storage;
+use crate::server::{ClientSocket, ListenerKind, Server};
 
 /// How often the node file is checked for changes to write.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -372,7 +373,7 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, Listener
 
 impl NodeState {
     fn log_started(&self) {
-        tracing::info!(
+        log::info!(
             node = %self.config.node.name,
             id = %self.me,
             client = %self.addresses.client,

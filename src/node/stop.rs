@@ -9,13 +9,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chickadee_base::config::StopPolicy;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, MemberState, Phase};
+use chickadee_cluster::Port;
 use thiserror::Error;
-
-use crate::cluster::Port;
-use crate::config::StopPolicy;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, MemberState, Phase};
 
 use super::NodeState;
 use super::snapshots::SnapshotError;
@@ -39,7 +39,7 @@ const TASK_GRACE: Duration = Duration::from_secs(2);
 /// that has fenced itself has no roles, but may still hold the last copies of some slots.
 #[derive(Debug, Error)]
 #[error("the node stopped without a snapshot: {cause}. Keys that no other node has may be lost")]
-pub(crate) struct PauseError {
+pub struct PauseError {
     cause: String,
 }
 
@@ -69,15 +69,15 @@ impl NodeState {
     /// Hands all data over, if possible. Returns whether the node can leave without losing keys.
     async fn try_to_drain(&self) -> bool {
         if !self.has_successors() || self.shared.has_unproved_copies() {
-            tracing::info!("not leaving: this node may have the only copy of some slots");
+            log::info!("not leaving: this node may have the only copy of some slots");
             return false;
         }
-        tracing::info!("leaving: handing over slots");
+        log::info!("leaving: handing over slots");
         let held = self.hand_everything_over(None, || false).await;
         if held == 0 {
             return true;
         }
-        tracing::warn!(slots = held, "copies were not handed over");
+        log::warn!(slots = held, "copies were not handed over");
         // A slow or dead replica keeps this node from dropping its copies. The primaries can
         // restore those without this node.
         let deadline = self.clock.now() + REPORT_GRACE;
@@ -93,7 +93,7 @@ impl NodeState {
     /// Hands the primary roles over to the next in-sync replicas, writes the snapshot and stops the
     /// tasks. The node keeps its position on the ring.
     async fn pause(&self) -> Result<(), PauseError> {
-        tracing::info!("pausing: handing over slots");
+        log::info!("pausing: handing over slots");
         let had = Mutex::new(self.shared.primary_slots());
         self.members.set_phase(Phase::Paused).await;
         let timeout = self.config.cluster.leave_timeout;
@@ -117,7 +117,7 @@ impl NodeState {
         self.control.end_event_log().await;
         let (_, stranded) = self.shared.unclaimed(&lock(&had));
         if awaited + stranded > 0 {
-            tracing::warn!(
+            log::warn!(
                 slots = awaited + stranded,
                 "slots could not be handed over: they have no primary until one of their nodes returns"
             );
@@ -133,7 +133,7 @@ impl NodeState {
         let saved = self.save_final_snapshot(slots, left).await;
         let left = deadline.saturating_since(self.clock.now());
         if within(left, self.save_provisional_writes()).await.is_none() {
-            tracing::error!("provisional writes were not stored in time");
+            log::error!("provisional writes were not stored in time");
         }
         self.stop_tasks().await;
         saved
@@ -154,7 +154,7 @@ impl NodeState {
             ) => return Ok(()),
             Some(Err(error)) => error.to_string(),
             None => {
-                tracing::error!(slots, "snapshot was not written in time");
+                log::error!(slots, "snapshot was not written in time");
                 "writing it took longer than cluster.leave_timeout allows".to_owned()
             }
         };
@@ -177,12 +177,12 @@ impl NodeState {
             return 0;
         }
         self.stopping.open();
-        tracing::info!("leaving: handing over slots");
+        log::info!("leaving: handing over slots");
         self.listeners.stop();
         self.send_clients_away().await;
         let held = self.hand_everything_over(timeout, || false).await;
         if held > 0 {
-            tracing::warn!(slots = held, "slots were not handed over in time");
+            log::warn!(slots = held, "slots were not handed over in time");
         }
         self.depart().await;
         held
@@ -222,7 +222,7 @@ impl NodeState {
         if self.is_leaving.swap(true, Ordering::SeqCst) {
             return Err("the node is leaving already".to_owned());
         }
-        tracing::info!("leaving: handing over slots");
+        log::info!("leaving: handing over slots");
         let held = self.hand_everything_over(timeout, || self.stopping.is_open()).await;
         if self.stopping.is_open() {
             return Err("the node was stopped before it had left".to_owned());
@@ -230,7 +230,7 @@ impl NodeState {
         if held == 0 {
             return Ok(self.withdraw(timeout).await);
         }
-        tracing::warn!(slots = held, "slots were not handed over in time: this node stays");
+        log::warn!(slots = held, "slots were not handed over in time: this node stays");
         // The node may already have dropped some of its copies. In the phase `Returning` it syncs
         // them again, and then becomes active.
         self.members.set_phase(Phase::Returning).await;
@@ -266,9 +266,7 @@ impl NodeState {
         if others >= u64::from(view.table.facts.replicas.max(1))
             && store.used() + store.used() / others > store.limit()
         {
-            tracing::warn!(
-                "the other nodes may lack the memory for this node's data, and evict keys"
-            );
+            log::warn!("the other nodes may lack the memory for this node's data, and evict keys");
         }
     }
 
@@ -282,7 +280,7 @@ impl NodeState {
                 return count;
             }
             if count != last {
-                tracing::debug!(left = count, "waiting for a shutdown step to finish");
+                log::debug!(left = count, "waiting for a shutdown step to finish");
                 last = count;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -357,7 +355,7 @@ impl NodeState {
             })
             .await;
         if clients > 0 {
-            tracing::warn!(clients, "clients did not close in time: dropping their connections");
+            log::warn!(clients, "clients did not close in time: dropping their connections");
         }
     }
 
@@ -374,6 +372,6 @@ impl NodeState {
         }
         self.admin_tasks.stop_and_join(TASK_GRACE).await;
         self.stopped.open();
-        tracing::info!("stopped");
+        log::info!("stopped");
     }
 }

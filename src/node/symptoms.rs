@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::WaitSample;
+use chickadee_base::types::{FigureId, Figures, Instant, NodeId};
+use chickadee_cluster::WaitSample;
+
 use crate::server::stats::BUCKETS;
-use crate::types::{FigureId, Figures, Instant, NodeId};
 
 /// How long a symptom lasts before it is reported.
 const LASTING: Duration = Duration::from_secs(5);

@@ -4,15 +4,15 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Config;
-use crate::peer::wire::hello::Protocols;
-use crate::persist::{MemoryStorage, NewFile, NodeFile, Storage, StorageError};
-use crate::runtime::clock::{Clock, SharedClock, SimulatedClock};
-use crate::runtime::net::Net;
-use crate::runtime::rng::Randomness;
-use crate::types::WallMillis;
+use chickadee_base::config::Config;
+use chickadee_base::runtime::clock::{Clock, SharedClock, SimulatedClock};
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::types::WallMillis;
+use chickadee_peer::wire::hello::Protocols;
 
 use super::{Error, Node, Seams, start};
+use crate::persist::{MemoryStorage, NewFile, NodeFile, Storage, StorageError};
 
 /// A disk that takes a second and a half to sync.
 #[derive(Default)]

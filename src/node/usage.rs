@@ -2,16 +2,16 @@
 
 use std::cmp::Reverse;
 
+use chickadee_peer::usage::{Audience, MEMORY_FACTORS, PrefixTally, display_name};
+use chickadee_peer::wire::usage::{
+    HotKeyReport, KeyLoad, MissCurve, PrefixCounts, UsageQuery, UsageReport,
+};
+
+use super::admin_source::NodeSource;
 use crate::admin::usage::{
     Coverage, CurvePoint, HitRatioCurve, HotKey, HotKeys, HotTag, LargeValue, Load, OTHER,
     PrefixMetrics, PrefixUsage, Usage,
 };
-use crate::peer::wire::usage::{
-    HotKeyReport, KeyLoad, MissCurve, PrefixCounts, UsageQuery, UsageReport,
-};
-use crate::usage::{Audience, MEMORY_FACTORS, PrefixTally, display_name};
-
-use super::admin_source::NodeSource;
 
 /// The curve of the hit ratio at other memory sizes is shown only if it is based on at least this
 /// many *tracked* reads: reads of the sample of keys for which those sizes are simulated.

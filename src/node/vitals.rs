@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::limits::SHARD_STUCK;
-use crate::metrics::level;
-use crate::peer::quarantine::{INSPECTION_INTERVAL, Quarantine, thread};
-use crate::runtime::beat;
-use crate::runtime::tasks::Executor;
+use chickadee_base::log;
+use chickadee_base::metrics::level;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_peer::limits::SHARD_STUCK;
+use chickadee_peer::quarantine::{INSPECTION_INTERVAL, Quarantine, thread};
 
 use super::NodeState;
 
@@ -74,7 +75,7 @@ pub(super) async fn watch_shards(inner: Arc<NodeState>) {
         inner.metrics.cluster.quarantined.set(level(quarantine.count()));
         let is_stuck = delay >= SHARD_STUCK;
         if is_stuck && !was_stuck {
-            tracing::error!(?delay, "a shard thread is stuck: other nodes take over the slots");
+            log::error!(?delay, "a shard thread is stuck: other nodes take over the slots");
         }
         was_stuck = is_stuck;
     }

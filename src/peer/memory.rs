@@ -11,14 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::types::{Generation, NodeId};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, CALL_PAYLOAD_MAX};
-use crate::runtime::tasks::{self, BoxFuture};
-use crate::types::{Generation, NodeId};
-
 use super::{Answer, BulkMessage, BulkStream, Call, CallError, Caller, Peers, Serve, ServerAnswer};
+use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, CALL_PAYLOAD_MAX};
 
 /// The first port of the fake addresses, which nodes get in the order of joining.
 const FIRST_PORT: u16 = 7401;

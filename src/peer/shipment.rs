@@ -19,7 +19,7 @@ pub trait LaneSession: Send {
     fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Shipment>>;
 }
 
-/// Records and provisional answers, each within [`crate::limits::LANE_PAYLOAD_MAX`].
+/// Records and provisional answers, each within [`chickadee_base::limits::LANE_PAYLOAD_MAX`].
 pub trait Shipment: Send {
     /// Returns the id of the first provisional answer, which identifies the shipment.
     fn id(&self) -> u64;

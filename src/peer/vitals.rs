@@ -9,19 +9,19 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::tasks::{Executor, lock};
+use chickadee_base::types::{Instant, NodeId};
 use tokio::sync::Notify;
 
 use crate::limits::{SHARD_STUCK, TICK_LATE};
-use crate::peer::quarantine::{Quarantine, thread};
-use crate::runtime::clock::SharedClock;
-use crate::runtime::tasks::{Executor, lock};
-use crate::types::{Instant, NodeId};
+use crate::quarantine::{Quarantine, thread};
 
 /// The delay of a shard thread from which its node counts as busy. A shorter delay does not
 /// explain a connection without data, and must not hide a broken link.
 const BUSY_FROM: Duration = Duration::from_millis(100);
 /// How long a sign of life holds.
-pub(crate) const SIGN_HOLDS: Duration = Duration::from_millis(250);
+pub const SIGN_HOLDS: Duration = Duration::from_millis(250);
 /// The shortest interval between two requests to the same peer.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(30);
 /// The number of peers from which that interval grows, so that the total rate stays bounded.
@@ -65,16 +65,18 @@ struct State {
 }
 
 /// The responsiveness of this node's threads, and the heartbeats of its peers.
-pub(crate) struct Vitals {
+pub struct Vitals {
     clock: SharedClock,
     shards: Vec<(Executor, Arc<Mutex<ThreadDelay>>)>,
     state: Mutex<State>,
     requested: Notify,
-    pub(crate) quarantine: Arc<Quarantine>,
+    /// The commands that this node refuses to run.
+    pub quarantine: Arc<Quarantine>,
 }
 
 impl Vitals {
-    pub(crate) fn new(clock: SharedClock, shards: &[Executor]) -> Arc<Self> {
+    /// Returns the vitals of a node with these shard threads.
+    pub fn new(clock: SharedClock, shards: &[Executor]) -> Arc<Self> {
         let shards = shards.iter().map(|shard| (shard.clone(), Arc::default())).collect();
         Arc::new(Self {
             clock,
@@ -86,7 +88,7 @@ impl Vitals {
     }
 
     /// Returns how long work waits for the slowest shard thread, and starts the next measurement.
-    pub(crate) fn shard_delay(&self) -> Duration {
+    pub fn shard_delay(&self) -> Duration {
         let now = self.clock.now();
         let measure = |(executor, shared): &(Executor, Arc<Mutex<ThreadDelay>>)| {
             let mut delay = lock(shared);
@@ -98,7 +100,7 @@ impl Vitals {
             let clock = Arc::clone(&self.clock);
             executor.spawn("measure delay", async move {
                 // Tasks from other threads have a queue of their own. This joins the main one.
-                crate::runtime::tasks::requeue().await;
+                chickadee_base::runtime::tasks::requeue().await;
                 thread::note_yield();
                 let last = clock.now().saturating_since(now).min(TICK_LATE);
                 *lock(&shared) = ThreadDelay { waiting_since: None, last };
@@ -117,7 +119,7 @@ impl Vitals {
     }
 
     /// Records that the node runs. A gap of more than [`TICK_LATE`] between two calls is a *stall*.
-    pub(crate) fn tick(&self, now: Instant) {
+    pub fn tick(&self, now: Instant) {
         let stall_end = self.stall_end(now);
         let mut state = lock(&self.state);
         state.stall_end = stall_end;
@@ -181,9 +183,10 @@ impl Vitals {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::runtime::clock::SimulatedClock;
+    use chickadee_base::types::WallMillis;
+
     use super::*;
-    use crate::runtime::clock::SimulatedClock;
-    use crate::types::WallMillis;
 
     #[tokio::test(start_paused = true)]
     async fn a_thread_that_runs_nothing_is_busy_and_then_stuck() {

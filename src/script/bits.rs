@@ -1,6 +1,6 @@
 //! The `bit` library: bitwise operations as in `LuaJIT`.
 
-use crate::script::lua::{Arguments, Error, Library, Outcome, Vm};
+use crate::lua::{Arguments, Error, Library, Outcome, Vm};
 
 /// The bias 2^52 + 2^51. Adding it rounds a number to an integer, and leaves that integer in the
 /// lowest bits of the float.

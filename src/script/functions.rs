@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::command::function::{FLAGS, FunctionInfo};
-use crate::resp::split_words;
-use crate::script::lua::{
-    Arguments, Error, KeptObjects, Library, Native, Outcome, Table, Text, Value, Vm, memory_used,
-};
+use chickadee_base::resp::split_words;
+use chickadee_command::function::{FLAGS, FunctionInfo};
 
 use super::redis;
+use crate::lua::{
+    Arguments, Error, KeptObjects, Library, Native, Outcome, Table, Text, Value, Vm, memory_used,
+};
 
 /// The name of a library's code in error messages.
 pub(super) const CHUNK_NAME: &str = "user_function";
@@ -35,7 +35,7 @@ const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers,
 ///
 /// # Errors
 /// Returns the error reply for an invalid first line.
-pub(crate) fn library_name(code: &[u8]) -> Result<String, String> {
+pub fn library_name(code: &[u8]) -> Result<String, String> {
     let rest = code.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;
     let line = rest.iter().position(|byte| *byte == b'\n').and_then(|end| code.get(..end + 2));
     let words = line.filter(|line| line.len() <= super::TEXT_MAX).and_then(split_words);

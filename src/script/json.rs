@@ -3,11 +3,10 @@
 use std::fmt::Write;
 use std::rc::Rc;
 
-use crate::script::lua::{
+use super::json_settings::{self as settings, Setting, Settings};
+use crate::lua::{
     Arguments, Error, Library, Native, NativeFn, Outcome, Table, Value, Vm, write_with,
 };
-
-use super::json_settings::{self as settings, Setting, Settings};
 
 /// The maximum nesting depth of arrays and objects. It applies even if a script sets a higher depth
 /// in the `cjson` settings.

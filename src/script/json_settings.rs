@@ -4,7 +4,7 @@
 //! missing from the table has its default. The settings of the global instance last only until the
 //! script ends, so that one client's script never affects another's.
 
-use crate::script::lua::{Arguments, Error, Outcome, Table, Value, Vm};
+use crate::lua::{Arguments, Error, Outcome, Table, Value, Vm};
 
 /// The largest value of a numeric setting.
 const SETTING_MAX: usize = 0x7fff_ffff;

@@ -1,6 +1,6 @@
 //! The `cmsgpack` library: `MessagePack` encoding and decoding.
 
-use crate::script::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm};
+use crate::lua::{Arguments, Error, Library, Outcome, Table, Value, Vm};
 
 /// The maximum depth of encoded tables. Deeper ones are encoded as `nil`.
 const ENCODE_DEPTH_MAX: usize = 16;

@@ -2,14 +2,13 @@
 
 use std::rc::Rc;
 
-use crate::command::REDIS_VERSION;
-use crate::resp::Reply;
-use crate::script::lua::{
-    Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm, write_with,
-};
+use chickadee_base::log;
+use chickadee_base::resp::Reply;
+use chickadee_command::REDIS_VERSION;
 
 use super::replies::{error_of, field, value_of};
 use super::texts::Sha;
+use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm, write_with};
 
 /// The work that a command adds to the interpreter's count of executed steps.
 const COMMAND_WORK: usize = 100;
@@ -239,10 +238,10 @@ pub(super) fn log(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     }
     let text = String::from_utf8_lossy(&line).escape_debug().to_string();
     match level {
-        0.0 => tracing::trace!(text, "script logged"),
-        1.0 => tracing::debug!(text, "script logged"),
-        2.0 => tracing::info!(text, "script logged"),
-        3.0 => tracing::warn!(text, "script logged"),
+        0.0 => log::trace!(text, "script logged"),
+        1.0 => log::debug!(text, "script logged"),
+        2.0 => log::info!(text, "script logged"),
+        3.0 => log::warn!(text, "script logged"),
         _ => return Err(redis_error(vm, "ERR Invalid debug level.")),
     }
     Ok(())

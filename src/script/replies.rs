@@ -1,7 +1,8 @@
 //! Conversion of command replies to Lua values, and of a script's result to a reply.
 
-use crate::resp::{Encoder, Reply};
-use crate::script::lua::{Error, Stop, Table, Value, Vm};
+use chickadee_base::resp::{Encoder, Reply};
+
+use crate::lua::{Error, Stop, Table, Value, Vm};
 
 /// The maximum nesting depth of a script's reply.
 const DEPTH_MAX: usize = 100;

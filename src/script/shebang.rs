@@ -1,6 +1,6 @@
 //! The optional first line of a script that declares its flags: `#!lua flags=no-writes`.
 
-use crate::command::function::FLAGS;
+use chickadee_command::function::FLAGS;
 
 /// The flags of a script that have an effect.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,6 +1,6 @@
 //! The `struct` library by Roberto Ierusalimschy: packs numbers and strings as C structures.
 
-use crate::script::lua::{Arguments, Error, Library, Outcome, Text, Value, Vm};
+use crate::lua::{Arguments, Error, Library, Outcome, Text, Value, Vm};
 
 /// The maximum size of an integer in bytes.
 const INTEGER_MAX: usize = 32;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::TEXT_MAX;
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use super::TEXT_MAX;
 
 /// Maximum bytes of the loaded sources, and separately of all others that a node caches.
 const TEXTS_MAX: usize = 16 * 1024 * 1024;
@@ -14,27 +15,27 @@ const ENTRY_OVERHEAD: usize = 128;
 
 /// The SHA-1 of a script's source, by which clients call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Sha([u8; 20]);
+pub struct Sha([u8; 20]);
 
 impl Sha {
     /// Computes the hash of a source.
-    pub(crate) fn of(text: &[u8]) -> Self {
+    pub fn of(text: &[u8]) -> Self {
         let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
         Self(hash.as_ref().try_into().unwrap_or_default())
     }
 
     /// Returns the bytes of the hash, as sent between nodes.
-    pub(crate) const fn bytes(self) -> [u8; 20] {
+    pub const fn bytes(self) -> [u8; 20] {
         self.0
     }
 
     /// Wraps a hash that was received from another node.
-    pub(crate) const fn from_bytes(bytes: [u8; 20]) -> Self {
+    pub const fn from_bytes(bytes: [u8; 20]) -> Self {
         Self(bytes)
     }
 
     /// Parses exactly 40 hexadecimal digits.
-    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+    pub fn parse(text: &[u8]) -> Option<Self> {
         let mut bytes = [0; 20];
         let (pairs, []) = text.as_chunks::<2>() else { return None };
         if pairs.len() != bytes.len() {
@@ -58,7 +59,7 @@ impl fmt::Display for Sha {
 /// A node's cache of script sources. Those of `SCRIPT LOAD` stay. Of the others, the least recently
 /// used one is evicted first.
 #[derive(Debug, Default)]
-pub(crate) struct SourceCache {
+pub struct SourceCache {
     loaded: BTreeMap<Sha, Bytes>,
     loaded_bytes: usize,
     known: BTreeMap<Sha, (Bytes, u64)>,
@@ -70,7 +71,7 @@ pub(crate) struct SourceCache {
 
 impl SourceCache {
     /// Keeps a source until [`Self::clear`]. Returns false if that would exceed the limit.
-    pub(crate) fn load(&mut self, sha: Sha, text: &[u8]) -> bool {
+    pub fn load(&mut self, sha: Sha, text: &[u8]) -> bool {
         if self.loaded.contains_key(&sha) {
             return true;
         }
@@ -88,7 +89,7 @@ impl SourceCache {
     }
 
     /// Caches a source under its hash, unless it exceeds the size limit of a script.
-    pub(crate) fn insert(&mut self, sha: Sha, text: &[u8]) {
+    pub fn insert(&mut self, sha: Sha, text: &[u8]) {
         if text.len() <= TEXT_MAX && self.find(sha).is_none() {
             self.bytes += text.len() + ENTRY_OVERHEAD;
             self.known.insert(sha, (Bytes::copy_from_slice(text), self.now));
@@ -104,7 +105,7 @@ impl SourceCache {
     }
 
     /// Returns the source with this hash, and marks it as used.
-    pub(crate) fn find(&mut self, sha: Sha) -> Option<Bytes> {
+    pub fn find(&mut self, sha: Sha) -> Option<Bytes> {
         if let Some(text) = self.loaded.get(&sha) {
             return Some(text.clone());
         }
@@ -123,12 +124,12 @@ impl SourceCache {
     }
 
     /// Returns the number of cached sources and their size in bytes.
-    pub(crate) fn size(&self) -> (usize, usize) {
+    pub fn size(&self) -> (usize, usize) {
         (self.known.len() + self.loaded.len(), self.bytes + self.loaded_bytes)
     }
 
     /// Removes all sources.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         *self = Self { now: self.now, ..Self::default() };
     }
 }

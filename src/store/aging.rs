@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, PoisonError};
 
-use crate::types::queue_share::TURNOVERS_MAX;
+use chickadee_base::types::queue_share::TURNOVERS_MAX;
 
 const CHECKPOINTS_PER_TURNOVER: u64 = 8;
 

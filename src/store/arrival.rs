@@ -6,8 +6,7 @@
 //! version is applied to the blocks received so far, and advances the version. With the last part
 //! the arrival becomes the entry.
 
-use crate::limits::CHUNK_TIMEOUT;
-use crate::types::{
+use chickadee_base::types::{
     BlocksRef, BodyRef, ChangeRef, PartRef, Slot, Splice, Splices, Version, WallMillis,
 };
 
@@ -16,6 +15,7 @@ use super::digest::db_of;
 use super::edit::apply;
 use super::large_values::OutsideValue;
 use super::shard::Shard;
+use crate::limits::CHUNK_TIMEOUT;
 
 /// The progress of a collection that is arriving.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +84,8 @@ impl Shard {
     }
 
     /// Returns whether any version of a key is arriving.
-    pub(crate) fn has_arrival(&self, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn has_arrival(&self, key: &[u8]) -> bool {
         self.arrival(key).is_some()
     }
 

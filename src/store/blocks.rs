@@ -1,7 +1,7 @@
 //! Large collections, stored outside the pages that hold a shard's entries. Each block is a
 //! separate extent (an allocation from the `SlabPool`), so that a change moves at most one block.
 
-use crate::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
+use chickadee_base::types::{BLOCK, Blocks, BlocksMut, BlocksRef, Splice};
 
 use super::entry::charged_for;
 use super::slabs::{Extent, SlabPool, extent_len};
@@ -15,10 +15,10 @@ const DOUBLED_MAX: usize = BLOCK / 8;
 /// the *leaves*, the blocks with the items.
 const TABLE_ENTRY_MAX: usize = 8;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 thread_local! {
     /// The number of reads of stored blocks on this thread.
-    pub(crate) static BLOCK_READS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub static BLOCK_READS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 /// A collection with its key.
@@ -123,7 +123,7 @@ impl Blocks for Collection {
     }
 
     fn block(&self, number: usize) -> &[u8] {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         BLOCK_READS.set(BLOCK_READS.get() + 1);
         self.blocks.get(number).map(|block| &block.extent[..block.length]).unwrap_or_default()
     }

@@ -17,11 +17,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES, TOMBSTONES_DIVISOR};
-
 use super::nominations::Nominations;
 use super::order::Order;
 use super::slabs::SlabPool;
+use crate::limits::{STORE_PAGE_MAX, STORE_PAGE_MIN, STORE_SHARD_PAGES, TOMBSTONES_DIVISOR};
 
 /// The reserve per shard, in quarters of a page. When eviction empties a page, it moves the
 /// surviving entries to another page, which may have to be allocated before the old page is freed.

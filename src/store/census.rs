@@ -7,7 +7,7 @@
 //! completely. Each acquisition of a shard's lock lasts only for one *part* of a slot's table (a
 //! range of its key hashes), or for `OUTSIDE_STEP` elements of that list.
 
-use crate::types::{Db, Draws, Slot, WallMillis};
+use chickadee_base::types::{Db, Draws, Slot, WallMillis};
 
 use super::Store;
 use super::entry::{self, EntryRef};
@@ -26,14 +26,17 @@ const UNIT_WEIGHT: u64 = 1_000;
 
 /// A sampled value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CensusEntry<'a> {
-    pub(crate) db: Db,
-    pub(crate) name: &'a [u8],
+pub struct CensusEntry<'a> {
+    /// The key's database.
+    pub db: Db,
+    /// The key's name.
+    pub name: &'a [u8],
     /// Its memory, including the key and a share of the tables.
-    pub(crate) bytes: u64,
-    pub(crate) expires: bool,
+    pub bytes: u64,
+    /// Whether the entry has an expiry.
+    pub expires: bool,
     /// The number of values that it stands for, in thousandths.
-    pub(crate) weight: u64,
+    pub weight: u64,
 }
 
 /// Chooses values with a probability that is proportional to their size. A value below the mean
@@ -65,7 +68,8 @@ impl Store {
     /// Visits a sample of the live values of primary slots. `visit` runs under a shard's lock.
     /// `visit` returns a size in bytes: from then on, every examined value above that size is
     /// sampled.
-    pub(crate) fn census(&self, now: WallMillis, visit: &mut dyn FnMut(&CensusEntry<'_>) -> u64) {
+    #[doc(hidden)]
+    pub fn census(&self, now: WallMillis, visit: &mut dyn FnMut(&CensusEntry<'_>) -> u64) {
         let mut slots = Vec::new();
         let mut keys = 0_usize;
         let mut bytes = 0_u64;
@@ -191,7 +195,8 @@ impl Shard {
 
     /// Estimates, from this shard alone, how many bytes of entries the primary slots would hold if
     /// the store were full.
-    pub(crate) fn primary_capacity(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn primary_capacity(&self) -> u64 {
         let queues = [Queue::Small, Queue::Main, Queue::Retained];
         let held: usize = queues.map(|queue| self.log.weight(queue)).iter().sum();
         let capacity = u128::from(self.budget.limit()) * held as u128 / self.used().max(1) as u128;

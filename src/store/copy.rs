@@ -25,7 +25,7 @@
 //! state it leaves the state unchanged. A transition from *out of sync* also applies to a stale
 //! copy. No other code can change the state.
 
-use crate::types::{NodeId, Term};
+use chickadee_base::types::{NodeId, Term};
 
 /// The state of a copy, as its own node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,13 +79,16 @@ enum LeasedReads {
 }
 
 /// Initial states for tests.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl SlotCopy {
     /// A copy in sync.
+    #[doc(hidden)]
     pub const IN_SYNC: Self = Self::at(CopyState::InSync);
     /// The copy of a primary.
+    #[doc(hidden)]
     pub const PRIMARY: Self = Self::at(CopyState::Primary);
     /// A stale copy.
+    #[doc(hidden)]
     pub const STALE: Self = Self::at(CopyState::Stale);
 
     const fn at(state: CopyState) -> Self {
@@ -107,6 +110,7 @@ impl SlotCopy {
 
     /// Returns the same copy under another term.
     #[must_use]
+    #[doc(hidden)]
     pub fn under(self, term: Term) -> Self {
         Self { term, ..self }
     }
@@ -138,7 +142,8 @@ impl SlotCopy {
 
     /// Returns whether the copy is a replica that follows the node with the tag `primary`, and is
     /// not in doubt.
-    pub(crate) const fn follows(&self, primary: u32) -> bool {
+    #[doc(hidden)]
+    pub const fn follows(&self, primary: u32) -> bool {
         matches!(self.state, CopyState::InSync)
             && self.term.node == primary
             && !self.is_doubtful
@@ -146,7 +151,8 @@ impl SlotCopy {
     }
 
     /// Returns whether the copy needs a repair before it serves reads under a lease.
-    pub(crate) const fn is_suspended(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_suspended(&self) -> bool {
         !matches!(self.leased_reads, LeasedReads::Allowed)
     }
 
@@ -187,12 +193,14 @@ impl SlotCopy {
 impl SlotCopy {
     /// Returns whether the copy is in sync, and has had the first `writes` writes, as the primary
     /// of its current term counts them.
-    pub(crate) const fn has_had(&self, writes: u32) -> bool {
+    #[doc(hidden)]
+    pub const fn has_had(&self, writes: u32) -> bool {
         self.is_in_sync() && self.is_counted && self.writes.wrapping_sub(writes) <= u32::MAX / 2
     }
 
     /// Returns whether this in-sync replica has not seen a write yet, and lacks none before it.
-    pub(crate) fn expects(&self, term: Term, number: u32) -> bool {
+    #[doc(hidden)]
+    pub fn expects(&self, term: Term, number: u32) -> bool {
         self.is_in_sync()
             && term == self.term
             && (!self.is_counted || number == self.writes.wrapping_add(1))
@@ -254,13 +262,15 @@ impl SlotCopy {
     }
 
     /// Records that the copy may lack data although it is in sync. The state does not change.
-    pub(crate) const fn suspend_reads(&mut self) {
+    #[doc(hidden)]
+    pub const fn suspend_reads(&mut self) {
         self.leased_reads = LeasedReads::Suspended;
     }
 
     /// Records that the primary has asked for the digest. [`Self::confirm`] covers only what the
     /// copy has lost until now.
-    pub(crate) const fn begin_comparison(&mut self) {
+    #[doc(hidden)]
+    pub const fn begin_comparison(&mut self) {
         if self.is_suspended() {
             self.leased_reads = LeasedReads::InComparison;
         }
@@ -386,7 +396,8 @@ impl SlotCopy {
 
     /// Any state but *primary* → *out of sync*, without any term: the copy has lost a split, and
     /// the terms of its side must depose nobody.
-    pub(crate) fn forfeit(&mut self) {
+    #[doc(hidden)]
+    pub fn forfeit(&mut self) {
         if !self.is_primary() {
             *self = Self { claimed: self.claimed, ..Self::default() };
         }

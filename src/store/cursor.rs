@@ -5,7 +5,7 @@
 //! during the whole walk is visited exactly once; one that is added or removed meanwhile may or may
 //! not be.
 
-use crate::types::{Db, Slot};
+use chickadee_base::types::{Db, Slot};
 
 use super::digest::hashes_of;
 use super::entry::EntryRef;
@@ -25,7 +25,7 @@ const DROPPED_BITS: u32 = 60 - HASH_BITS;
 /// those in JavaScript, keep numbers as doubles, which are exact up to 2^53. As in Redis, cursor 0
 /// starts a walk, and is returned when the walk ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     /// The slot in which to resume.
     pub slot: Slot,
     /// The hash from which to resume.
@@ -34,23 +34,23 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// Returns the start of a walk over `db`.
-    pub(crate) const fn start(db: Db) -> Self {
+    pub const fn start(db: Db) -> Self {
         Self { slot: Slot::from_hash(0), hash: hashes_of(db).0 }
     }
 
     /// Returns the number that a client receives: 1 to 2^52.
-    pub(crate) const fn to_number(self) -> u64 {
+    pub const fn to_number(self) -> u64 {
         let prefix = (self.hash >> DROPPED_BITS) & ((1 << HASH_BITS) - 1);
         ((self.slot.get() as u64) << HASH_BITS | prefix) + 1
     }
 
     /// Returns whether cursors with these hashes, in the same slot, have different numbers.
-    pub(crate) const fn distinguishes(one: u64, other: u64) -> bool {
+    pub const fn distinguishes(one: u64, other: u64) -> bool {
         one >> DROPPED_BITS != other >> DROPPED_BITS
     }
 
     /// Parses a client's cursor for a walk over `db`; `None` if no walk produces this number.
-    pub(crate) fn from_number(db: Db, number: u64) -> Option<Self> {
+    pub fn from_number(db: Db, number: u64) -> Option<Self> {
         let Some(position) = number.checked_sub(1) else { return Some(Self::start(db)) };
         let slot = Slot::new(u16::try_from(position >> HASH_BITS).ok()?)?;
         let prefix = position & ((1 << HASH_BITS) - 1);

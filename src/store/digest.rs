@@ -6,9 +6,8 @@
 //! them has the same digest as one that has not. Expired values are included until they are
 //! removed. The seeds of key hashes and of digests are the same on all nodes of a cluster.
 
+use chickadee_base::types::{BodyRef, Db, Kind, LEDGER_PREFIX, RecordRef, Version, WallMillis};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::types::{BodyRef, Db, Kind, LEDGER_PREFIX, RecordRef, Version, WallMillis};
 
 use super::entry::EntryRef;
 
@@ -16,7 +15,7 @@ use super::entry::EntryRef;
 const KIND_STRING: u8 = 0;
 
 /// The key hash of every ledger. A slot has at most one ledger, so ledgers cannot collide.
-pub(crate) const LEDGER_HASH: u64 = 0;
+pub const LEDGER_HASH: u64 = 0;
 
 /// The seeds of a store.
 #[derive(Clone, Copy, Debug)]

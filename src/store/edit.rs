@@ -3,7 +3,7 @@
 //! Small values are stored in their entries, in a shard's buffers (*pages*), and are rewritten in
 //! full. Large values are stored outside the pages (*outside values*), and are changed in place.
 
-use crate::types::{
+use chickadee_base::types::{
     BLOCK, Blocks, BlocksMut, BlocksRef, BodyRef, ChangeRef, Kind, RecordRef, Slot, Splices,
     Version, WallMillis,
 };

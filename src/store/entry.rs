@@ -18,7 +18,7 @@
 //! allocation, and gives the value its position in the eviction order. Integers are little-endian
 //! and unaligned.
 
-use crate::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
+use chickadee_base::types::{BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis};
 
 use super::large_values::{self, OutsideRef, OutsideValues};
 use super::stamps::{Stamp, Stamps};
@@ -54,7 +54,7 @@ const NUMBER_LEN: usize = 4;
 /// The allocation size from which the C library maps whole pages of the operating system.
 const MAPPED_FROM: usize = 128 * 1024;
 /// The value at which the use counter saturates.
-pub(crate) const USES_MAX: u8 = 3;
+pub const USES_MAX: u8 = 3;
 
 /// Returns the real cost of allocating `bytes` from the C library: with its header, rounded up to
 /// 16 bytes, or to whole pages of the operating system for a large allocation.
@@ -506,9 +506,10 @@ impl<'a> EntryRef<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::store::slabs::SlabPool;
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::slabs::SlabPool;
 
     fn side_tables(stamps: Stamps) -> SideTables {
         SideTables { stamps, outside: OutsideValues::new(SlabPool::new(4096).into()) }

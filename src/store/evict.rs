@@ -22,10 +22,9 @@
 use std::mem;
 use std::ops::AddAssign;
 
-use crate::limits::STORE_EVICT_STEP;
-use crate::types::eviction::{Nominee, NomineeState};
-use crate::types::queue_share::{PROMOTING_USES, Tier};
-use crate::types::{BodyRef, RecordRef, Slot};
+use chickadee_base::types::eviction::{Nominee, NomineeState};
+use chickadee_base::types::queue_share::{PROMOTING_USES, Tier};
+use chickadee_base::types::{BodyRef, RecordRef, Slot};
 
 use super::Policy;
 use super::exempt::{Candidate, Exemption, Pins};
@@ -35,6 +34,7 @@ use super::pages::Segment;
 use super::queue::{Queue, Target};
 use super::removal::{OnRemoval, Remains, RemovedEntry};
 use super::shard::Shard;
+use crate::limits::STORE_EVICT_STEP;
 
 /// Cleaning takes priority over eviction while more than 1/N of a shard's bytes are dead.
 const CLEAN_DIVISOR: usize = 16;
@@ -429,7 +429,8 @@ impl Shard {
 
     /// Notes a request for a key that has no live value. If the key was evicted recently, its queue
     /// gets more memory.
-    pub(crate) fn note_miss(&mut self, hash: u64) {
+    #[doc(hidden)]
+    pub fn note_miss(&mut self, hash: u64) {
         if let Some(tier) = self.ghost.mark_returned(hash) {
             let bytes = self.log.weight(Queue::Small) + self.log.weight(Queue::Main);
             let entries = self.log.entries(Queue::Small) + self.log.entries(Queue::Main);

@@ -1,8 +1,7 @@
 //! Exemptions from eviction. Only [`Shard::exemption`] decides them.
 
+use chickadee_base::types::{Slot, ledger_index, ledger_key};
 use smallvec::SmallVec;
-
-use crate::types::{Slot, ledger_index, ledger_key};
 
 use super::shard::Shard;
 use super::{LEDGER_HASH, Policy};

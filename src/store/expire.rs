@@ -9,7 +9,7 @@
 //! If clients subscribe to expiry events, a page is scanned as soon as any of its entries expires
 //! ([`Shard::sweep_promptly`]).
 
-use crate::types::WallMillis;
+use chickadee_base::types::WallMillis;
 
 use super::handle::Handle;
 use super::removal::OnRemoval;
@@ -128,7 +128,8 @@ impl Shard {
     }
 
     /// Returns whether any page must be scanned for values that have expired by `now`.
-    pub(crate) const fn is_sweep_due(&self, now: WallMillis) -> bool {
+    #[doc(hidden)]
+    pub const fn is_sweep_due(&self, now: WallMillis) -> bool {
         now.0 >= self.sweep.from || self.sweep.scan.is_some()
     }
 

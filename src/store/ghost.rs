@@ -8,7 +8,7 @@
 //! remembers about as many keys as the shard holds. The ghost is allocated at the first eviction,
 //! and costs about two bytes per entry.
 
-use crate::types::queue_share::Tier;
+use chickadee_base::types::queue_share::Tier;
 
 use super::entry::charged_for;
 

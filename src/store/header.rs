@@ -5,10 +5,9 @@
 //! fields are sums over the data (counts, digest) and floors, which only the store maintains. In
 //! this module, a *value* is an entry that is neither a tombstone nor the slot's ledger.
 
+use chickadee_base::types::{Db, NodeId, Version};
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
-
-use crate::types::{Db, NodeId, Version};
 
 use super::copy::SlotCopy;
 use super::digest::EntryShare;

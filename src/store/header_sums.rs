@@ -2,7 +2,7 @@
 //! of its copy. The sums are cached until a header changes, so that an idle node does not visit
 //! 16,384 headers for each of its periodic tasks.
 
-use crate::types::{Db, SlotSet};
+use chickadee_base::types::{Db, SlotSet};
 
 use super::{DbTotals, Shard, Store};
 
@@ -58,7 +58,8 @@ impl Shard {
 impl Store {
     /// Returns the key counts of the slots of which this node is the primary. The counts of all
     /// nodes add up to the cluster's.
-    pub(crate) fn served_keys(&self) -> KeyCounts {
+    #[doc(hidden)]
+    pub fn served_keys(&self) -> KeyCounts {
         let mut served = KeyCounts::default();
         for index in 0..self.shards() {
             add_counts(&mut served, &self.lock_shard(index).sums().served);
@@ -67,7 +68,8 @@ impl Store {
     }
 
     /// Returns the slots that have a ledger, and of which this node is the primary.
-    pub(crate) fn served_ledgers(&self) -> SlotSet {
+    #[doc(hidden)]
+    pub fn served_ledgers(&self) -> SlotSet {
         let mut slots = SlotSet::new();
         for index in 0..self.shards() {
             let mut shard = self.lock_shard(index);
@@ -86,10 +88,11 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::ring::slot_of;
+    use chickadee_base::types::{BodyRef, ByteSize, RecordRef, Version};
+
     use super::*;
-    use crate::ring::slot_of;
-    use crate::store::{Policy, SlotCopy, StoreOptions};
-    use crate::types::{BodyRef, ByteSize, RecordRef, Version};
+    use crate::{Policy, SlotCopy, StoreOptions};
 
     #[test]
     fn only_a_changed_shard_is_counted_again() {

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use crate::types::{Blocks, BlocksMut, BlocksRef, BodyRef, RecordRef};
+use chickadee_base::types::{Blocks, BlocksMut, BlocksRef, BodyRef, RecordRef};
 
 use super::arrival::Arrival;
 use super::blocks::{self, Collection, CollectionEditor};

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::types::eviction::Nominee;
+use chickadee_base::types::eviction::Nominee;
 
 /// The credit is at most 1/N of the budget, or `CREDIT_MAX_FLOOR` if that is more.
 const CREDIT_DIVISOR: u64 = 8;
@@ -42,8 +42,9 @@ struct PendingNominees {
 
 /// Nominees on their way to the primaries. Dropping the batch ends their credit.
 #[derive(Debug)]
-pub(crate) struct NomineeBatch {
-    pub(crate) nominees: Vec<Nominee>,
+pub struct NomineeBatch {
+    /// The entries to evict.
+    pub nominees: Vec<Nominee>,
     credit: u64,
     nominations: Arc<Nominations>,
 }

@@ -16,12 +16,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use crate::limits::STORE_SHARDS_MAX;
-use crate::types::queue_share::{QueueShare, Tier};
+use chickadee_base::types::queue_share::{QueueShare, Tier};
 
 use super::aging::Aging;
 use super::nominations::Nominations;
 use super::queue::Queue;
+use crate::limits::STORE_SHARDS_MAX;
 
 /// The small queue shrinks to 1/N of the evictable bytes while the debt `Order::spared` exceeds
 /// `DEBT_PAGES`, which means that eviction finds hardly any unused entry in the main queue.

@@ -1,6 +1,6 @@
 //! The location of a key in the store.
 
-use crate::types::{Db, Slot, ledger_key};
+use chickadee_base::types::{Db, Slot, ledger_key};
 
 use super::digest::{LEDGER_HASH, Seeds};
 

@@ -11,13 +11,13 @@
 
 use std::hint::black_box;
 
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::types::{CACHE_LINE, Slot};
 use smallvec::SmallVec;
-
-use crate::limits::{READ_AHEAD_MAX, STORE_SHARDS_MAX};
-use crate::types::{CACHE_LINE, Slot};
 
 use super::shard::{Shard, SlotData};
 use super::{Store, entry};
+use crate::limits::STORE_SHARDS_MAX;
 
 /// Cache lines of an entry that are read before its length is known.
 const FIRST_LINES: usize = 3;

@@ -4,8 +4,8 @@
 //! The destination is computed once, as a [`Plan`]. A plan also determines the bytes needed, and is
 //! valid until the shard's entries change.
 
-use crate::types::queue_share::Tier;
-use crate::types::{RecordRef, Slot, Version};
+use chickadee_base::types::queue_share::Tier;
+use chickadee_base::types::{RecordRef, Slot, Version};
 
 use super::digest::db_of;
 use super::entry::Shape;

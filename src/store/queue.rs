@@ -1,7 +1,7 @@
 //! The queues of pages, which determine the eviction order and where entries are appended. A *page*
 //! is a fixed-size buffer of a shard's entries.
 
-use crate::types::queue_share::Tier;
+use chickadee_base::types::queue_share::Tier;
 
 /// A FIFO queue of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

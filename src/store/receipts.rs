@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::types::{CallId, Instant, Receipt, Slot, WriteId};
+
 use crate::limits::{CANCELLED_CALLS_MAX, RECEIPT_AGE_MAX};
-use crate::types::{CallId, Instant, Receipt, Slot, WriteId};
 
 /// The size from which a log asks for a compaction.
 const COMPACTION_BYTES_MIN: usize = 4 * 1024;
@@ -21,7 +22,7 @@ struct LogEntry {
 /// The receipts and cancelled calls of one shard. Call [`Self::compact`] periodically, and whenever
 /// [`Self::push`] asks for it.
 #[derive(Default)]
-pub(crate) struct ReceiptLog {
+pub struct ReceiptLog {
     entries: Vec<LogEntry>,
     /// The replies of `entries`, one after the other.
     replies: Vec<u8>,
@@ -38,14 +39,14 @@ pub(crate) struct ReceiptLog {
 impl ReceiptLog {
     /// Appends a receipt. Returns whether a compaction is due.
     #[inline]
-    pub(crate) fn push(&mut self, Receipt { id, reply }: Receipt<'_>) -> bool {
+    pub fn push(&mut self, Receipt { id, reply }: Receipt<'_>) -> bool {
         self.entries.push(LogEntry { id, reply_len: reply.len(), seen_at: None });
         self.replies.extend_from_slice(reply);
         self.bytes() >= COMPACTION_BYTES_MIN + 2 * self.retained_bytes
     }
 
     /// Returns the reply in a write's receipt.
-    pub(crate) fn find(&self, id: WriteId) -> Option<&[u8]> {
+    pub fn find(&self, id: WriteId) -> Option<&[u8]> {
         let mut end = 0;
         let entry = self.entries.iter().find(|entry| {
             end += entry.reply_len;
@@ -55,18 +56,18 @@ impl ReceiptLog {
     }
 
     /// Returns a time after which no receipt was stored and then dropped while it was needed.
-    pub(crate) const fn complete_since(&self) -> Instant {
+    pub const fn complete_since(&self) -> Instant {
         self.complete_since
     }
 
     /// Returns a time since which a slot's copy has changed only by consecutive writes, each of
     /// which came with its receipt.
-    pub(crate) fn continuous_since(&self, slot: Slot) -> Instant {
+    pub fn continuous_since(&self, slot: Slot) -> Instant {
         self.discontinuities.get(&slot).copied().unwrap_or_default().max(self.continuous_since)
     }
 
     /// Records any other change of a copy. `None` stands for all slots, and takes no memory.
-    pub(crate) fn note_discontinuity(&mut self, slot: Option<Slot>, now: Instant) {
+    pub fn note_discontinuity(&mut self, slot: Option<Slot>, now: Instant) {
         match slot {
             Some(slot) => drop(self.discontinuities.insert(slot, now)),
             None => self.continuous_since = now,
@@ -74,13 +75,13 @@ impl ReceiptLog {
     }
 
     /// Returns the size of the receipts.
-    pub(crate) const fn bytes(&self) -> usize {
+    pub const fn bytes(&self) -> usize {
         self.entries.len() * size_of::<LogEntry>() + self.replies.len()
     }
 
     /// Forbids the operations of a call that have not run yet. Returns `false` if too many calls
     /// are cancelled already.
-    pub(crate) fn cancel(&mut self, call: CallId, now: Instant) -> bool {
+    pub fn cancel(&mut self, call: CallId, now: Instant) -> bool {
         if self.cancelled.len() < CANCELLED_CALLS_MAX {
             self.cancelled.insert(call, now);
         }
@@ -89,13 +90,13 @@ impl ReceiptLog {
 
     /// Returns whether a call's operations must not run.
     #[inline]
-    pub(crate) fn is_cancelled(&self, call: CallId) -> bool {
+    pub fn is_cancelled(&self, call: CallId) -> bool {
         self.cancelled.contains_key(&call)
     }
 
     /// Removes the receipts below the watermark of their series. Then drops the oldest others,
     /// until none has expired and the rest fit into `bytes_max`.
-    pub(crate) fn compact(&mut self, now: Instant, bytes_max: usize) {
+    pub fn compact(&mut self, now: Instant, bytes_max: usize) {
         let mut watermarks = BTreeMap::new();
         for LogEntry { id, .. } in &self.entries {
             let watermark = watermarks.entry(id.call.series).or_insert(0);
@@ -119,7 +120,7 @@ impl ReceiptLog {
     }
 
     /// Forgets old cancelled calls and discontinuities, and frees unused capacity.
-    pub(crate) fn shrink(&mut self, now: Instant) {
+    pub fn shrink(&mut self, now: Instant) {
         self.cancelled.retain(|_, since| now.saturating_since(*since) < RECEIPT_AGE_MAX);
         self.discontinuities.retain(|_, since| {
             let is_recent = now.saturating_since(*since) < RECEIPT_AGE_MAX;

@@ -7,8 +7,6 @@
 
 use std::sync::TryLockError;
 
-use crate::limits::STORE_EVICT_STEPS;
-
 use super::evict::Step;
 use super::exempt::Pins;
 use super::nominations::NomineeBatch;
@@ -16,6 +14,7 @@ use super::order::{Scope, Task};
 use super::queue::Queue;
 use super::removal::EvictionSink;
 use super::{ShardGuard, Store};
+use crate::limits::STORE_EVICT_STEPS;
 
 /// A write performs one additional eviction step per this many bytes that it writes. A step frees
 /// about this much or more.
@@ -136,7 +135,8 @@ impl Store {
 
     /// Returns whether `need` bytes fit into the *overdraft*: memory beyond the limit, for the
     /// writes by which clients drain a full store.
-    pub(crate) fn fits_overdraft(&self, need: usize) -> bool {
+    #[doc(hidden)]
+    pub fn fits_overdraft(&self, need: usize) -> bool {
         self.budget.fits_overdraft(need)
     }
 
@@ -157,17 +157,20 @@ impl Store {
     }
 
     /// Lets eviction nominate entries of replica slots. Call it again after the limit has changed.
-    pub(crate) fn enable_nominations(&self) {
+    #[doc(hidden)]
+    pub fn enable_nominations(&self) {
         self.budget.nominations.enable(self.limit());
     }
 
     /// Returns the entries that were nominated since the last call.
-    pub(crate) fn take_nominees(&self) -> Option<NomineeBatch> {
+    #[doc(hidden)]
+    pub fn take_nominees(&self) -> Option<NomineeBatch> {
         self.budget.nominations.take()
     }
 
     /// Returns whether so many nominees await their answers that incoming records should wait.
-    pub(crate) fn awaits_primaries(&self) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_primaries(&self) -> bool {
         self.budget.nominations.credit() > self.limit() / FAR_OVER_DIVISOR
     }
 

@@ -1,6 +1,6 @@
 //! Callbacks for entries that the store removes on its own, by eviction or expiry.
 
-use crate::types::{Slot, Version, WallMillis};
+use chickadee_base::types::{Slot, Version, WallMillis};
 
 use super::header::SlotHeader;
 use super::shard::Shard;

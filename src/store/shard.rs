@@ -10,9 +10,8 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::hlc::{self, Hlc};
-use crate::limits::STORE_SHARD_ENTRIES_MAX;
-use crate::types::{
+use chickadee_base::hlc::{self, Hlc};
+use chickadee_base::types::{
     BodyRef, Db, Draws, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot,
 };
 
@@ -37,6 +36,7 @@ use super::tally::{Occupancy, Tally};
 use super::tombstones::Reaper;
 use super::watches::WatchTable;
 use super::{MemoryKinds, Policy, ShardLayout};
+use crate::limits::STORE_SHARD_ENTRIES_MAX;
 
 /// The outcome of [`Shard::merge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,8 @@ pub struct Shard {
     pub(super) occupancy: Arc<Occupancy>,
     pub(super) log: Log,
     pub(super) ghost: Ghost,
-    pub(crate) receipts: ReceiptLog,
+    #[doc(hidden)]
+    pub receipts: ReceiptLog,
     clock: Hlc,
     reads: Reads,
     draws: Draws,
@@ -231,7 +232,8 @@ impl Shard {
     /// Returns a pseudo-random number, for sampling. Each shard has its own generator, so this
     /// needs no synchronization beyond the shard's lock.
     #[inline]
-    pub(crate) const fn draw(&mut self) -> u64 {
+    #[doc(hidden)]
+    pub const fn draw(&mut self) -> u64 {
         self.draws.draw()
     }
 

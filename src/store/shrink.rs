@@ -55,7 +55,8 @@ impl Shard {
     /// Frees the open pages (those to which entries are appended) that have no live entries. If the
     /// data has shrunk, it also starts a compaction, which [`Shard::tidy`] carries out. Call it
     /// every few seconds.
-    pub(crate) fn review_size(&mut self) {
+    #[doc(hidden)]
+    pub fn review_size(&mut self) {
         if self.shrinkage.record(self.log.bytes() - self.log.dead()) {
             self.shrinkage.pages_left = self.log.pages_in_use().max(1);
             self.ghost.clear_if_oversized(self.entry_count);

@@ -5,9 +5,8 @@
 //! is freed when no entry stores it any more. A shard usually has a few dozen stamps. While all
 //! `NUMBERED_MAX` numbers are in use, an entry with any other stamp stores it in full.
 
+use chickadee_base::types::Version;
 use hashbrown::HashTable;
-
-use crate::types::Version;
 
 /// The maximum number of interned stamps. It is low in tests, so that they exceed it.
 const NUMBERED_MAX: usize = if cfg!(test) { 16 } else { 4096 };

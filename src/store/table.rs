@@ -17,13 +17,12 @@
 
 use smallvec::SmallVec;
 
-use crate::limits::STORE_PART_MAX;
-
 use super::digest::Seeds;
 use super::entry::charged_for;
 use super::handle::Handle;
 use super::handle_set::HandleSet;
 use super::pages::Log;
+use crate::limits::STORE_PART_MAX;
 
 /// A full hash table is rebuilt rather than grown if deletion marks, which removals leave in its
 /// buckets, take at least `1 / MARKS_DIVISOR` of its capacity.

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::types::{Db, SLOTS, Slot, SlotSet};
+use chickadee_base::types::{Db, SLOTS, Slot, SlotSet};
 
 use super::digest::LEDGER_HASH;
 use super::header_sums::KeyCounts;
@@ -14,10 +14,11 @@ use super::{Shard, Store};
 
 /// The keys of some slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct KeyCount {
-    pub(crate) keys: u64,
+pub struct KeyCount {
+    /// The number of keys.
+    pub keys: u64,
     /// The wrapping sum of the slots' hashes. All nodes compute it alike.
-    pub(crate) slots: u64,
+    pub slots: u64,
 }
 
 /// Returns the hash of a slot: the finalizer of `SplitMix64`.
@@ -40,13 +41,14 @@ const ALL_SLOTS: u64 = {
 };
 
 impl KeyCount {
-    pub(crate) const fn add(&mut self, other: Self) {
+    /// Adds another count to this one.
+    pub const fn add(&mut self, other: Self) {
         self.keys = self.keys.saturating_add(other.keys);
         self.slots = self.slots.wrapping_add(other.slots);
     }
 
     /// Returns the number of keys, if every slot was counted exactly once.
-    pub(crate) const fn total(self) -> Option<u64> {
+    pub const fn total(self) -> Option<u64> {
         if self.slots == ALL_SLOTS { Some(self.keys) } else { None }
     }
 }
@@ -115,7 +117,8 @@ impl Shard {
     }
 
     /// Removes a slot from [`Store::occupied`] if it has no entry.
-    pub(crate) fn note_if_vacant(&self, slot: Slot) {
+    #[doc(hidden)]
+    pub fn note_if_vacant(&self, slot: Slot) {
         if !self.header(slot).has_entries() {
             self.occupancy.remove(slot);
         }
@@ -125,7 +128,8 @@ impl Shard {
 impl Store {
     /// Counts the keys of the slots of which this node is the primary. `revision` must change after
     /// each change of a role.
-    pub(crate) fn count_primary_keys(&self, db: Db, revision: u64) -> KeyCount {
+    #[doc(hidden)]
+    pub fn count_primary_keys(&self, db: Db, revision: u64) -> KeyCount {
         let mut count = KeyCount::default();
         for index in 0..self.shards() {
             let mut shard = self.lock_shard(index);
@@ -139,7 +143,8 @@ impl Store {
     }
 
     /// Returns the slots that may have entries.
-    pub(crate) fn occupied(&self) -> SlotSet {
+    #[doc(hidden)]
+    pub fn occupied(&self) -> SlotSet {
         SlotSet::from_words(self.occupancy.0.iter().map(|word| word.load(Ordering::SeqCst)))
     }
 }

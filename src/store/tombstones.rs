@@ -6,7 +6,7 @@
 //!
 //! Some tombstones are *pinned*, because their version is still needed. They are never retired.
 
-use crate::types::{Slot, Version};
+use chickadee_base::types::{Slot, Version};
 
 use super::digest::{LEDGER_HASH, db_of};
 use super::entry::EntryRef;
@@ -63,14 +63,16 @@ impl Shard {
     }
 
     /// Retires up to `limit` tombstones whose clock is below `bound`, and returns their number.
-    pub(crate) fn retire_tombstones(&mut self, bound: u64, limit: usize) -> usize {
+    #[doc(hidden)]
+    pub fn retire_tombstones(&mut self, bound: u64, limit: usize) -> usize {
         self.reap(ReapPlan::retiring(bound, limit))
     }
 
     /// Retires a few of the oldest tombstones, if the store exceeds their share of the budget and
     /// this shard exceeds its part of that share. Returns their number. Call it before adding a
     /// tombstone: they then take about twice their share at worst.
-    pub(crate) fn trim_tombstones(&mut self) -> usize {
+    #[doc(hidden)]
+    pub fn trim_tombstones(&mut self) -> usize {
         let share = self.budget.tombstones_max();
         let own = self.log.weight(Queue::Tombstones);
         if own as u64 <= share >> self.layout.shift || self.budget.tombstones() <= share {
@@ -82,7 +84,8 @@ impl Shard {
 
     /// Pins the present or future tombstone of a missing key that is watched by its version.
     /// Without the tombstone, a key that was set and deleted again would look unchanged.
-    pub(crate) fn pin_tombstone(&mut self, place: &KeyPlace) {
+    #[doc(hidden)]
+    pub fn pin_tombstone(&mut self, place: &KeyPlace) {
         if place.stored().len() > WATCHED_KEY_MAX {
             return;
         }
@@ -95,7 +98,8 @@ impl Shard {
     }
 
     /// Returns whether a version of a key may have been deleted or evicted here without a trace.
-    pub(crate) fn may_have_removed(&self, slot: Slot, key: &[u8], version: Version) -> bool {
+    #[doc(hidden)]
+    pub fn may_have_removed(&self, slot: Slot, key: &[u8], version: Version) -> bool {
         version.clock <= self.header(slot).forgotten && self.find(slot, key).is_none()
     }
 

@@ -1,9 +1,9 @@
 //! Applies a primary's use counts on behalf of the slot's other copies: counts the reads of a
 //! replica, judges its nominees, and passes the counts to the next primary.
 
-use crate::types::Slot;
-use crate::types::eviction::{Nominee, NomineeState, UseCount};
-use crate::types::queue_share::PROMOTING_USES;
+use chickadee_base::types::Slot;
+use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
+use chickadee_base::types::queue_share::PROMOTING_USES;
 
 use super::entry::EntryRef;
 use super::exempt::{Candidate, Pins};
@@ -16,7 +16,8 @@ use super::table::KeyReader;
 impl Shard {
     /// Treats a replica's nominee as if this primary's eviction had reached it. Returns whether the
     /// entry is gone.
-    pub(crate) fn judge(&mut self, nominee: Nominee, sink: &mut dyn EvictionSink) -> bool {
+    #[doc(hidden)]
+    pub fn judge(&mut self, nominee: Nominee, sink: &mut dyn EvictionSink) -> bool {
         let Nominee { slot, hash, version, state } = nominee;
         let Some(handle) = self.find_value(slot, hash) else { return true };
         let entry = self.log.entry(handle);
@@ -50,7 +51,8 @@ impl Shard {
 
     /// Removes a nominee that its primary no longer has, unless it has changed or this node has
     /// become the primary. Returns whether it was removed.
-    pub(crate) fn remove_nominee(&mut self, Nominee { slot, hash, version, .. }: Nominee) -> bool {
+    #[doc(hidden)]
+    pub fn remove_nominee(&mut self, Nominee { slot, hash, version, .. }: Nominee) -> bool {
         let found = self.find_value(slot, hash).filter(|handle| {
             self.log.entry(*handle).version() == version && !self.header(slot).copy.is_primary()
         });
@@ -63,7 +65,8 @@ impl Shard {
 
     /// Appends the counts of the used entries in the part of a slot's table that covers the key
     /// hash `from`. Returns the number of entries in that part, and the start of the next one.
-    pub(crate) fn use_counts(
+    #[doc(hidden)]
+    pub fn use_counts(
         &self,
         slot: Slot,
         from: u64,
@@ -88,14 +91,16 @@ impl Shard {
     }
 
     /// Raises an entry's use count to the one that its last primary had.
-    pub(crate) fn inherit_uses(&mut self, UseCount { slot, hash, uses }: UseCount) {
+    #[doc(hidden)]
+    pub fn inherit_uses(&mut self, UseCount { slot, hash, uses }: UseCount) {
         if let Some(handle) = self.find_value(slot, hash) {
             self.log.set_uses(handle, uses.max(self.log.entry(handle).uses()));
         }
     }
 
     /// Counts a use that a replica has reported, and returns the entry.
-    pub(crate) fn count_use(&mut self, slot: Slot, hash: u64) -> Option<EntryRef<'_>> {
+    #[doc(hidden)]
+    pub fn count_use(&mut self, slot: Slot, hash: u64) -> Option<EntryRef<'_>> {
         let handle = self.find_value(slot, hash)?;
         self.log.touch(handle);
         Some(self.log.entry(handle))

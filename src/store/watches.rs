@@ -8,10 +8,9 @@
 //! every write counts, and a missing key may have been any entry that its slot has lost. Forgetting
 //! a span can therefore abort a transaction, but cannot hide a change.
 
+use chickadee_base::types::watch::WatchedState;
+use chickadee_base::types::{Term, Version};
 use hashbrown::HashTable;
-
-use crate::types::watch::WatchedState;
-use crate::types::{Term, Version};
 
 use super::digest::db_of;
 use super::place::KeyPlace;
@@ -67,12 +66,14 @@ impl WatchTable {
 
 impl Shard {
     /// Returns an upper bound of the terms and clocks of the values that a key may have lost.
-    pub(crate) fn removal_bound(&self, place: &KeyPlace) -> Version {
+    #[doc(hidden)]
+    pub fn removal_bound(&self, place: &KeyPlace) -> Version {
         self.header(place.slot()).removal_bound(db_of(place.stored()))
     }
 
     /// Returns the first version of a key's span, given the key's present state.
-    pub(crate) fn span_start(&self, place: &KeyPlace, state: WatchedState) -> Option<Version> {
+    #[doc(hidden)]
+    pub fn span_start(&self, place: &KeyPlace, state: WatchedState) -> Option<Version> {
         let hash = place.hash();
         let span = self.watches.spans.find(table_hash(hash), |span| span.hash == hash)?;
         let copy = &self.header(place.slot()).copy;
@@ -84,7 +85,8 @@ impl Shard {
     }
 
     /// Begins or refreshes the span of a key that has not changed since the version `first`.
-    pub(crate) fn begin_span(&mut self, place: &KeyPlace, state: WatchedState, first: Version) {
+    #[doc(hidden)]
+    pub fn begin_span(&mut self, place: &KeyPlace, state: WatchedState, first: Version) {
         let WatchedState { version: last, is_live } = state;
         let term = self.header(place.slot()).copy.term();
         let hash = place.hash();
@@ -95,7 +97,8 @@ impl Shard {
     }
 
     /// Records that a silent write has raised a key's version from `before` to `after`.
-    pub(crate) fn extend_span(&mut self, place: &KeyPlace, before: Version, after: Version) {
+    #[doc(hidden)]
+    pub fn extend_span(&mut self, place: &KeyPlace, before: Version, after: Version) {
         if let Some(span) = self.watches.take(place.hash()).filter(|span| span.ends_at(before)) {
             self.watches.put(Span { last: after, ..span });
         }
@@ -104,7 +107,8 @@ impl Shard {
     /// Records a write that counts, by the hash of its key. The edit of a collection needs no call,
     /// because its version is outside the span.
     #[inline]
-    pub(crate) fn end_span(&mut self, hash: u64) {
+    #[doc(hidden)]
+    pub fn end_span(&mut self, hash: u64) {
         if !self.watches.spans.is_empty() {
             self.watches.take(hash);
         }

@@ -134,7 +134,8 @@ fn the_journal_gets_events_with_their_fields() {
         events.iter().any(|event| event.contains("started")).then_some(())
     });
     let event = events.iter().find(|event| event.contains("started")).unwrap();
-    for part in ["MESSAGE", "PRIORITY", "TARGET", "SYSLOG_IDENTIFIER", "chickadee", "CHICKADEE_"] {
+    for part in ["MESSAGE", "PRIORITY", "TARGET", "SYSLOG_IDENTIFIER", "chickadee::", "CHICKADEE_"]
+    {
         assert!(event.contains(part), "{part}: {event:?}");
     }
 }

@@ -9,11 +9,10 @@ mod harness;
 #[path = "../support/mod.rs"]
 mod support;
 
-use std::fs;
 use std::process::ExitCode;
 use std::sync::mpsc::{self, TryRecvError};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use harness::deployment::Deployment;
 use harness::load::{GET, Load, SET, fill, require_generator};

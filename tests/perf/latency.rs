@@ -17,14 +17,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-
 use harness::deployment::Deployment;
 use harness::load::{GET, KEYS, Request, SET, fill, value};
 use harness::options::{self, Options};
 use harness::table::Table;
 use harness::{WARM_UP, alternate, median, peers};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use support::{WAIT_TIMEOUT, now};
 
 const DEFAULT_RATE: u32 = 5_000;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chickadee::net::{Net, TcpStream};
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::net::{Net, TcpStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 

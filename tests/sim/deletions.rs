@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chickadee::cluster::ClusterState;
-use chickadee::resp::Reply;
-use chickadee::ring::slot_of;
-use chickadee::types::{ByteSize, Db};
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{ByteSize, Db};
+use chickadee_cluster::ClusterState;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

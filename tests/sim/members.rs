@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::client::Client;
 use super::history::CommandOutcome;

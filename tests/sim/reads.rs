@@ -9,9 +9,9 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use chickadee::cluster::ClusterState;
-use chickadee::resp::Reply;
-use chickadee::types::Db;
+use chickadee_base::resp::Reply;
+use chickadee_base::types::Db;
+use chickadee_cluster::ClusterState;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -128,7 +128,7 @@ impl ReadHistory {
                     let shard = node.store().lock(place.slot());
                     let value = shard
                         .look(place)
-                        .and_then(chickadee::store::EntryRef::value)
+                        .and_then(chickadee_store::EntryRef::value)
                         .map_or(0, number);
                     let acknowledged = acknowledged.load(Relaxed);
                     assert!(value >= acknowledged, "a leased copy has {value}, not {acknowledged}");

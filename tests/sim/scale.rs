@@ -12,17 +12,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::clock::SimulatedClock;
-use chickadee::cluster::ClusterState;
-use chickadee::internals::peer::wire::hello::Protocols;
-use chickadee::net::Net;
-use chickadee::net::simulated::{Fate, set_hook};
-use chickadee::node::{Node, Seams};
-use chickadee::persist::MemoryStorage;
-use chickadee::resp::Reply;
-use chickadee::ring::slot_of;
-use chickadee::rng::Randomness;
-use chickadee::types::SLOTS;
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::SimulatedClock;
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::net::simulated::{Fate, set_hook};
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::types::SLOTS;
+use chickadee_cluster::ClusterState;
+use chickadee_node::persist::MemoryStorage;
+use chickadee_node::{Node, Seams};
+use chickadee_peer::wire::hello::Protocols;
 use turmoil::Sim;
 
 use super::client::Client;

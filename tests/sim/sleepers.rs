@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 

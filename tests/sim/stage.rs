@@ -7,15 +7,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::Config;
-use chickadee::clock::SimulatedClock;
-use chickadee::cluster::ClusterState;
-use chickadee::internals::peer::wire::hello::Protocols;
-use chickadee::net::Net;
-use chickadee::node::{Node, Seams};
-use chickadee::persist::MemoryStorage;
-use chickadee::resp::Reply;
-use chickadee::rng::Randomness;
+use chickadee_base::config::Config;
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::SimulatedClock;
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_cluster::ClusterState;
+use chickadee_node::persist::MemoryStorage;
+use chickadee_node::{Node, Seams};
+use chickadee_peer::wire::hello::Protocols;
 use futures_util::future::join_all;
 use turmoil::Sim;
 

@@ -5,7 +5,7 @@
 //! they are removed from the ring. Writes are accepted with one copy, so a stopping node often has
 //! the only one.
 
-use chickadee::cluster::fault_injection::Rule;
+use chickadee_cluster::fault_injection::Rule;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

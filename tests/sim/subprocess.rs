@@ -8,7 +8,7 @@
 use std::process::{Command, Stdio};
 use std::thread;
 
-use chickadee::cluster::fault_injection::{Rule, break_rule};
+use chickadee_cluster::fault_injection::{Rule, break_rule};
 use serde::{Deserialize, Serialize};
 
 use super::faults::Script;

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chickadee::net::{Net, TcpStream};
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::net::{Net, TcpStream};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::io::AsyncWriteExt as _;

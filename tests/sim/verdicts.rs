@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::cluster::ClusterState;
-use chickadee::overview::Verdict;
+use chickadee_cluster::ClusterState;
+use chickadee_cluster::overview::Verdict;
 
 use super::faults::Script;
 use super::splits::{check, defaults, short_grace};

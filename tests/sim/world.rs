@@ -7,18 +7,18 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use chickadee::clock::SimulatedClock;
-use chickadee::cluster::{ClusterState, SlotFacts};
-use chickadee::config::{Acks, AcksShortfall, Config, MinorityPolicy};
-use chickadee::internals::peer::wire::hello::Protocols;
-use chickadee::net::Net;
-use chickadee::node::{Node, Seams};
-use chickadee::overview::Verdict;
-use chickadee::persist::MemoryStorage;
-use chickadee::resp::Reply;
-use chickadee::ring::slot_of;
-use chickadee::rng::Randomness;
-use chickadee::types::{SLOTS, Slot, Term, WallMillis, Weight};
+use chickadee_base::config::{Acks, AcksShortfall, Config, MinorityPolicy};
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::SimulatedClock;
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::types::{SLOTS, Slot, Term, WallMillis, Weight};
+use chickadee_cluster::overview::Verdict;
+use chickadee_cluster::{ClusterState, SlotFacts};
+use chickadee_node::persist::MemoryStorage;
+use chickadee_node::{Node, Seams};
+use chickadee_peer::wire::hello::Protocols;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
@@ -968,7 +968,7 @@ async fn trade_and_check(
     let over = || locked(&state).checking;
     bank::trade(seed, nodes, stays_connected, over, settled_node(&state)).await;
     let is_guarded = |node: &Arc<ClusterState>| {
-        !node.store().slots_where(chickadee::store::SlotHeader::is_guarded).is_empty()
+        !node.store().slots_where(chickadee_store::SlotHeader::is_guarded).is_empty()
     };
     for _ in 0..IN_FLIGHT_MAX.as_millis() / u128::from(INSPECTION_MILLIS) {
         if !locked(&state).running.values().any(is_guarded) {

@@ -33,9 +33,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
 use resp::Client;
+use serde_json::Value;
 
 /// The timeout for conditions that a cluster normally reaches within a second or two.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(1);

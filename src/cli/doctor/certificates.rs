@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::admin::status::Stamp;
-use crate::cli::output::span;
-use crate::limits::CERTIFICATE_WARNING_PERIOD;
-use crate::types::WallMillis;
+use chickadee_base::types::WallMillis;
+use chickadee_node::admin::status::Stamp;
+use chickadee_node::limits::CERTIFICATE_WARNING_PERIOD;
 
 use super::Finding;
 use super::facts::{CertificateFile, Facts, Validity};
+use crate::cli::output::span;
 
 const CHECK: &str = "certificates";
 
@@ -62,10 +62,11 @@ fn expiry(named: &str, until: WallMillis, now: WallMillis, fix: &'static str) ->
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::config::keys;
+
     use super::*;
     use crate::cli::doctor::Level::{Fail, Ok, Warn};
     use crate::cli::doctor::facts::good;
-    use crate::config::keys;
 
     #[test]
     fn a_certificate_is_good_ends_soon_ended_begins_later_or_cannot_be_read() {

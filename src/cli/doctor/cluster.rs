@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::status::Member;
-use crate::cli::answer::Field;
-use crate::cli::inspect;
-use crate::cli::output::span;
-use crate::config::keys;
-use crate::config::load::Origin;
-use crate::overview::{NodeCapacity, memory_advice};
-use crate::types::{ByteSize, MemberState};
+use chickadee_base::config::keys;
+use chickadee_base::config::load::Origin;
+use chickadee_base::types::{ByteSize, MemberState};
+use chickadee_cluster::overview::{NodeCapacity, memory_advice};
+use chickadee_node::admin::status::Member;
 
 use super::Finding;
 use super::facts::{Facts, NodeFacts};
+use crate::cli::answer::Field;
+use crate::cli::inspect;
+use crate::cli::output::span;
 
 /// The clock offset to a peer that causes a warning, in seconds. The monitoring alert for clock
 /// offsets uses the same value.
@@ -69,8 +69,11 @@ pub(super) fn majority(facts: &Facts) -> Vec<Finding> {
     let is_minority = |node: &&NodeFacts| node.figures.get("minority").is_some_and(|it| *it > 0.0);
     let Some(node) = facts.node.as_ref().filter(is_minority) else { return Vec::new() };
     let verdict = &node.status.verdict;
-    let finding =
-        if verdict.level == crate::overview::Level::Bad { Finding::fail } else { Finding::warn };
+    let finding = if verdict.level == chickadee_cluster::overview::Level::Bad {
+        Finding::fail
+    } else {
+        Finding::warn
+    };
     vec![finding("majority", verdict.said.clone(), verdict.advice.clone())]
 }
 
@@ -193,8 +196,9 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
 pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "clock";
     let Some(node) = &facts.node else { return Vec::new() };
-    let offset =
-        |peer: &crate::admin::status::Peer| Some((peer.name.clone(), peer.clock_offset_seconds?));
+    let offset = |peer: &chickadee_node::admin::status::Peer| {
+        Some((peer.name.clone(), peer.clock_offset_seconds?))
+    };
     let offsets: Vec<(String, f64)> = node.peers.iter().filter_map(offset).collect();
     let far = |limit: f64| {
         let far = offsets.iter().filter(move |(_, offset)| offset.abs() >= limit);
@@ -366,8 +370,9 @@ pub(super) fn level(facts: &Facts) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_node::admin::status::{ClusterLevel, StalledIntent};
+
     use super::*;
-    use crate::admin::status::{ClusterLevel, StalledIntent};
     use crate::cli::doctor::Level::{Fail, Ok, Warn};
     use crate::cli::doctor::facts::{good, good_node, member};
 
@@ -392,8 +397,11 @@ mod tests {
     #[test]
     fn an_unresolved_intent_is_named_with_the_nodes_that_know_its_outcome() {
         assert!(transactions(&with(|_| {})).is_empty());
-        let home_nodes = vec!["n2".to_owned(), "n3".to_owned()];
-        let intent = StalledIntent { slot: 5, home_slot: 9, home_nodes, age_seconds: 30.0 };
+        let mut intent = StalledIntent::default();
+        intent.slot = 5;
+        intent.home_slot = 9;
+        intent.home_nodes = vec!["n2".to_owned(), "n3".to_owned()];
+        intent.age_seconds = 30.0;
         let found = transactions(&with(|node| node.status.stalled_intent = Some(intent)));
         assert_eq!(found[0].level, Fail);
         assert!(format!("{found:?}").contains("slot 9: make sure that n2 and n3"), "{found:?}");
@@ -494,14 +502,11 @@ mod tests {
     fn a_dead_member_that_blocks_an_upgrade_is_reported() {
         let waiting = |state| {
             let facts = with(|node| {
-                let waiting_for = vec!["n2".to_owned()];
-                node.status.level = Some(ClusterLevel {
-                    current: 4,
-                    supported: 5,
-                    pending: true,
-                    waiting_for,
-                    raise_at: None,
-                });
+                let level = node.status.level.insert(ClusterLevel::default());
+                level.current = 4;
+                level.supported = 5;
+                level.pending = true;
+                level.waiting_for = vec!["n2".to_owned()];
                 node.members[1].state = state;
             });
             level(&facts).remove(0)

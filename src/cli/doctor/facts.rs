@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::admin::status::{LargestValue, Member, Peer, Ring, Status};
+use chickadee_base::config::Config;
+use chickadee_base::config::load::Loaded;
+use chickadee_base::types::{ByteSize, ClusterFacts, WallMillis};
+use chickadee_node::admin::status::{LargestValue, Member, Peer, Ring, Status};
+
 use crate::cli::file_report::FileReport;
-use crate::config::Config;
-use crate::config::load::Loaded;
-use crate::types::{ByteSize, ClusterFacts, WallMillis};
 
 /// All input of the checks.
 #[derive(Clone, Debug)]
@@ -208,11 +209,12 @@ pub(super) use fixtures::{good, good_node, member};
 /// The facts of a healthy setup, which tests modify.
 #[cfg(test)]
 mod fixtures {
-    use super::*;
-    use crate::admin::status::{
+    use chickadee_base::types::{MemberState, Phase, WallMillis};
+    use chickadee_node::admin::status::{
         Addresses, MemberCounts, NodeStatus, RingNode, RingStatus, Stamp, StoreStatus,
     };
-    use crate::types::{MemberState, Phase, WallMillis};
+
+    use super::*;
 
     fn at(port: u16) -> SocketAddr {
         ([127, 0, 0, 1], port).into()
@@ -280,7 +282,7 @@ mod fixtures {
             },
             cluster: "chickadee".to_owned(),
             level: None,
-            verdict: crate::overview::Verdict::default(),
+            verdict: chickadee_cluster::overview::Verdict::default(),
             ready: true,
             phase: Phase::Active,
             fenced: None,

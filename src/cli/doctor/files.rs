@@ -1,11 +1,11 @@
 //! Checks of the files that a node reads at its start, other than the checks in the modules `trust`
 //! and `certificates`.
 
-use crate::cli::file_report::{FileReport, FileVerdict};
-use crate::node::FileGroup;
+use chickadee_node::FileGroup;
 
 use super::Finding;
 use super::facts::{Facts, Validity};
+use crate::cli::file_report::{FileReport, FileVerdict};
 
 const CHECK: &str = "files";
 

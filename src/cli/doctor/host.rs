@@ -1,9 +1,10 @@
 //! Checks of the machine's resources.
 
-use crate::config::keys;
-use crate::limits::{DISK_RESERVE, UDP_BUFFER, UNUSED_SNAPSHOTS_MAX};
-use crate::node::files_for;
-use crate::types::ByteSize;
+use chickadee_base::config::keys;
+use chickadee_base::types::ByteSize;
+use chickadee_node::files_for;
+use chickadee_node::limits::{DISK_RESERVE, UNUSED_SNAPSHOTS_MAX};
+use chickadee_peer::limits::UDP_BUFFER;
 
 use super::Finding;
 use super::facts::{Facts, Folder};

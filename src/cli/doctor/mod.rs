@@ -21,14 +21,13 @@ mod reach;
 mod settings;
 mod trust;
 
+use facts::Facts;
 use serde::Serialize;
 
 use crate::cli::args::{Common, DoctorArgs};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, Page};
 use crate::cli::sources;
-
-use facts::Facts;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -8,29 +8,27 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use chickadee_base::config::load::Loaded;
+use chickadee_base::config::{Config, keys, seed_address};
+use chickadee_base::runtime::clock::{Clock, SystemClock, within};
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::platform;
+use chickadee_base::tls::pem::{self, PemError};
+use chickadee_base::tls::{Secret, SecretError};
+use chickadee_base::types::ByteSize;
+use chickadee_node::persist::{aside, available_in, snapshot_file};
+use chickadee_node::{Error, allows_anonymous};
+use chickadee_peer::limits::UDP_BUFFER;
 use futures_util::future::join_all;
 use rustix::fs::{Access, access};
 use rustix::process::geteuid;
-
-use crate::cli::file_report::{describe, file_reports};
-use crate::cli::sources;
-use crate::config::keys;
-use crate::config::load::Loaded;
-use crate::config::{Config, seed_address};
-use crate::limits::UDP_BUFFER;
-use crate::node::{Error, allows_anonymous};
-use crate::persist::{aside, available_in, snapshot_file};
-use crate::runtime::clock::{Clock, SystemClock, within};
-use crate::runtime::net::Net;
-use crate::runtime::platform;
-use crate::tls::pem::{self, PemError};
-use crate::tls::{Secret, SecretError};
-use crate::types::ByteSize;
 
 use super::facts::{
     CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Route,
     SecretFileState, Seed, SetAsideFiles, Validity,
 };
+use crate::cli::file_report::{describe, file_reports};
+use crate::cli::sources;
 
 /// How long a seed's name may take to resolve.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,20 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use chickadee_base::config::Config;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{ClusterFacts, MemberState, WallMillis};
+use chickadee_node::admin::stats::samples;
+use chickadee_node::admin::status::{Facts, Member, Status};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::admin::stats::samples;
-use crate::admin::status::{Facts, Member, Status};
+use super::facts::NodeFacts;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::lenient;
-use crate::config::Config;
-use crate::runtime::clock::within;
-use crate::types::{ClusterFacts, MemberState, WallMillis};
-
-use super::facts::NodeFacts;
 
 /// The timeout for another member, whose admin address may be unreachable from here.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);

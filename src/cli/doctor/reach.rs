@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::config::keys;
+use chickadee_base::config::keys;
 
 use super::Finding;
 use super::facts::{Facts, NodeFacts, Port, PortState, Route};

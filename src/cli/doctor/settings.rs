@@ -1,13 +1,13 @@
 //! Completes the settings with those of the running node, which may have been started with flags or
 //! variables that `doctor` was not given.
 
-use crate::cli::args::DoctorArgs;
-use crate::cli::sources;
-use crate::config::load::{Flag, Loaded, Origin};
-use crate::config::settings::SETTINGS;
+use chickadee_base::config::load::{Flag, Loaded, Origin};
+use chickadee_base::config::settings::SETTINGS;
 
 use super::Finding;
 use super::facts::{Facts, NodeFacts};
+use crate::cli::args::DoctorArgs;
+use crate::cli::sources;
 
 /// The source of the settings that were taken from the node.
 const FROM_NODE: &str = "of the running node";

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use crate::cli::file_report::FileVerdict;
-use crate::config::{ClientConfig, keys};
-use crate::node::FileGroup;
+use chickadee_base::config::{ClientConfig, keys};
+use chickadee_node::FileGroup;
 
 use super::Finding;
 use super::facts::{Facts, SecretFileState};
 use super::files::RUN_AS_ROOT;
 use super::settings::not_known;
+use crate::cli::file_report::FileVerdict;
 
 /// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;

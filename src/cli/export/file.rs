@@ -7,12 +7,13 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_command::rdb::crc64;
+use chickadee_command::rdb::format::{OP_END, OP_EXPIRY_MILLIS};
+use chickadee_command::rdb::write::{HEADER_LEN, header, put_string, wide_length};
+
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::rdb::crc64;
-use crate::rdb::format::{OP_END, OP_EXPIRY_MILLIS};
-use crate::rdb::write::{HEADER_LEN, header, put_string, wide_length};
-use crate::runtime::rng::Randomness;
 
 /// The number of bytes that are written or read at a time.
 const CHUNK: usize = 256 * 1024;

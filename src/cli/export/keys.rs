@@ -1,19 +1,19 @@
 //! Scans a database, and writes each key to the export file from its `DUMP` payload.
 
-use crate::cli::connection::put_command;
-use crate::cli::failure::Failure;
-use crate::cli::output::printable;
-use crate::command::key::dump::convert_level_one;
-use crate::rdb::format::{OP_DATABASE, STRING_MAX, TYPE_HASH_EXPIRING, TYPE_STREAM_2};
-use crate::rdb::write::{Dialect, put_length};
-use crate::rdb::{self, Item, Payload};
-use crate::resp::Reply;
-use crate::types::{ByteSize, Db};
+use chickadee_base::resp::Reply;
+use chickadee_base::types::{ByteSize, Db};
+use chickadee_command::key::dump::convert_level_one;
+use chickadee_command::rdb::format::{OP_DATABASE, STRING_MAX, TYPE_HASH_EXPIRING, TYPE_STREAM_2};
+use chickadee_command::rdb::write::{Dialect, put_length};
+use chickadee_command::rdb::{self, Item, Payload};
 
 use super::Export;
 use super::recent::RecentNames;
 use super::source::{self, ReadError};
 use super::stream_sizes::reencode;
+use crate::cli::connection::put_command;
+use crate::cli::failure::Failure;
+use crate::cli::output::printable;
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"1000";
@@ -21,7 +21,7 @@ const SCAN_COUNT: &[u8] = b"1000";
 /// The most bytes of commands that are sent before their replies are read. A node accepts this much
 /// input from a client that is not reading replies, so the export and the node cannot deadlock.
 const PIPELINE_BYTES: usize = 128 * 1024;
-const _: () = assert!(PIPELINE_BYTES < crate::limits::INPUT_AHEAD);
+const _: () = assert!(PIPELINE_BYTES < chickadee_node::limits::INPUT_AHEAD);
 
 /// The memory of a value above which it is read in pieces, because `DUMP` blocks its node. One
 /// pipeline also ends when its values reach this size.

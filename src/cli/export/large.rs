@@ -7,11 +7,11 @@
 //! can fail with `Changed` too, for example if a set has become empty, or if a list has shifted so
 //! far that the position to continue at is lost.
 
-use crate::limits::REPLY_LIMIT_MIN;
-use crate::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
-use crate::rdb::write::{Dialect, put_length, put_scored, put_string};
-use crate::resp::Reply;
-use crate::types::WallMillis;
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::resp::Reply;
+use chickadee_base::types::WallMillis;
+use chickadee_command::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
+use chickadee_command::rdb::write::{Dialect, put_length, put_scored, put_string};
 
 use super::Export;
 use super::pages::{ItemScan, LargeKey, PAGE_BYTES, PageSize};

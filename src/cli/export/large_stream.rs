@@ -7,13 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::rdb::StreamId;
-use crate::rdb::format::TYPE_STREAM_2;
-use crate::rdb::write::{
+use chickadee_base::resp::Reply;
+use chickadee_base::types::WallMillis;
+use chickadee_command::rdb::StreamId;
+use chickadee_command::rdb::format::TYPE_STREAM_2;
+use chickadee_command::rdb::write::{
     ConsumerState, Delivery, GroupState, SizeEncoding, StreamCounters, StreamWriter,
 };
-use crate::resp::Reply;
-use crate::types::WallMillis;
 
 use super::Export;
 use super::pages::{LargeKey, PageSize};

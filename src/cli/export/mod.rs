@@ -27,8 +27,13 @@ use std::convert::identity;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chickadee_base::types::{ByteSize, Db};
+use chickadee_command::rdb::format::OP_FUNCTION;
+use chickadee_command::rdb::write::{Dialect, SizeEncoding, put_string};
 use clap::ValueEnum;
+use file::ExportFile;
 use indicatif::ProgressBar;
+use source::{ReadError, Source};
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::copies::RingMembers;
@@ -36,12 +41,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
 use crate::cli::serve::one_signal;
 use crate::cli::{args, data};
-use crate::rdb::format::OP_FUNCTION;
-use crate::rdb::write::{Dialect, SizeEncoding, put_string};
-use crate::types::{ByteSize, Db};
-
-use file::ExportFile;
-use source::{ReadError, Source};
 
 /// The RDB version of Redis 8.8.
 const VERSION_COMPACT_SIZES: u16 = 14;

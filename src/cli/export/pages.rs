@@ -1,8 +1,8 @@
 //! Fetches a large value in pages of a size that suits its items. Here a *page* is the part of the
 //! value that one reply contains.
 
-use crate::limits::REPLY_LIMIT_MIN;
-use crate::resp::Reply;
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::resp::Reply;
 
 use super::recent::RecentNames;
 use super::source::{self, Command, ReadError, Source};

@@ -3,14 +3,15 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::resp::errors::REPLY_TOO_LONG;
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::types::Instant;
+
 use crate::cli::connection::put_command;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::resp_client::{RespClient, refusal};
-use crate::resp::Reply;
-use crate::resp::errors::REPLY_TOO_LONG;
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::types::Instant;
 
 /// The pause before a command is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

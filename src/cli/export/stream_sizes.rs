@@ -1,9 +1,9 @@
 //! Writes a stream again if it has a text whose encoding depends on the server that reads it.
 
-use crate::rdb::write::{
+use chickadee_command::rdb::write::{
     ConsumerState, Delivery, GroupState, SizeEncoding, StreamCounters, StreamWriter, put_length,
 };
-use crate::rdb::{self, Item, Payload, STRING_MAX};
+use chickadee_command::rdb::{self, Item, Payload, STRING_MAX};
 
 /// Returns the stream in `payload` with the given encoding, without its type. Returns `None` if the
 /// payload suits all servers as it is.

@@ -1,6 +1,7 @@
 //! Reads the commands of an append-only file, and applies them to a `Dataset`.
 
 use bytes::Buf;
+use chickadee_base::resp::{ParseOutcome, RequestParser};
 
 use crate::cli::failure::Failure;
 use crate::cli::import::dataset::Dataset;
@@ -8,7 +9,6 @@ use crate::cli::import::input::Input;
 use crate::cli::import::link::{Command, command_parser};
 use crate::cli::import::report::Report;
 use crate::cli::import::snapshot::Feed;
-use crate::resp::{ParseOutcome, RequestParser};
 
 /// The maximum length of an annotation, such as `#TS:1700000000`.
 const ANNOTATION_MAX: usize = 1024;

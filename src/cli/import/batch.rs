@@ -4,11 +4,12 @@
 use std::fmt;
 use std::ops::Range;
 
+use chickadee_base::resp::{Encoder, Proto};
+use chickadee_base::types::Db;
+use chickadee_command::rdb::{ValueKind, crc64};
+
 use crate::cli::connection::put_command;
 use crate::cli::output::printable;
-use crate::rdb::{ValueKind, crc64};
-use crate::resp::{Encoder, Proto};
-use crate::types::Db;
 
 /// The size at which a batch is sent. Two batches exist at a time, which bounds the memory.
 const BATCH_BYTES: usize = 1024 * 1024;

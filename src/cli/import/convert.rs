@@ -8,13 +8,13 @@
 //! after it has been read, so both the `RESTORE` payload and the ordinary commands are collected
 //! until the first piece is full.
 
+use chickadee_base::resp::split_words;
+use chickadee_base::types::{Db, WallMillis};
+use chickadee_command::rdb::{self, Item, KeyHead, Payload, Record, ValueKind, seal_payload};
 use itoa::Buffer;
 
 use crate::cli::import::batch::{Arguments, Batch, Commands, Purpose, SourceKey, database};
 use crate::cli::import::report::{Count, Report};
-use crate::rdb::{self, Item, KeyHead, Payload, Record, ValueKind, seal_payload};
-use crate::resp::split_words;
-use crate::types::{Db, WallMillis};
 
 /// A piece is full when its commands reach this many bytes. A stream that may still become a
 /// `RESTORE` uses `WHOLE_STREAM_BYTES` instead.
@@ -434,8 +434,9 @@ fn longest_string(item: Item<'_>) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_command::rdb::StreamId;
+
     use super::*;
-    use crate::rdb::StreamId;
 
     #[test]
     fn a_stream_node_that_expands_without_bound_fails_its_key() {

@@ -1,10 +1,11 @@
 //! Checks that the keyspace notifications of a source cover its writes.
 
+use chickadee_base::resp::Reply;
+
 use crate::cli::failure::Failure;
 use crate::cli::import::replies::{calls_of, info_field, map_entry};
 use crate::cli::import::report::Report;
 use crate::cli::import::source::Source;
-use crate::resp::Reply;
 
 const SETTING: &[u8] = b"notify-keyspace-events";
 const NEEDED: &str = "without PSYNC, --follow needs `notify-keyspace-events EA`";

@@ -4,14 +4,15 @@
 //! The functions that write return a nested `Result`. The inner error is the reason why the cluster
 //! cannot perform the operation.
 
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{Db, SlotSet};
+
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::{Batch, Purpose, database};
 use crate::cli::import::convert::NO_SUCH_DATABASE;
 use crate::cli::import::source::scan_page;
 use crate::cli::import::target::Target;
-use crate::resp::Reply;
-use crate::ring::slot_of;
-use crate::types::{Db, SlotSet};
 
 /// Deletes the keys of some slots.
 pub(super) async fn delete_slots(

@@ -8,6 +8,13 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::resp::{Encoder, ParseOutcome, Proto, Reply};
+use chickadee_base::types::{ByteSize, Db, WallMillis};
+use chickadee_command::key::dump::payload_of;
+use chickadee_command::rdb::{Payload, STRING_MAX};
+use chickadee_command::table::parse;
+use chickadee_command::{CommandSpec, MemoryKeyspace, OwnedEntries, OwnedEntry, execute};
+
 use crate::cli::connection::error_text;
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::{Batch, Purpose, SourceKey, database};
@@ -17,12 +24,6 @@ use crate::cli::import::link::{Command, command_parser};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::import::translate::{Action, outputs, overwrites, translate};
 use crate::cli::output::printable;
-use crate::command::key::dump::payload_of;
-use crate::command::table::parse;
-use crate::command::{CommandSpec, MemoryKeyspace, OwnedEntries, OwnedEntry, execute};
-use crate::rdb::{Payload, STRING_MAX};
-use crate::resp::{Encoder, ParseOutcome, Proto, Reply};
-use crate::types::{ByteSize, Db, WallMillis};
 
 /// The memory of an entry besides its key and value.
 const ENTRY_OVERHEAD: usize = 200;

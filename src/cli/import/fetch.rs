@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::types::WallMillis;
+
 use crate::cli::connection::error_text;
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::SourceKey;
@@ -12,8 +15,6 @@ use crate::cli::import::lineage::FAILOVER_TIMEOUT;
 use crate::cli::import::replies::info_field;
 use crate::cli::import::source::{Pipeline, Source};
 use crate::cli::import::target::RETRY_INTERVAL;
-use crate::resp::Reply;
-use crate::types::WallMillis;
 
 /// The reason why a group under `WATCH` has no result.
 const CHANGED: &str = "the key changes whenever it is read";

@@ -7,13 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use chickadee_base::resp::Reply;
+
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::fetch::{Fetcher, Group, Read};
 use crate::cli::import::job::FETCH_KEYS;
 use crate::cli::import::link::Command;
 use crate::cli::import::source::Source;
-use crate::resp::Reply;
 
 /// The number of fields that one command fetches.
 const FETCH_FIELDS: usize = 64;

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use chickadee_command::rdb::{Record, read_file};
+
 use crate::cli::failure::Failure;
 use crate::cli::import::append_only::replay_commands;
 use crate::cli::import::dataset::Dataset;
@@ -10,7 +12,6 @@ use crate::cli::import::job::Job;
 use crate::cli::import::manifest::{is_manifest, listed_files};
 use crate::cli::import::snapshot::Snapshot;
 use crate::cli::sources::machine;
-use crate::rdb::{Record, read_file};
 
 /// The number of bytes by which the form of a file is recognized.
 const HEAD_BYTES: usize = 1024;

@@ -7,6 +7,8 @@ use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::sleep_until;
+use chickadee_base::types::Instant;
 use indicatif::HumanBytes;
 
 use crate::cli::connection::SILENCE_MAX;
@@ -16,8 +18,6 @@ use crate::cli::import::lineage::{Lineage, Status};
 use crate::cli::import::link::Link;
 use crate::cli::import::replay::Replay;
 use crate::cli::import::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
-use crate::runtime::clock::sleep_until;
-use crate::types::Instant;
 
 /// How often the offset that the import has reached is acknowledged to the source, and the lag is
 /// measured.

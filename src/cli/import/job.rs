@@ -2,6 +2,9 @@
 
 use std::fmt::Display;
 
+use chickadee_base::runtime::clock::Clock;
+use chickadee_base::runtime::tasks::Latch;
+use chickadee_base::types::{Instant, WallMillis};
 use indicatif::ProgressBar;
 
 use crate::cli::failure::Failure;
@@ -10,9 +13,6 @@ use crate::cli::import::convert::Converter;
 use crate::cli::import::nodes::Nodes;
 use crate::cli::import::report::{Count, Report};
 use crate::cli::import::target::Target;
-use crate::runtime::clock::Clock;
-use crate::runtime::tasks::Latch;
-use crate::types::{Instant, WallMillis};
 
 /// The number of keys that are fetched at once. It limits the time for which the source Redis is
 /// blocked when the keys are fetched in one `MULTI`.

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chickadee_base::types::{Instant, WallMillis};
+
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::translate::Expiry;
-use crate::types::{Instant, WallMillis};
 
 /// The memory for doubtful keys, and that of one besides its name.
 const DOUBTS_BYTES: usize = 16 << 20;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Instant, SlotSet};
 use futures_util::future::join_all;
 
 use crate::cli::connection::Endpoint;
@@ -15,8 +17,6 @@ use crate::cli::import::nodes::NODE_SILENCE_MAX;
 use crate::cli::import::position::{Address, Position};
 use crate::cli::import::source::Source;
 use crate::cli::import::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
-use crate::runtime::clock::within;
-use crate::types::{Instant, SlotSet};
 
 /// How long a failover may take. By default, Sentinel begins one after 30 seconds.
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(90);

@@ -15,11 +15,11 @@
 use std::io;
 
 use bytes::Buf;
+use chickadee_base::resp::{ParseOutcome, RequestLimits, RequestParser};
+use chickadee_command::rdb::STRING_MAX;
 
 use crate::cli::connection::{Connection, Endpoint, error_text};
 use crate::cli::output::printable;
-use crate::rdb::STRING_MAX;
-use crate::resp::{ParseOutcome, RequestLimits, RequestParser};
 
 /// The Valkey version that the import announces as its own. Valkey sends hash fields with an expiry
 /// only to a replica whose version supports them.

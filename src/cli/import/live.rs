@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 
+use chickadee_base::types::{SLOTS, SlotSet};
 use futures_util::future::join_all;
 
 use crate::cli::connection::Endpoint;
@@ -15,7 +16,6 @@ use crate::cli::import::masters::{Master, discover};
 use crate::cli::import::scan::{COPIED_AGAIN, Scanner};
 use crate::cli::import::snapshot::Snapshot;
 use crate::cli::import::source::source_failure;
-use crate::types::{SLOTS, SlotSet};
 
 /// How often the copy of one master begins again after a failover.
 const RESTARTS_MAX: usize = 3;

@@ -10,8 +10,8 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::resp::split_words;
-use crate::runtime::input_file::InputFile;
+use chickadee_base::resp::split_words;
+use chickadee_base::runtime::input_file::InputFile;
 
 const MANIFEST_MAX: usize = 1 << 20;
 

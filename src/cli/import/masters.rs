@@ -3,6 +3,9 @@
 
 use std::net::IpAddr;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Slot, SlotSet};
 use futures_util::future::join_all;
 
 use crate::cli::connection::{Endpoint, error_text};
@@ -12,9 +15,6 @@ use crate::cli::import::replies::{calls_of, is_chickadee, map_entry, slot_ranges
 use crate::cli::import::report::Report;
 use crate::cli::import::source::Source;
 use crate::cli::output::printable;
-use crate::resp::Reply;
-use crate::runtime::clock::within;
-use crate::types::{Slot, SlotSet};
 
 /// A server that has data to copy.
 pub(super) struct Master {

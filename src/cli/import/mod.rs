@@ -58,6 +58,12 @@ mod target;
 mod translate;
 mod url;
 
+use chickadee_base::config::load::SOURCE_PASSWORD_VARIABLE;
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::runtime::tasks::Latch;
+use chickadee_base::tls::outgoing;
+use chickadee_base::tls::pem::PemFile;
+
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::ImportArgs;
 use crate::cli::connection::Endpoint;
@@ -69,11 +75,6 @@ use crate::cli::import::report::{Count, Report};
 use crate::cli::import::url::SourceUrl;
 use crate::cli::output::Output;
 use crate::cli::serve::Signals;
-use crate::config::load::SOURCE_PASSWORD_VARIABLE;
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::runtime::tasks::Latch;
-use crate::tls::outgoing;
-use crate::tls::pem::PemFile;
 
 /// What is imported.
 enum Origin {

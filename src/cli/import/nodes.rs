@@ -9,6 +9,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::SLOTS;
 use futures_util::future::{join_all, select_all};
 use serde_json::Value;
 
@@ -22,10 +26,6 @@ use crate::cli::import::replies::{info_field, info_text, is_chickadee, map_entry
 use crate::cli::import::report::{Count, Report};
 use crate::cli::import::stops::Stops;
 use crate::cli::resp_client::connect_failure;
-use crate::resp::Reply;
-use crate::ring::slot_of;
-use crate::runtime::clock::within;
-use crate::types::SLOTS;
 
 /// How long the import waits for a node that sends nothing, before it tries another node.
 pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(10);

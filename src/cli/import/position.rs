@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+
 use crate::cli::import::replies::{info_field, info_part, info_text};
 use crate::cli::output::printable;
-use crate::resp::Reply;
 
 /// The maximum number of replicas that are read from one reply.
 const REPLICAS_MAX: usize = 64;

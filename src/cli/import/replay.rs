@@ -12,6 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{Db, Instant, SlotSet};
+
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::{Batch, Commands, Purpose, SourceKey, database};
 use crate::cli::import::databases;
@@ -30,9 +34,6 @@ use crate::cli::import::translate::{
     Action, Check, Expiry, expiry_of, inputs, overwrites, translate,
 };
 use crate::cli::output::printable;
-use crate::resp::Reply;
-use crate::ring::slot_of;
-use crate::types::{Db, Instant, SlotSet};
 
 /// The reply to `PTTL` for a key without an expiry.
 const NO_EXPIRY: i64 = -1;

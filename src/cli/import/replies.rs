@@ -1,8 +1,9 @@
 //! Reads the replies that describe a server: `INFO`, `CONFIG GET`, `HELLO` and `CLUSTER SLOTS`.
 
+use chickadee_base::resp::Reply;
+use chickadee_base::types::Slot;
+
 use crate::cli::output::printable;
-use crate::resp::Reply;
-use crate::types::Slot;
 
 /// Returns a number from the reply to `INFO`.
 pub(super) fn info_field(reply: &Reply, name: &str) -> Option<u64> {

@@ -6,11 +6,11 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use chickadee_command::rdb::{ValueKind, crc64};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::cli::output::{self, Page};
-use crate::rdb::{ValueKind, crc64};
 
 /// The maximum number of failures or warnings with the same *cause* (reason text) that are printed
 /// if stderr is a terminal. Each is one line that names its subject, such as a key. If stderr is a

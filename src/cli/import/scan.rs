@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::within;
+use chickadee_command::rdb::Payload;
 use futures_util::FutureExt;
 
 use crate::cli::connection::{Connection, Endpoint, SILENCE_MAX, error_text};
@@ -20,9 +23,6 @@ use crate::cli::import::lineage::{DETACHED, Lineage};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::import::source::{scan_page, source_failure};
 use crate::cli::import::target::Target;
-use crate::rdb::Payload;
-use crate::resp::Reply;
-use crate::runtime::clock::within;
 
 /// The maximum number of databases that are scanned. The scan normally ends at the first database
 /// number that the source refuses. This limit ends it for a source that accepts any number.

@@ -6,6 +6,7 @@
 use std::io;
 
 use bytes::{Buf, BytesMut};
+use chickadee_command::rdb::{Fault, FileReader, Record, Step};
 use indicatif::{HumanBytes, ProgressBar};
 
 use crate::cli::connection::Connection;
@@ -15,7 +16,6 @@ use crate::cli::import::convert::Converter;
 use crate::cli::import::dataset::Dataset;
 use crate::cli::import::job::Job;
 use crate::cli::import::target::Target;
-use crate::rdb::{Fault, FileReader, Record, Step};
 
 /// Where RDB data comes from.
 pub(super) trait Feed {

@@ -3,11 +3,12 @@
 use std::fmt::Display;
 use std::io;
 
+use chickadee_base::config::load::SOURCE_PASSWORD_VARIABLE;
+use chickadee_base::resp::Reply;
+
 use crate::cli::connection::{Connection, Endpoint, error_text, put_command};
 use crate::cli::failure::Failure;
 use crate::cli::import::batch::SourceKey;
-use crate::config::load::SOURCE_PASSWORD_VARIABLE;
-use crate::resp::Reply;
 
 /// The maximum total size of the values that are fetched at once, measured by their memory at the
 /// source. A single value may exceed it.

@@ -7,10 +7,10 @@ use std::cell::{Cell, RefCell};
 use std::io;
 
 use bytes::Buf;
+use chickadee_base::resp::Reply;
 
 use crate::cli::connection::Connection;
 use crate::cli::import::replies::info_text;
-use crate::resp::Reply;
 
 /// What the import has seen of the processes of one node.
 #[derive(Default)]

@@ -4,6 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::Clock;
+use chickadee_base::types::Db;
+use chickadee_command::rdb::ValueKind;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
 
@@ -13,10 +17,6 @@ use crate::cli::import::batch::{Batch, Purpose, SourceKey, Write};
 use crate::cli::import::nodes::{NODE_SILENCE_MAX, Nodes};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::output::printable;
-use crate::rdb::ValueKind;
-use crate::resp::Reply;
-use crate::runtime::clock::Clock;
-use crate::types::Db;
 
 /// How long an import waits for a server that makes no progress, and the interval between its
 /// retries.
@@ -370,9 +370,10 @@ fn with_setting(why: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::resp::errors::{NODE_STALLED, NOREPLICAS, OOM};
+
     use super::*;
     use crate::cli::import::batch::database;
-    use crate::resp::errors::{NODE_STALLED, NOREPLICAS, OOM};
 
     fn outcomes_of_two(replies: Vec<Reply>) -> Vec<Outcome> {
         let mut batch = Batch::default();

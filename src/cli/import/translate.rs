@@ -3,12 +3,13 @@
 
 use std::ops::Range;
 
+use chickadee_base::types::WallMillis;
+use chickadee_command::table::parse;
+
 use crate::cli::import::batch::SourceKey;
 use crate::cli::import::convert::NO_PRODUCERS;
 use crate::cli::import::link::Command;
 use crate::cli::import::report::Report;
-use crate::command::table::parse;
-use crate::types::WallMillis;
 
 /// The effect of a command.
 #[derive(Debug, PartialEq, Eq)]

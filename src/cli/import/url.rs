@@ -2,9 +2,8 @@
 
 use std::borrow::Cow;
 
+use chickadee_base::config::load::SOURCE_PASSWORD_VARIABLE;
 use percent_encoding::percent_decode_str;
-
-use crate::config::load::SOURCE_PASSWORD_VARIABLE;
 
 const DEFAULT_PORT: u16 = 6379;
 

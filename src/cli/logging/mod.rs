@@ -21,6 +21,11 @@ use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
+use chickadee_base::config::{LogConfig, LogFormat, keys, log_filter};
+use chickadee_base::metrics::LogMessages;
+use chickadee_base::runtime::tasks;
+use journal::{JournalLayer, JournalSocket, priority};
+use queue::{Destination, LogQueue};
 use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
@@ -29,15 +34,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 use crate::cli::failure::Failure;
+use crate::cli::limits::{LOG_FLUSH_TIMEOUT, LOG_QUEUE_BYTES};
 use crate::cli::output;
-use crate::config::keys;
-use crate::config::{LogConfig, LogFormat, log_filter};
-use crate::limits::{LOG_FLUSH_TIMEOUT, LOG_QUEUE_BYTES};
-use crate::metrics::LogMessages;
-use crate::runtime::tasks;
-
-use journal::{JournalLayer, JournalSocket, priority};
-use queue::{Destination, LogQueue};
 
 /// A handle that changes the log filter of the running process.
 pub(super) struct Level(reload::Handle<Targets, Registry>);

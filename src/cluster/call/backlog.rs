@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-use crate::peer::wire::operation::OperationReply;
-use crate::runtime::tasks::lock;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_peer::wire::operation::OperationReply;
 
 use super::class::RequestClass;
 use super::plan::KeySpan;
@@ -27,9 +27,9 @@ const BACKOFF_REQUESTS: usize = 16;
 
 /// A program that may run in a group.
 #[derive(Debug)]
-pub(in crate::cluster) struct Offer {
-    pub(in crate::cluster) program: Arc<Program>,
-    pub(in crate::cluster) span: KeySpan,
+pub(crate) struct Offer {
+    pub(crate) program: Arc<Program>,
+    pub(crate) span: KeySpan,
 }
 
 impl Offer {
@@ -46,7 +46,7 @@ impl Offer {
 /// The requests of a backlog, numbered in their order. Call `push`, optionally `offer`, then
 /// `poll_turn`, and finally `end`.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Backlog {
+pub(crate) struct Backlog {
     state: Mutex<State>,
     is_open: AtomicBool,
 }
@@ -98,12 +98,12 @@ impl Backlog {
     }
 
     /// Returns whether there is more than one request.
-    pub(in crate::cluster) fn has_several(&self) -> bool {
+    pub(crate) fn has_several(&self) -> bool {
         lock(&self.state).entries.len() > 1
     }
 
     /// Appends a request, and returns its number.
-    pub(in crate::cluster) fn push(&self, class: RequestClass) -> usize {
+    pub(crate) fn push(&self, class: RequestClass) -> usize {
         let mut state = lock(&self.state);
         let entry = Entry {
             class,
@@ -118,16 +118,12 @@ impl Backlog {
         state.first + state.entries.len() - 1
     }
 
-    pub(in crate::cluster) fn offer(&self, number: usize, offer: Offer) {
+    pub(crate) fn offer(&self, number: usize, offer: Offer) {
         lock(&self.state).entry(number).offer = Some(offer);
     }
 
     /// Returns the reply of a request that has run in a group, or `None` when it may start.
-    pub(in crate::cluster) fn poll_turn(
-        &self,
-        number: usize,
-        waker: &Waker,
-    ) -> Poll<Option<OperationReply>> {
+    pub(crate) fn poll_turn(&self, number: usize, waker: &Waker) -> Poll<Option<OperationReply>> {
         let mut state = lock(&self.state);
         let index = number - state.first;
         let reply = state.entry(number).reply.take();
@@ -143,11 +139,7 @@ impl Backlog {
 
     /// Returns up to `most` programs that the first request should run as a group, beginning with
     /// its own; `None` if that would save nothing.
-    pub(in crate::cluster) fn group(
-        &self,
-        number: usize,
-        most: usize,
-    ) -> Option<Vec<Arc<Program>>> {
+    pub(crate) fn group(&self, number: usize, most: usize) -> Option<Vec<Arc<Program>>> {
         let state = lock(&self.state);
         if number != state.first {
             return None;
@@ -162,10 +154,7 @@ impl Backlog {
     }
 
     /// Hands out the replies of the first request's group, and returns its own.
-    pub(in crate::cluster) fn end_group(
-        &self,
-        replies: Vec<OperationReply>,
-    ) -> Option<OperationReply> {
+    pub(crate) fn end_group(&self, replies: Vec<OperationReply>) -> Option<OperationReply> {
         let mut state = lock(&self.state);
         if replies.is_empty() {
             state.entries.iter_mut().take(BACKOFF_REQUESTS).for_each(|entry| entry.offer = None);
@@ -179,14 +168,14 @@ impl Backlog {
     }
 
     /// Notes that a request is in flight.
-    pub(in crate::cluster) fn note_started(&self, number: usize) {
+    pub(crate) fn note_started(&self, number: usize) {
         let mut state = lock(&self.state);
         state.entry(number).has_started = true;
         state.wake(number + 1);
     }
 
     /// Removes a request, and passes the turn on.
-    pub(in crate::cluster) fn end(&self, number: usize) {
+    pub(crate) fn end(&self, number: usize) {
         let state = &mut *lock(&self.state);
         state.entry(number).has_ended = true;
         state.entry(number).offer = None;

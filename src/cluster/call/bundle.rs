@@ -5,35 +5,35 @@ use std::sync::Mutex;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-
-use crate::cluster::call::identity::OpenCall;
-use crate::command::{CommandSpec, Runs};
-use crate::peer::Call;
-use crate::runtime::buffer_pool::PooledBuffer;
-use crate::runtime::tasks::{BoxFuture, lock};
-use crate::types::NodeId;
+use chickadee_base::runtime::buffer_pool::PooledBuffer;
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
+use chickadee_base::types::NodeId;
+use chickadee_command::{CommandSpec, Runs};
+use chickadee_peer::Call;
 use smallvec::SmallVec;
 
 use super::ordering::OrderGuard;
+use crate::call::identity::OpenCall;
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
-pub(in crate::cluster) const INITIAL_CAPACITY: usize = 2048;
+pub(crate) const INITIAL_CAPACITY: usize = 2048;
 
 /// Returns whether a command may be part of a bundle.
-pub(in crate::cluster) const fn may_be_bundled(row: &CommandSpec) -> bool {
+pub(crate) const fn may_be_bundled(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Slot | Runs::FanOut(_)) && !row.lengthens()
 }
 
 /// The bundles of one connection, or of one command that is split by slot.
 #[derive(Default)]
-pub struct Bundles(pub(in crate::cluster) Mutex<BundleList>);
+pub struct Bundles(pub(crate) Mutex<BundleList>);
 
 /// The receiver of the results of bundled commands. Those of one bundle arrive in order.
 pub type ReplySink<'a> = &'a mut dyn FnMut(BundlePosition, BundleReply);
 
 impl Bundles {
     /// Polls `sent` and the bundles of earlier calls. Is ready once all are answered.
-    pub(crate) fn poll_futures(
+    #[doc(hidden)]
+    pub fn poll_futures(
         &self,
         sent: Vec<SentBundle>,
         context: &mut Context<'_>,
@@ -53,29 +53,29 @@ impl Bundles {
 }
 
 #[derive(Default)]
-pub(in crate::cluster) struct BundleList {
+pub(crate) struct BundleList {
     /// The unsent bundles: at most one for each node.
-    pub(in crate::cluster) open: Vec<Bundle>,
-    pub(in crate::cluster) sent: Vec<BundleCall>,
+    pub(crate) open: Vec<Bundle>,
+    pub(crate) sent: Vec<BundleCall>,
     /// The bundles that are awaited through their futures.
-    pub(in crate::cluster) futures: Vec<SentBundle>,
+    pub(crate) futures: Vec<SentBundle>,
     /// The number of the next bundle.
-    pub(in crate::cluster) next: u32,
+    pub(crate) next: u32,
 }
 
-pub(in crate::cluster) struct Bundle {
-    pub(in crate::cluster) number: u32,
-    pub(in crate::cluster) to: NodeId,
+pub(crate) struct Bundle {
+    pub(crate) number: u32,
+    pub(crate) to: NodeId,
     /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
     /// header.
-    pub(in crate::cluster) request: PooledBuffer,
-    pub(in crate::cluster) members: SmallVec<[BundledCommand; 1]>,
+    pub(crate) request: PooledBuffer,
+    pub(crate) members: SmallVec<[BundledCommand; 1]>,
 }
 
 /// A command of a bundle.
-pub(in crate::cluster) struct BundledCommand {
-    pub(in crate::cluster) row: &'static CommandSpec,
-    pub(in crate::cluster) turn: OrderGuard,
+pub(crate) struct BundledCommand {
+    pub(crate) row: &'static CommandSpec,
+    pub(crate) turn: OrderGuard,
 }
 
 /// A bundle in flight.
@@ -105,18 +105,18 @@ pub struct BundlePosition {
 }
 
 /// The call that carries a bundle.
-pub(in crate::cluster) struct BundleCall {
-    pub(in crate::cluster) number: u32,
-    pub(in crate::cluster) to: NodeId,
-    pub(in crate::cluster) request: Bytes,
+pub(crate) struct BundleCall {
+    pub(crate) number: u32,
+    pub(crate) to: NodeId,
+    pub(crate) request: Bytes,
     /// The range of the encoded operations in `request`.
-    pub(in crate::cluster) operations: Range<usize>,
+    pub(crate) operations: Range<usize>,
     /// The positions of the commands whose receipts are chained, in ascending order.
-    pub(in crate::cluster) chained: Vec<u16>,
-    pub(in crate::cluster) members: SmallVec<[BundledCommand; 1]>,
+    pub(crate) chained: Vec<u16>,
+    pub(crate) members: SmallVec<[BundledCommand; 1]>,
     /// The number of calls that the node had answered when this one was made.
-    pub(in crate::cluster) answers: u64,
-    pub(in crate::cluster) call: Call,
+    pub(crate) answers: u64,
+    pub(crate) call: Call,
     /// The id under which the receiver stores receipts.
-    pub(in crate::cluster) identity: Option<OpenCall>,
+    pub(crate) identity: Option<OpenCall>,
 }

@@ -1,17 +1,17 @@
 //! Classifies a client's request by its plan. The *class* decides what may be in flight with the
 //! request: the connection's barrier and its backlog both read it.
 
-use crate::command::pubsub::{is_message, subscribes};
-use crate::command::table::parse::has_one_key;
-use crate::command::{CommandSpec, Flags, Id, Runs};
-use crate::limits::SMALL_MESSAGE_MAX;
-use crate::resp::Args;
+use chickadee_base::resp::Args;
+use chickadee_command::pubsub::{is_message, subscribes};
+use chickadee_command::table::parse::has_one_key;
+use chickadee_command::{CommandSpec, Flags, Id, Runs};
 
 use super::plan::{KeySpan, Plan, Port, plan};
+use crate::limits::SMALL_MESSAGE_MAX;
 
 /// The way in which a request is ordered among the others of its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestClass {
+pub enum RequestClass {
     /// A request that concerns only the connection or the node. It waits for nothing.
     Immediate,
     /// A subscription. Later requests wait, because they may cause a message that it must receive.
@@ -30,7 +30,7 @@ pub(crate) enum RequestClass {
 impl RequestClass {
     /// Classifies a request. `args` returns its arguments, the name first; most need none.
     #[inline]
-    pub(crate) fn of<'a, A: Iterator<Item = &'a [u8]>>(
+    pub fn of<'a, A: Iterator<Item = &'a [u8]>>(
         row: &CommandSpec,
         port: Port,
         args: impl FnOnce() -> A,
@@ -67,6 +67,6 @@ impl RequestClass {
 }
 
 /// Returns whether a message is small enough to be in flight together with others.
-pub(in crate::cluster) fn keeps_order<'a>(args: impl Iterator<Item = &'a [u8]>) -> bool {
+pub(crate) fn keeps_order<'a>(args: impl Iterator<Item = &'a [u8]>) -> bool {
     args.map(<[u8]>::len).sum::<usize>() <= SMALL_MESSAGE_MAX
 }

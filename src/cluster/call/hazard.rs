@@ -1,12 +1,12 @@
 //! Makes slow commands yield, and identifies a command for the quarantine.
 
+use chickadee_command::work::may_be_slow;
+use chickadee_command::{CommandSpec, Id, Property};
+use chickadee_peer::quarantine::thread::{self, CommandGuard};
+use chickadee_peer::wire::message::SlotOperation;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::command::work::may_be_slow;
-use crate::command::{CommandSpec, Id, Property};
 use crate::limits::INLINE_SOURCE_MAX;
-use crate::peer::quarantine::thread::{self, CommandGuard};
-use crate::peer::wire::message::SlotOperation;
 
 /// The bytes at each end of an argument that count for a fingerprint.
 const HASHED_BYTES: usize = 128;
@@ -14,12 +14,12 @@ const HASHED_BYTES: usize = 128;
 /// Returns whether a command has to wait until this thread has yielded. A pipeline of slow commands
 /// would otherwise get its node stuck, although none of them hangs.
 #[inline]
-pub(in crate::cluster) fn must_wait(row: &CommandSpec) -> bool {
+pub(crate) fn must_wait(row: &CommandSpec) -> bool {
     may_be_slow(row) && thread::is_overdue()
 }
 
 /// Hashes a command with its key, or with all arguments if it may be slow. All nodes must agree.
-pub(in crate::cluster) fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
+pub(crate) fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
     let count = if may_be_slow(row) { args.len() } else { 1 };
     // A script must have one fingerprint, whether it travels with its source or with its hash.
     let (seed, first) = match (row.id, args) {
@@ -42,17 +42,14 @@ pub(in crate::cluster) fn hash_of(row: &CommandSpec, args: &[&[u8]]) -> u64 {
 }
 
 /// Marks a command or a program as running. Returns `None` if it is in quarantine.
-pub(in crate::cluster) fn enter(row: &CommandSpec, args: &[&[u8]]) -> Option<CommandGuard> {
+pub(crate) fn enter(row: &CommandSpec, args: &[&[u8]]) -> Option<CommandGuard> {
     thread::enter(|| hash_of(row, args))
 }
 
 /// Like [`enter`]. The slot stands for the key of a plain command.
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
-pub(in crate::cluster) fn enter_operation(
-    row: &CommandSpec,
-    run: &SlotOperation<'_>,
-) -> Option<CommandGuard> {
+pub(crate) fn enter_operation(row: &CommandSpec, run: &SlotOperation<'_>) -> Option<CommandGuard> {
     if row.id.has(Property::Plain) {
         thread::enter(|| (u64::from(row.id.wire()) << 32) | (u64::from(run.slot.get()) << 16))
     } else {

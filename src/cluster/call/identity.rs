@@ -6,17 +6,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::fault_injection::Rule;
-use crate::runtime::tasks::lock;
-use crate::types::{CallId, Instant, NodeId};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{CallId, Instant, NodeId};
+
+use crate::context::NodeContext;
+use crate::fault_injection::Rule;
 
 /// The number of series above which the idle ones, such as those of former members, are removed.
 const SERIES_MAX: usize = 2_048;
 
 /// The ids of one thread's calls.
 #[derive(Default)]
-pub(in crate::cluster) struct CallIds(Mutex<BTreeMap<NodeId, Series>>);
+pub(crate) struct CallIds(Mutex<BTreeMap<NodeId, Series>>);
 
 struct Series {
     id: u64,
@@ -26,18 +27,18 @@ struct Series {
 }
 
 /// A call whose receipts the copies keep until this value is dropped.
-pub(in crate::cluster) struct OpenCall {
+pub(crate) struct OpenCall {
     ids: Arc<CallIds>,
     to: NodeId,
-    pub(in crate::cluster) id: CallId,
-    pub(in crate::cluster) sent_at: Instant,
+    pub(crate) id: CallId,
+    pub(crate) sent_at: Instant,
     /// The number of this node's long stalls before the call.
-    pub(in crate::cluster) stalls: u64,
+    pub(crate) stalls: u64,
 }
 
 impl CallIds {
     /// Opens a call that is about to be sent. Returns `None` if it gets no receipts.
-    pub(in crate::cluster) fn open(
+    pub(crate) fn open(
         self: &Arc<Self>,
         context: &NodeContext,
         to: NodeId,
@@ -64,7 +65,7 @@ impl CallIds {
 
 impl OpenCall {
     /// Makes later calls use a new series, so that none of them frees the receipts of this one.
-    pub(in crate::cluster) fn end_series(&self) {
+    pub(crate) fn end_series(&self) {
         lock(&self.ids.0).retain(|_, series| series.id != self.id.series);
     }
 }

@@ -15,20 +15,19 @@ pub(super) mod standalone;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::cluster::link::quorum::PendingWrite;
-use crate::command::CommandSpec;
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::raw::Args;
-use crate::resp::{Encoder, Proto};
-use crate::runtime::tasks::BoxFuture;
-use crate::store::KeyPlace;
-use crate::types::{Db, Slot, WallMillis};
-
 use bundle::{BundlePosition, Bundles};
+use bytes::Bytes;
+use chickadee_base::resp::{Encoder, Proto};
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::{Db, Slot, WallMillis};
+use chickadee_command::CommandSpec;
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::raw::Args;
+use chickadee_store::KeyPlace;
 use ordering::CommandOrder;
 use plan::Port;
+
+use crate::link::quorum::PendingWrite;
 
 /// A command of a client.
 #[derive(Clone, Copy)]
@@ -90,7 +89,8 @@ impl<'a> CommandCall<'a> {
     }
 
     /// Ends the command with an error reply.
-    pub(crate) fn refuse<R>(&self, text: &str, out: &mut Vec<u8>) -> StartResult<R> {
+    #[doc(hidden)]
+    pub fn refuse<R>(&self, text: &str, out: &mut Vec<u8>) -> StartResult<R> {
         Encoder::new(out, self.proto).error(text);
         StartResult::Done
     }
@@ -120,7 +120,8 @@ pub enum StartResult<R = Bytes> {
 
 impl<R: 'static> StartResult<R> {
     /// Changes the form of a reply that arrives later.
-    pub(crate) fn convert<T: From<R>>(self) -> StartResult<T> {
+    #[doc(hidden)]
+    pub fn convert<T: From<R>>(self) -> StartResult<T> {
         match self {
             Self::Done => StartResult::Done,
             Self::Written(awaited) => StartResult::Written(awaited),

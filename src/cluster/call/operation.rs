@@ -1,15 +1,16 @@
 //! An operation as a primary receives it, and the result of executing it.
 
-use crate::cluster::link::quorum::PendingWrite;
-use crate::command::CommandSpec;
-use crate::peer::wire::message::{PrimaryHint, SlotOperation};
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::resp::GrowthCheck;
-use crate::store::KeyPlace;
-use crate::types::WallMillis;
+use chickadee_base::resp::GrowthCheck;
+use chickadee_base::types::WallMillis;
+use chickadee_command::CommandSpec;
+use chickadee_peer::wire::message::{PrimaryHint, SlotOperation};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use chickadee_store::KeyPlace;
+
+use crate::link::quorum::PendingWrite;
 
 /// The result of an operation at this node.
-pub(in crate::cluster) enum ExecutionResult {
+pub(crate) enum ExecutionResult {
     /// Done; the reply was appended.
     Done,
     /// Applied, and the reply appended; it may be sent once the replicas have answered.
@@ -37,38 +38,35 @@ impl From<Option<PendingWrite>> for ExecutionResult {
 
 /// An operation that this node is to execute.
 #[derive(Clone, Copy)]
-pub(in crate::cluster) struct Operation<'o, 'a> {
-    pub(in crate::cluster) row: &'o CommandSpec,
-    pub(in crate::cluster) run: &'o SlotOperation<'a>,
-    pub(in crate::cluster) context: &'o OperationContext,
+pub(crate) struct Operation<'o, 'a> {
+    pub(crate) row: &'o CommandSpec,
+    pub(crate) run: &'o SlotOperation<'a>,
+    pub(crate) context: &'o OperationContext,
     /// The time at which it runs.
-    pub(in crate::cluster) now: WallMillis,
+    pub(crate) now: WallMillis,
     /// The store location of its first key, if that was already computed.
-    pub(in crate::cluster) place: Option<&'o KeyPlace>,
+    pub(crate) place: Option<&'o KeyPlace>,
 }
 
 /// The destination of a reply.
-pub(in crate::cluster) struct ReplyTo<'a> {
-    pub(in crate::cluster) out: &'a mut Vec<u8>,
+pub(crate) struct ReplyTo<'a> {
+    pub(crate) out: &'a mut Vec<u8>,
     /// Called for permission before a long reply grows.
-    pub(in crate::cluster) grows: Option<GrowthCheck<'a>>,
+    pub(crate) grows: Option<GrowthCheck<'a>>,
     /// The place for the reply's details, if the caller needs them.
-    pub(in crate::cluster) details: Option<&'a mut ReplyDetails>,
+    pub(crate) details: Option<&'a mut ReplyDetails>,
     /// Whether the reply goes to another node.
-    pub(in crate::cluster) is_for_peer: bool,
+    pub(crate) is_for_peer: bool,
 }
 
 impl<'a> ReplyTo<'a> {
     /// Creates a destination for a reply and its details.
-    pub(in crate::cluster) const fn detailed(
-        out: &'a mut Vec<u8>,
-        details: &'a mut ReplyDetails,
-    ) -> Self {
+    pub(crate) const fn detailed(out: &'a mut Vec<u8>, details: &'a mut ReplyDetails) -> Self {
         Self { out, grows: None, details: Some(details), is_for_peer: false }
     }
 
     /// Appends an encoded reply, and stores its details.
-    pub(in crate::cluster) fn append(&mut self, bytes: &[u8], details: ReplyDetails) {
+    pub(crate) fn append(&mut self, bytes: &[u8], details: ReplyDetails) {
         self.out.extend_from_slice(bytes);
         if let Some(place) = &mut self.details {
             **place = details;
@@ -76,12 +74,12 @@ impl<'a> ReplyTo<'a> {
     }
 
     /// Like [`Self::append`], for a complete reply.
-    pub(in crate::cluster) fn put(&mut self, reply: OperationReply) {
+    pub(crate) fn put(&mut self, reply: OperationReply) {
         self.append(&reply.bytes, reply.details);
     }
 
     /// Reborrows the destination.
-    pub(in crate::cluster) fn reborrow(&mut self) -> ReplyTo<'_> {
+    pub(crate) fn reborrow(&mut self) -> ReplyTo<'_> {
         let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
         ReplyTo {
             out: self.out,

@@ -19,27 +19,26 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{NodeId, Slot};
+use chickadee_command::{CommandSpec, Id, Runs};
 use hashbrown::HashTable;
 use tokio::sync::Notify;
-
-use crate::command::{CommandSpec, Id, Runs};
-use crate::runtime::tasks::lock;
-use crate::types::{NodeId, Slot};
 
 use super::backlog::Backlog;
 
 /// A destination to which commands can be pipelined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Route {
+pub(crate) struct Route {
     /// The primary.
-    pub(in crate::cluster) node: NodeId,
+    pub(crate) node: NodeId,
     /// The counter of the term under which the primary must run the commands; never 0.
-    pub(in crate::cluster) term: u16,
+    pub(crate) term: u16,
 }
 
 /// The in-flight commands that precede a new command on a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Predecessors {
+pub(crate) enum Predecessors {
     /// There are none.
     Nothing,
     /// All were sent on this route.
@@ -50,7 +49,7 @@ pub(in crate::cluster) enum Predecessors {
 
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum CommandOutcome {
+pub(crate) enum CommandOutcome {
     /// A node answered it, and it may have changed data.
     Served,
     /// A node answered it, and it changed nothing.
@@ -63,7 +62,7 @@ pub(in crate::cluster) enum CommandOutcome {
 
 /// How a command uses its keys, which decides whether it can be reordered or repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Effect {
+pub(crate) enum Effect {
     /// It only reads.
     Reads,
     /// It writes. Neither its reply nor the new value depends on the old value.
@@ -74,7 +73,7 @@ pub(in crate::cluster) enum Effect {
 
 /// The decision whether a command may be sent or retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum SendDecision {
+pub(crate) enum SendDecision {
     /// It is the command's turn.
     Go {
         /// Whether a node answered the preceding command, or there is none. Only then is the
@@ -88,7 +87,7 @@ pub(in crate::cluster) enum SendDecision {
 
 /// The copies that may answer a connection's read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadScope {
+pub enum ReadScope {
     /// Only the primary. This is the default.
     Primary,
     /// Any copy, and no command follows the read.
@@ -105,7 +104,7 @@ const UNCHAINED_READS_MIN: u8 = 64;
 #[derive(Debug, Default)]
 pub struct CommandOrder {
     entries: Mutex<OrderEntries>,
-    pub(in crate::cluster) backlog: Backlog,
+    pub(crate) backlog: Backlog,
     /// The number of unfinished entries. It is written under the lock, and every command reads it
     /// without the lock.
     open: AtomicUsize,
@@ -186,7 +185,7 @@ enum EntryState {
 
 /// A command's position in the [`CommandOrder`]. Dropping it marks the command as finished.
 #[derive(Debug)]
-pub(in crate::cluster) struct OrderGuard {
+pub(crate) struct OrderGuard {
     order: Arc<CommandOrder>,
     index: u32,
     outcome: CommandOutcome,
@@ -208,7 +207,8 @@ impl CommandOrder {
     /// Returns whether a program or a message is in flight, and new commands on keys would be
     /// queued behind it.
     #[inline]
-    pub(crate) fn has_backlog(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_backlog(&self) -> bool {
         self.backlog.is_open()
     }
 
@@ -218,22 +218,23 @@ impl CommandOrder {
         self.watches.store(watches, Ordering::Relaxed);
     }
 
-    pub(in crate::cluster) fn is_watching(&self) -> bool {
+    pub(crate) fn is_watching(&self) -> bool {
         self.watches.load(Ordering::Relaxed)
     }
 
     /// Records which copies may answer the connection's next command, if it is a read.
-    pub(crate) fn set_read_scope(&self, scope: ReadScope) {
+    #[doc(hidden)]
+    pub fn set_read_scope(&self, scope: ReadScope) {
         self.read_scope.store(scope as u8, Ordering::Relaxed);
     }
 
-    pub(in crate::cluster) fn accepts_replicas(&self) -> bool {
+    pub(crate) fn accepts_replicas(&self) -> bool {
         self.read_scope.load(Ordering::Relaxed) != ReadScope::Primary as u8
     }
 
     /// Counts a read, and returns whether it is unlikely that a command on its slot follows it. A
     /// replica on another node refuses such commands, and they are then retried one at a time.
-    pub(in crate::cluster) fn expects_no_follower(&self) -> bool {
+    pub(crate) fn expects_no_follower(&self) -> bool {
         let reads = self.unchained_reads.load(Ordering::Relaxed);
         self.unchained_reads.store(reads.saturating_add(1), Ordering::Relaxed);
         reads >= UNCHAINED_READS_MIN
@@ -248,13 +249,13 @@ impl CommandOrder {
     }
 
     /// Resets the blocking state at the start of a blocking command.
-    pub(in crate::cluster) fn reset_blocking(&self) {
+    pub(crate) fn reset_blocking(&self) {
         self.is_blocked.store(false, Ordering::SeqCst);
         self.unblock_requested.store(false, Ordering::SeqCst);
     }
 
     /// Marks the command as blocked.
-    pub(in crate::cluster) fn set_blocked(&self) {
+    pub(crate) fn set_blocked(&self) {
         self.is_blocked.store(true, Ordering::SeqCst);
         self.changed.notify_waiters();
     }
@@ -264,12 +265,12 @@ impl CommandOrder {
         self.until(&self.is_blocked).await;
     }
 
-    pub(in crate::cluster) fn is_unblock_requested(&self) -> bool {
+    pub(crate) fn is_unblock_requested(&self) -> bool {
         self.unblock_requested.load(Ordering::SeqCst)
     }
 
     /// Waits until the blocked command is asked to end.
-    pub(in crate::cluster) async fn until_unblock_requested(&self) {
+    pub(crate) async fn until_unblock_requested(&self) {
         self.until(&self.unblock_requested).await;
     }
 
@@ -285,12 +286,7 @@ impl CommandOrder {
     }
 
     /// Records that a command has waited for a lock.
-    pub(in crate::cluster) fn note_lock_wait(
-        &self,
-        waited: Duration,
-        row: &CommandSpec,
-        args: &[&[u8]],
-    ) {
+    pub(crate) fn note_lock_wait(&self, waited: Duration, row: &CommandSpec, args: &[&[u8]]) {
         if waited < LOCK_WAIT_MIN {
             return;
         }
@@ -316,7 +312,7 @@ impl CommandOrder {
 
     /// Returns the in-flight commands that a new command on `slot` would follow.
     #[inline]
-    pub(in crate::cluster) fn predecessors(&self, slot: Slot) -> Predecessors {
+    pub(crate) fn predecessors(&self, slot: Slot) -> Predecessors {
         if self.is_empty() { Predecessors::Nothing } else { self.find_predecessors(slot) }
     }
 
@@ -335,16 +331,12 @@ impl CommandOrder {
 
     /// Queues a command behind all others on `slot`. If `route` is given, the caller sends the
     /// command immediately, which is correct only if all earlier commands took the same route.
-    pub(in crate::cluster) fn join(
-        self: &Arc<Self>,
-        slot: Slot,
-        route: Option<Route>,
-    ) -> OrderGuard {
+    pub(crate) fn join(self: &Arc<Self>, slot: Slot, route: Option<Route>) -> OrderGuard {
         self.join_as(slot, route, false)
     }
 
     /// Like [`Self::join`], for a command that may be a write.
-    pub(in crate::cluster) fn join_as(
+    pub(crate) fn join_as(
         self: &Arc<Self>,
         slot: Slot,
         route: Option<Route>,
@@ -399,7 +391,7 @@ impl CommandOrder {
     /// they write nothing. A command that precedes a write on its slot cannot run again after that
     /// write. One that follows a write of an earlier call must not be answered before that write is
     /// replicated. `is_early` says that later commands of the batch are not known yet.
-    pub(in crate::cluster) fn chained<'g>(
+    pub(crate) fn chained<'g>(
         &self,
         members: impl Iterator<Item = (&'g CommandSpec, &'g OrderGuard)>,
         is_early: bool,
@@ -536,11 +528,7 @@ impl OrderGuard {
     ///
     /// Call this before sending a command without a route, and before a retry. `perhaps_run` says
     /// that a node may already have executed the command.
-    pub(in crate::cluster) async fn wait_for_turn(
-        &self,
-        effect: Effect,
-        perhaps_run: bool,
-    ) -> SendDecision {
+    pub(crate) async fn wait_for_turn(&self, effect: Effect, perhaps_run: bool) -> SendDecision {
         {
             let mut places = lock(&self.order.entries);
             places.at_mut(self.index).state = EntryState::Waiting { perhaps_run };
@@ -560,30 +548,30 @@ impl OrderGuard {
 
     /// Stops new commands from being pipelined behind this one. Returns whether it was itself
     /// queued behind another.
-    pub(in crate::cluster) fn hold_followers(&self) -> bool {
+    pub(crate) fn hold_followers(&self) -> bool {
         let mut places = lock(&self.order.entries);
         places.hold_followers(self.index);
         places.at(self.index).previous.is_some()
     }
 
     /// Returns whether an earlier write on the slot was answered. A read must then see that write.
-    pub(in crate::cluster) fn follows_write(&self) -> bool {
+    pub(crate) fn follows_write(&self) -> bool {
         let places = lock(&self.order.entries);
         let mut before = successors(places.at(self.index).previous, |at| places.at(*at).previous);
         before.any(|at| places.at(at).state == EntryState::Finished(CommandOutcome::Served))
     }
 
-    pub(in crate::cluster) fn order(&self) -> &CommandOrder {
+    pub(crate) fn order(&self) -> &CommandOrder {
         &self.order
     }
 
     /// Returns whether the connection watches keys.
-    pub(in crate::cluster) fn is_watching(&self) -> bool {
+    pub(crate) fn is_watching(&self) -> bool {
         self.order.is_watching()
     }
 
     /// Sets the command's outcome. The default is [`CommandOutcome::NotRun`].
-    pub(in crate::cluster) const fn set_outcome(&mut self, end: CommandOutcome) {
+    pub(crate) const fn set_outcome(&mut self, end: CommandOutcome) {
         self.outcome = end;
     }
 }

@@ -1,17 +1,16 @@
 //! Turns the acknowledgements of a write into the outcome that the client sees.
 
 use bytes::Bytes;
-
-use crate::cluster::context::NodeContext;
-use crate::cluster::link::quorum::{PendingWrite, Verdict, acknowledgements};
-use crate::config::AcksShortfall;
-use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
-use crate::resp::{Proto, errors};
+use chickadee_base::config::AcksShortfall;
+use chickadee_base::resp::{Proto, errors};
+use chickadee_peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
 
 use super::{StartResult, error_reply};
+use crate::context::NodeContext;
+use crate::link::quorum::{PendingWrite, Verdict, acknowledgements};
 
 /// Waits for a write's acknowledgements. The error says why its outcome is unknown.
-pub(in crate::cluster) async fn verdict(
+pub(crate) async fn verdict(
     context: &NodeContext,
     awaited: PendingWrite,
 ) -> Result<(), &'static str> {
@@ -21,7 +20,7 @@ pub(in crate::cluster) async fn verdict(
 
 /// Returns the outcome of a write after the wait for its acknowledgements. The error says why
 /// the outcome is unknown.
-pub(in crate::cluster) fn outcome_of(
+pub(crate) fn outcome_of(
     context: &NodeContext,
     awaited: &PendingWrite,
 ) -> Result<(), &'static str> {
@@ -41,7 +40,7 @@ pub(in crate::cluster) fn outcome_of(
 
 /// Returns the error that replaces a write's reply if its outcome is unknown. Call this after
 /// awaiting [`acknowledgements`].
-pub(in crate::cluster) fn unknown_outcome(
+pub(crate) fn unknown_outcome(
     context: &NodeContext,
     awaited: &PendingWrite,
     proto: Proto,
@@ -53,7 +52,7 @@ pub(in crate::cluster) fn unknown_outcome(
 
 /// Waits for a started command to complete, and returns its reply. `out` is the buffer that it
 /// was started with.
-pub(in crate::cluster) async fn finish(
+pub(crate) async fn finish(
     context: &NodeContext,
     started: StartResult,
     out: Vec<u8>,
@@ -71,7 +70,7 @@ pub(in crate::cluster) async fn finish(
 }
 
 /// Calls `start` with a buffer and a place for details, and waits for the reply.
-pub(in crate::cluster) async fn run_to_reply(
+pub(crate) async fn run_to_reply(
     context: &NodeContext,
     proto: Proto,
     start: impl FnOnce(&mut Vec<u8>, &mut ReplyDetails) -> StartResult<OperationReply>,
@@ -90,7 +89,7 @@ pub(in crate::cluster) async fn run_to_reply(
 }
 
 /// Waits for a write's acknowledgements. Returns `reply`, unless the outcome is unknown.
-pub(in crate::cluster) async fn acknowledged(
+pub(crate) async fn acknowledged(
     context: &NodeContext,
     awaited: PendingWrite,
     reply: OperationReply,
@@ -103,6 +102,6 @@ pub(in crate::cluster) async fn acknowledged(
 
 /// Returns the error for a command that was bundled by mistake: the code that started it sends no
 /// bundles, so the command was never sent.
-pub(in crate::cluster) fn not_sent(proto: Proto) -> Bytes {
+pub(crate) fn not_sent(proto: Proto) -> Bytes {
     error_reply(proto, "ERR BUG: the command was not sent")
 }

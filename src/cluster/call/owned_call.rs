@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::command::OwnedCommand;
-use crate::peer::wire::operation::OperationContext;
-use crate::resp::Proto;
+use chickadee_base::resp::Proto;
+use chickadee_command::OwnedCommand;
+use chickadee_peer::wire::operation::OperationContext;
 
 use super::CommandCall;
 use super::ordering::CommandOrder;
 use super::plan::Port;
+use crate::context::NodeContext;
 
 /// An owned copy of a [`CommandCall`] and its context.
-pub(in crate::cluster) struct OwnedCall {
-    pub(in crate::cluster) command: OwnedCommand,
-    pub(in crate::cluster) context: OperationContext,
-    pub(in crate::cluster) proto: Proto,
-    pub(in crate::cluster) port: Port,
-    pub(in crate::cluster) reply_limit: usize,
-    pub(in crate::cluster) order: Arc<CommandOrder>,
+pub(crate) struct OwnedCall {
+    pub(crate) command: OwnedCommand,
+    pub(crate) context: OperationContext,
+    pub(crate) proto: Proto,
+    pub(crate) port: Port,
+    pub(crate) reply_limit: usize,
+    pub(crate) order: Arc<CommandOrder>,
 }
 
 impl OwnedCall {
-    pub(in crate::cluster) fn of(call: &CommandCall<'_>, context: &OperationContext) -> Self {
+    pub(crate) fn of(call: &CommandCall<'_>, context: &OperationContext) -> Self {
         Self {
             command: OwnedCommand::copy(call.row, call.db, call.args),
             context: context.clone(),
@@ -33,7 +33,7 @@ impl OwnedCall {
         }
     }
 
-    pub(in crate::cluster) fn call<'a>(
+    pub(crate) fn call<'a>(
         &'a self,
         args: &'a [&'a [u8]],
         context: &NodeContext,

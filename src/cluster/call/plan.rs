@@ -3,10 +3,10 @@
 //! The decision depends only on the program's keys and the client's port.
 //! `dispatch::start` carries it out.
 
-use crate::command::CommandSpec;
-use crate::command::table::parse::{keys, reads_other_keys};
-use crate::ring::slot_of;
-use crate::types::Slot;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::Slot;
+use chickadee_command::CommandSpec;
+use chickadee_command::table::parse::{keys, reads_other_keys};
 
 /// The port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Port {
 
 /// The slots of a program's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum KeySpan {
+pub(crate) enum KeySpan {
     /// No key ties the program to a slot.
     Unbound,
     OneSlot(Slot),
@@ -30,7 +30,7 @@ pub(in crate::cluster) enum KeySpan {
 
 impl KeySpan {
     /// Returns the span of a single command.
-    pub(in crate::cluster) fn of_command(row: &CommandSpec, args: &[&[u8]]) -> Self {
+    pub(crate) fn of_command(row: &CommandSpec, args: &[&[u8]]) -> Self {
         match Self::Unbound.with_keys(keys(row, args)) {
             // Without keys any slot will do: the command's handler reports the bad arguments.
             Self::Unbound => Self::OneSlot(slot_of(b"")),
@@ -40,10 +40,7 @@ impl KeySpan {
     }
 
     /// Returns the span with these keys added.
-    pub(in crate::cluster) fn with_keys<'k>(
-        mut self,
-        names: impl IntoIterator<Item = &'k [u8]>,
-    ) -> Self {
+    pub(crate) fn with_keys<'k>(mut self, names: impl IntoIterator<Item = &'k [u8]>) -> Self {
         for name in names {
             match self {
                 Self::Unbound => self = Self::OneSlot(slot_of(name)),
@@ -55,14 +52,14 @@ impl KeySpan {
     }
 
     /// Returns the span of a program that also reads keys which it does not name.
-    pub(in crate::cluster) const fn with_patterns(self) -> Self {
+    pub(crate) const fn with_patterns(self) -> Self {
         if let Self::OneSlot(slot) = self { Self::Patterns(slot) } else { self }
     }
 }
 
 /// The way in which a program runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Plan {
+pub(crate) enum Plan {
     /// As one operation at the primary of this slot.
     OneSlot(Slot),
     /// As a transaction under key locks.
@@ -72,7 +69,7 @@ pub(in crate::cluster) enum Plan {
 }
 
 /// Returns how a program runs.
-pub(in crate::cluster) const fn plan(keys: KeySpan, port: Port) -> Plan {
+pub(crate) const fn plan(keys: KeySpan, port: Port) -> Plan {
     match (keys, port) {
         (KeySpan::ManySlots, Port::Cluster) => Plan::CrossSlot,
         (KeySpan::Patterns(_), Port::Client) | (KeySpan::ManySlots | KeySpan::Unbound, _) => {

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::command::transaction::Step;
-use crate::command::{CommandSpec, OwnedCommand};
-use crate::peer::wire::message::{Request, SlotOperation};
-use crate::peer::wire::operation::{OperationContext, OperationReply};
-use crate::peer::wire::raw::Args;
-use crate::resp::Proto;
-use crate::types::Slot;
+use chickadee_base::resp::Proto;
+use chickadee_base::types::Slot;
+use chickadee_command::transaction::Step;
+use chickadee_command::{CommandSpec, OwnedCommand};
+use chickadee_peer::wire::message::{Request, SlotOperation};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply};
+use chickadee_peer::wire::raw::Args;
 
 use super::{error_reply, proto_of};
 
@@ -18,25 +17,22 @@ use super::{error_reply, proto_of};
 /// the arguments of a `SlotOperation`, and contain the full source of each of its scripts. Only a
 /// later use of the same script in a `MULTI` may refer to it by its hash.
 #[derive(Debug)]
-pub(in crate::cluster) struct Program {
-    pub(in crate::cluster) command: OwnedCommand,
-    pub(in crate::cluster) context: OperationContext,
-    pub(in crate::cluster) proto: Proto,
+pub(crate) struct Program {
+    pub(crate) command: OwnedCommand,
+    pub(crate) context: OperationContext,
+    pub(crate) proto: Proto,
     /// The maximum size of the reply, in bytes.
-    pub(in crate::cluster) reply_limit: usize,
+    pub(crate) reply_limit: usize,
 }
 
 /// Returns the same error as the reply of each program.
-pub(in crate::cluster) fn errors_for(
-    programs: &[Arc<Program>],
-    error: &str,
-) -> Vec<OperationReply> {
+pub(crate) fn errors_for(programs: &[Arc<Program>], error: &str) -> Vec<OperationReply> {
     programs.iter().map(|program| error_reply(program.proto, error).into()).collect()
 }
 
 impl Program {
     /// Copies the program of an operation.
-    pub(in crate::cluster) fn of(
+    pub(crate) fn of(
         row: &'static CommandSpec,
         run: &SlotOperation<'_>,
         context: &OperationContext,
@@ -50,7 +46,7 @@ impl Program {
     }
 
     /// Encodes the program as an operation for the primary of `slot`.
-    pub(in crate::cluster) fn to_request(&self, slot: Slot) -> Bytes {
+    pub(crate) fn to_request(&self, slot: Slot) -> Bytes {
         let args = self.command.borrowed_args();
         let run = SlotOperation {
             command: self.command.row.id.wire(),
@@ -67,7 +63,7 @@ impl Program {
 
     /// Calls `visit` with the whole program as a single `Step`, that is, as one command. For a
     /// `MULTI`, that command is `EXEC`, with the queued commands encoded in its arguments.
-    pub(in crate::cluster) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
+    pub(crate) fn with_step<T>(&self, visit: impl FnOnce(Step<'_, '_>) -> T) -> T {
         let args = self.command.borrowed_args();
         visit(Step { row: self.command.row, db: self.command.db, args: &args })
     }

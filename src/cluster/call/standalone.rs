@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::cluster::context::NodeContext;
-use crate::command::CommandSpec;
-use crate::types::Db;
+use chickadee_base::types::Db;
+use chickadee_command::CommandSpec;
 
 use super::outcome::finish;
 use super::{CommandCall, ReplyOptions, StartResult};
+use crate::context::NodeContext;
 
 /// Starts a command with `start`, without ordering it relative to other commands, and waits for
 /// its reply.
-pub(in crate::cluster) async fn run_standalone(
+pub(crate) async fn run_standalone(
     context: &NodeContext,
     row: &'static CommandSpec,
     db: Db,

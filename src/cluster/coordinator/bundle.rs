@@ -12,32 +12,31 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use chickadee_base::resp::Proto;
+use chickadee_base::runtime::buffer_pool::PooledBuffer;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Slot;
+use chickadee_peer::Answer;
+use chickadee_peer::wire::bundle::{parts, put};
+use chickadee_peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
+use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
+use chickadee_peer::wire::operation::{OperationContext, ReplyForm};
+use chickadee_peer::wire::raw::Raw;
 use futures_util::FutureExt;
-
-use crate::cluster::call::CommandCall;
-use crate::cluster::call::bundle::{
-    Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
-    INITIAL_CAPACITY, ReplySink, SentBundle, may_be_bundled,
-};
-use crate::runtime::buffer_pool::PooledBuffer;
 use smallvec::SmallVec;
-
-use crate::cluster::call::ordering::{CommandOutcome, Route};
-use crate::cluster::call::outcome::not_sent;
-use crate::cluster::roles::route::Target;
-use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
-use crate::peer::Answer;
-use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
-use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
-use crate::peer::wire::operation::{OperationContext, ReplyForm};
-use crate::peer::wire::raw::Raw;
-use crate::resp::Proto;
-use crate::runtime::tasks::lock;
-use crate::types::Slot;
 
 use super::Coordinator;
 use super::retry::AttemptResult;
+use crate::call::CommandCall;
+use crate::call::bundle::{
+    Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
+    INITIAL_CAPACITY, ReplySink, SentBundle, may_be_bundled,
+};
+use crate::call::ordering::{CommandOutcome, Route};
+use crate::call::outcome::not_sent;
+use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX};
+use crate::roles::route::Target;
 
 /// The most bytes that a request for receipts adds: two for each operation of at least twenty.
 const RECEIPTS_MAX: usize = BUNDLE_MAX / 8;
@@ -97,20 +96,20 @@ impl Coordinator {
     }
 
     /// Sends the connection's open bundles.
-    pub(in crate::cluster) fn send_open(&self, bundles: &Bundles) {
+    pub(crate) fn send_open(&self, bundles: &Bundles) {
         let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
         sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle, true)));
     }
 
     /// Sends the connection's open bundles, and returns all bundles that were sent since the last
     /// call.
-    pub(in crate::cluster) fn send_bundles(self: &Arc<Self>, bundles: &Bundles) -> Vec<SentBundle> {
+    pub(crate) fn send_bundles(self: &Arc<Self>, bundles: &Bundles) -> Vec<SentBundle> {
         self.send_bundles_as(bundles)
     }
 
     /// Sends the connection's open bundles, and passes on the replies that have arrived. Is ready
     /// once all bundles are answered.
-    pub(in crate::cluster) fn poll_bundles(
+    pub(crate) fn poll_bundles(
         self: &Arc<Self>,
         bundles: &Bundles,
         context: &mut Context<'_>,

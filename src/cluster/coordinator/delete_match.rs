@@ -12,25 +12,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::standalone::run_standalone;
-use crate::cluster::call::{CommandCall, ReplyOptions, StartResult, error_reply};
-use crate::cluster::keyspace::scan::page::Page;
-use crate::cluster::keyspace::scan::{KeyScan, MATCH_STEP, PAUSE, matches};
-use crate::command::key::delete_match::{DeleteMatch, DeletionStep};
-use crate::command::key::scan::Scan;
-use crate::command::{Id, Merge};
-use crate::peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
-use crate::peer::wire::operation::NO_CONTEXT;
-use crate::peer::wire::raw::{Args, Raw};
-use crate::peer::{Answer, ServerAnswer};
-use crate::resp::{Encoder, Proto, Reply, errors};
-use crate::runtime::clock::within;
-use crate::store::Cursor;
-use crate::types::{Db, Instant, SLOTS, Slot, SlotSet};
+use chickadee_base::resp::{Encoder, Proto, Reply, errors};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Db, Instant, SLOTS, Slot, SlotSet};
+use chickadee_command::key::delete_match::{DeleteMatch, DeletionStep};
+use chickadee_command::key::scan::Scan;
+use chickadee_command::{Id, Merge};
+use chickadee_peer::wire::message::{KeyNameFilter, KeysPage, KeysRequest, Request, Response};
+use chickadee_peer::wire::operation::NO_CONTEXT;
+use chickadee_peer::wire::raw::{Args, Raw};
+use chickadee_peer::{Answer, ServerAnswer};
+use chickadee_store::Cursor;
 
 use super::Coordinator;
+use crate::call::plan::Port;
+use crate::call::standalone::run_standalone;
+use crate::call::{CommandCall, ReplyOptions, StartResult, error_reply};
+use crate::keyspace::scan::page::Page;
+use crate::keyspace::scan::{KeyScan, MATCH_STEP, PAUSE, matches};
 
 /// The number of keys that a primary visits for one page. Other clients wait for at most that many
 /// deletions.
@@ -65,7 +64,7 @@ struct Deletion<'a> {
 impl Coordinator {
     /// Starts `DELMATCH`. It covers the whole cluster, whether it arrived at the client port or at
     /// the cluster port.
-    pub(in crate::cluster) fn start_delete_match(
+    pub(crate) fn start_delete_match(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
@@ -130,7 +129,7 @@ impl Coordinator {
     }
 
     /// Answers a peer's request to delete a page of keys, before the peer times out.
-    pub(in crate::cluster) fn serve_delete_keys(
+    pub(crate) fn serve_delete_keys(
         self: &Arc<Self>,
         request: &[u8],
         budget: Duration,

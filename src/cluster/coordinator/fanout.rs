@@ -3,27 +3,27 @@
 
 use std::sync::Arc;
 
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::types::Instant;
+use chickadee_command::table::parse::keys;
+use chickadee_command::{CommandSpec, Merge, OwnedCommand, Property};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use chickadee_store::{Access, KeyPlace};
 use smallvec::SmallVec;
-
-use crate::cluster::call::bundle::Bundles;
-use crate::cluster::call::operation::ReplyTo;
-use crate::cluster::call::ordering::OrderGuard;
-use crate::cluster::call::outcome::unknown_outcome;
-use crate::cluster::call::program::Program;
-use crate::cluster::call::{CommandCall, StartResult, args_len};
-use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
-use crate::cluster::locks::snapshot_read::may_be_torn;
-use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Merge, OwnedCommand, Property};
-use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP, READ_AHEAD_MAX};
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::store::{Access, KeyPlace};
-use crate::types::Instant;
 
 use super::Coordinator;
 use super::merge::ReplyMerger;
 use super::pending_parts::PendingParts;
 use super::split::{CommandPart, CommandSplitter, OwnedArgs};
+use crate::call::bundle::Bundles;
+use crate::call::operation::ReplyTo;
+use crate::call::ordering::OrderGuard;
+use crate::call::outcome::unknown_outcome;
+use crate::call::program::Program;
+use crate::call::{CommandCall, StartResult, args_len};
+use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
+use crate::link::quorum::{PendingWrite, acknowledgements};
+use crate::locks::snapshot_read::may_be_torn;
 
 /// The parts that start next, each with the store location of its first key.
 type NextParts<'a> = SmallVec<[(CommandPart<'a>, Option<KeyPlace>); READ_AHEAD_MAX]>;
@@ -51,7 +51,7 @@ impl Coordinator {
     /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
     /// [`FAN_OUT_STEP`] keys. Every part has its position in the connection's command order before
     /// this returns.
-    pub(in crate::cluster) fn start_fan_out(
+    pub(crate) fn start_fan_out(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,

@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::resp::{Encoder, Proto, Reply, elements, errors};
+use chickadee_command::Merge;
+use chickadee_command::lookups::{Lookups, TRAILER_MAX};
+use chickadee_peer::wire::operation::OperationReply;
 
-use crate::cluster::call::error_reply;
-use crate::command::Merge;
-use crate::command::lookups::{Lookups, TRAILER_MAX};
-use crate::limits::REPLY_LIMIT_MIN;
-use crate::peer::wire::operation::OperationReply;
-use crate::resp::{Encoder, Proto, Reply, elements, errors};
+use crate::call::error_reply;
 
 /// The error for a part's reply that has the wrong shape for its command.
 const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";

@@ -31,13 +31,13 @@ pub(super) mod watch;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::executor::SlotExecutor;
-use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::links::Links;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::roles::Roles;
-use crate::cluster::transaction::{Transactions, Transactor};
+use crate::context::NodeContext;
+use crate::executor::SlotExecutor;
+use crate::keyspace::KeyspaceCommands;
+use crate::links::Links;
+use crate::peer_calls::PeerCalls;
+use crate::roles::Roles;
+use crate::transaction::{Transactions, Transactor};
 
 /// Takes operations to the primaries of their slots, in the order of their connection.
 pub(super) struct Coordinator {

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::cluster::call::ordering::CommandOrder;
-use crate::cluster::call::plan::{KeySpan, Port};
-use crate::command::pubsub::is_message;
-use crate::command::table::parse::keys;
-use crate::command::{CommandSpec, Runs};
-use crate::resp::Proto;
-use crate::types::Db;
+use chickadee_base::resp::Proto;
+use chickadee_base::types::Db;
+use chickadee_command::pubsub::is_message;
+use chickadee_command::table::parse::keys;
+use chickadee_command::{CommandSpec, Runs};
 
 use super::watch::WatchedKey;
+use crate::call::ordering::CommandOrder;
+use crate::call::plan::{KeySpan, Port};
 
 /// A command of a transaction, as `EXEC` finds it.
 #[derive(Clone, Debug)]
@@ -32,7 +31,7 @@ pub enum Queued {
 }
 
 impl Queued {
-    pub(in crate::cluster) const fn row(&self) -> Option<&'static CommandSpec> {
+    pub(crate) const fn row(&self) -> Option<&'static CommandSpec> {
         match self {
             Self::Done(_) => None,
             Self::Command { row, .. } => Some(row),
@@ -59,7 +58,7 @@ pub struct Transaction {
 
 impl Transaction {
     /// Returns the slots of the watched keys, and of the keys that the commands name.
-    pub(in crate::cluster) fn key_span(&self) -> KeySpan {
+    pub(crate) fn key_span(&self) -> KeySpan {
         let watched = KeySpan::Unbound.with_keys(self.watched.iter().map(|watched| &*watched.key));
         self.commands.iter().fold(watched, |span, command| {
             let Queued::Command { row, args, .. } = command else { return span };
@@ -73,6 +72,6 @@ impl Transaction {
 /// commands have finished. That holds for commands over the whole keyspace or all nodes, except
 /// messages. The result is also `true` for scripts, so a caller that can run a script within a part
 /// must check for scripts itself.
-pub(in crate::cluster) const fn splits(row: &CommandSpec) -> bool {
+pub(crate) const fn splits(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(row)
 }

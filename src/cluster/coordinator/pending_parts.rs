@@ -3,15 +3,14 @@
 
 use std::mem;
 
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_peer::wire::operation::OperationReply;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
-use crate::cluster::call::bundle::{BundlePosition, BundleReply, SentBundle};
-use crate::peer::wire::operation::OperationReply;
-use crate::runtime::tasks::BoxFuture;
-
 use super::merge::ReplyMerger;
 use super::split::Positions;
+use crate::call::bundle::{BundlePosition, BundleReply, SentBundle};
 
 /// The parts whose replies are awaited.
 #[derive(Default)]
@@ -105,9 +104,10 @@ impl PendingParts {
 mod tests {
     use std::future::ready;
 
+    use chickadee_base::resp::Proto;
+    use chickadee_command::Merge;
+
     use super::*;
-    use crate::command::Merge;
-    use crate::resp::Proto;
 
     fn value(text: &str) -> OperationReply {
         bytes::Bytes::from(format!("*1\r\n$1\r\n{text}\r\n")).into()

@@ -7,37 +7,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::identity::OpenCall;
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::ordering::{CommandOutcome, Effect, OrderGuard, SendDecision};
-use crate::cluster::call::outcome::acknowledged;
-use crate::cluster::call::{args_len, error_reply, proto_of};
-use crate::cluster::context::transfer_time;
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::primary::eviction::edited_len;
-use crate::cluster::primary::execute::Disposition;
-use crate::cluster::roles::route::Target;
-use crate::cluster::transaction::inquiry::WriteFate;
-use crate::cluster::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
-use crate::command::CommandSpec;
-use crate::command::script_trace::ScriptTrace;
-use crate::command::table::parse::written_keys;
-use crate::command::table::parse::{is_repeatable, may_write};
-use crate::command::transaction::steps;
-use crate::config::Acks;
-use crate::limits::FAILOVER_TIMEOUT;
-use crate::peer::wire::envelope::{Envelope, decode_reply};
-use crate::peer::wire::message::{PrimaryHint, Response};
-use crate::peer::wire::operation::{
+use chickadee_base::config::Acks;
+use chickadee_base::resp::{Proto, errors};
+use chickadee_base::types::{Instant, Key, NodeId, Slot, WriteId};
+use chickadee_command::CommandSpec;
+use chickadee_command::script_trace::ScriptTrace;
+use chickadee_command::table::parse::{is_repeatable, may_write, written_keys};
+use chickadee_command::transaction::steps;
+use chickadee_peer::wire::envelope::{Envelope, decode_reply};
+use chickadee_peer::wire::message::{PrimaryHint, Response};
+use chickadee_peer::wire::operation::{
     OperationOutcome, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm,
 };
-use crate::peer::{Answer, Call, CallError};
-use crate::resp::{Proto, errors};
-use crate::types::{Instant, Key, NodeId, Slot, WriteId};
+use chickadee_peer::{Answer, Call, CallError};
 
 use super::Coordinator;
+use crate::call::identity::OpenCall;
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::ordering::{CommandOutcome, Effect, OrderGuard, SendDecision};
+use crate::call::outcome::acknowledged;
+use crate::call::{args_len, error_reply, proto_of};
+use crate::context::transfer_time;
+use crate::fault_injection::Rule;
+use crate::limits::FAILOVER_TIMEOUT;
+use crate::link::peer_health::Liveness;
+use crate::primary::eviction::edited_len;
+use crate::primary::execute::Disposition;
+use crate::roles::route::Target;
+use crate::transaction::inquiry::WriteFate;
+use crate::transient_memory::{MEMORY_BUSY, MEMORY_WAIT_FACTOR, MemoryPermit};
 
 /// The pause before the first retry. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
@@ -49,7 +47,7 @@ const OVERTAKEN: &str =
     "the connection to the node was lost, and a later command may have run there";
 
 /// A command that is in flight to another node, or is waiting for its slot to have a primary.
-pub(in crate::cluster) struct ProxiedCommand {
+pub(crate) struct ProxiedCommand {
     coordinator: Arc<Coordinator>,
     row: &'static CommandSpec,
     /// An unanswered write is not sent again if this is [`Effect::Changes`].
@@ -64,7 +62,7 @@ pub(in crate::cluster) struct ProxiedCommand {
     is_long: bool,
     slot: Slot,
     proto: Proto,
-    pub(in crate::cluster) request: Bytes,
+    pub(crate) request: Bytes,
     /// The id of the attempt in flight, if the primary stores a receipt for it.
     pub(super) identity: Option<AttemptId>,
     /// The transient memory charged for the request. Other commands may have to wait until it is
@@ -73,7 +71,7 @@ pub(in crate::cluster) struct ProxiedCommand {
     /// The command's position in the command order of its client connection.
     turn: OrderGuard,
     /// The expected transfer time of the command's data, and the timeout of the whole command.
-    pub(in crate::cluster) transfer: Duration,
+    pub(crate) transfer: Duration,
     timeout: Duration,
     deadline: Instant,
     pause: Duration,
@@ -94,7 +92,7 @@ pub(super) fn identify(
 }
 
 /// The result of one attempt.
-pub(in crate::cluster) enum AttemptResult {
+pub(crate) enum AttemptResult {
     Reply(OperationReply),
     /// Not executed: the node is not the primary. It may name the node that is.
     NotPrimary(Option<PrimaryHint>),
@@ -184,12 +182,7 @@ impl Coordinator {
 impl ProxiedCommand {
     /// Waits for the answer to the first attempt, which ends most commands. `answers` is as for
     /// `read_answer`. The retry loop is boxed separately, because its future is much larger.
-    pub(in crate::cluster) async fn run<R: ReplyForm>(
-        mut self,
-        target: Target,
-        answers: u64,
-        call: Call,
-    ) -> R {
+    pub(crate) async fn run<R: ReplyForm>(mut self, target: Target, answers: u64, call: Call) -> R {
         let answer = call.await;
         match self.read_answer(target, answers, answer) {
             AttemptResult::Reply(reply) if reply.details.outcome != OperationOutcome::Unknown => {
@@ -201,7 +194,7 @@ impl ProxiedCommand {
 
     /// Makes attempts until the command ends. `last` is the target and result of an earlier
     /// attempt.
-    pub(in crate::cluster) async fn retry(
+    pub(crate) async fn retry(
         mut self,
         mut last: Option<(Target, AttemptResult)>,
     ) -> OperationReply {
@@ -572,18 +565,19 @@ impl ProxiedCommand {
 mod tests {
     use std::sync::Arc;
 
+    use chickadee_base::ring::slot_of;
+    use chickadee_base::types::Phase;
+    use chickadee_command::table::parse::resolve;
+    use chickadee_peer::memory::MemoryNetwork;
+    use chickadee_peer::wire::message::Request;
+    use chickadee_peer::wire::raw::Raw;
+    use chickadee_peer::wire::transaction::SlotResponse;
+    use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::call::CommandCall;
-    use crate::cluster::tests::{cache_beside, node, table};
-    use crate::command::table::parse::resolve;
-    use crate::peer::memory::MemoryNetwork;
-    use crate::peer::wire::message::Request;
-    use crate::peer::wire::raw::Raw;
-    use crate::peer::wire::transaction::SlotResponse;
-    use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-    use crate::ring::slot_of;
-    use crate::store::SlotCopy;
-    use crate::types::Phase;
+    use crate::call::CommandCall;
+    use crate::tests::{cache_beside, node, table};
 
     #[test]
     fn only_a_refusal_proves_that_an_operation_did_not_run() {

@@ -4,38 +4,32 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use chickadee_base::resp::errors;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::{Db, Slot};
+use chickadee_command::{Id, Runs};
+use chickadee_peer::wire::envelope::Envelope;
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
+use chickadee_store::{Access, KeyPlace};
 use futures_util::FutureExt;
-
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::ordering::{OrderGuard, Predecessors, Route};
-use crate::cluster::call::standalone::run_standalone;
-use crate::cluster::call::{CommandCall, ReplyOptions, StartResult, args_len, operation_of};
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::roles::route::Target;
-use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::command::Id;
-use crate::command::Runs;
-use crate::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
-use crate::resp::errors;
-use crate::runtime::tasks::BoxFuture;
-use crate::store::{Access, KeyPlace};
-use crate::types::{Db, Slot};
 
 use super::Coordinator;
 use super::retry::identify;
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::ordering::{OrderGuard, Predecessors, Route};
+use crate::call::standalone::run_standalone;
+use crate::call::{CommandCall, ReplyOptions, StartResult, args_len, operation_of};
+use crate::fault_injection::Rule;
+use crate::roles::route::Target;
+use crate::transient_memory::MEMORY_BUSY;
 
 impl Coordinator {
     /// Prefetches the entries of those of the first [`READ_AHEAD_MAX`] keys that this node is
     /// likely to serve.
     #[inline]
-    pub(in crate::cluster) fn warm<'p>(
-        &self,
-        places: impl Iterator<Item = &'p KeyPlace>,
-        access: Access,
-    ) {
+    pub(crate) fn warm<'p>(&self, places: impl Iterator<Item = &'p KeyPlace>, access: Access) {
         let leases = &self.executor.replica_reader.leases;
         let mut own = [(Slot::from_hash(0), 0); READ_AHEAD_MAX];
         let mut count = 0;
@@ -56,7 +50,7 @@ impl Coordinator {
     /// sent to the primary at once, if it can follow those commands there in order. Failing that,
     /// it waits until they have finished.
     #[inline]
-    pub(in crate::cluster) fn route_operation<R: ReplyForm>(
+    pub(crate) fn route_operation<R: ReplyForm>(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -199,7 +193,7 @@ impl Coordinator {
 
     /// Runs an operation at the primary of `slot`. `db` does not apply to the commands inside an
     /// `EXEC`, each of which names its own database.
-    pub(in crate::cluster) async fn run_at(
+    pub(crate) async fn run_at(
         self: &Arc<Self>,
         id: Id,
         slot: Slot,

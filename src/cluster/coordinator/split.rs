@@ -1,13 +1,13 @@
 //! Splits a multi-key command into parts. Each has a bounded number of keys, all of one slot.
 
 use bytes::Bytes;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::Slot;
+use chickadee_command::CommandSpec;
+use chickadee_command::table::parse::keys;
 use smallvec::SmallVec;
 
-use crate::command::CommandSpec;
-use crate::command::table::parse::keys;
 use crate::limits::FAN_OUT_STEP;
-use crate::ring::slot_of;
-use crate::types::Slot;
 
 /// The positions of a part's values in the reply. Most parts have one key.
 pub(super) type Positions = SmallVec<[usize; 2]>;
@@ -110,8 +110,9 @@ impl OwnedArgs {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_command::table::lookup;
+
     use super::*;
-    use crate::command::table::lookup;
 
     #[test]
     fn a_command_is_split_by_slot_and_by_many_keys() {

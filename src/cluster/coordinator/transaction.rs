@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use crate::cluster::call::ordering::{CommandOutcome, Effect};
-use crate::cluster::call::program::Program;
-use crate::cluster::call::{CommandCall, StartResult, operation_of};
-use crate::command::Runs;
-use crate::command::table::parse::keys;
-use crate::peer::wire::operation::{OperationContext, ReplyForm};
-use crate::ring::slot_of;
-use crate::types::Slot;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::Slot;
+use chickadee_command::Runs;
+use chickadee_command::table::parse::keys;
+use chickadee_peer::wire::operation::{OperationContext, ReplyForm};
 
 use super::Coordinator;
+use crate::call::ordering::{CommandOutcome, Effect};
+use crate::call::program::Program;
+use crate::call::{CommandCall, StartResult, operation_of};
 
 impl Coordinator {
     /// Starts a program as a transaction. A single command runs after the earlier commands of its
     /// connection on the same slots, and before the later ones. The backlog orders
     /// scripts and `EXEC`.
-    pub(in crate::cluster) fn start_transaction<R: ReplyForm>(
+    pub(crate) fn start_transaction<R: ReplyForm>(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::resp::{Proto, errors};
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::{Db, Slot};
+use chickadee_command::{Id, WatchedState, transaction};
 use futures_util::future::try_join_all;
 
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{ReplyOptions, error_reply};
-use crate::command::{Id, WatchedState, transaction};
-use crate::limits::READ_AHEAD_MAX;
-use crate::resp::{Proto, errors};
-use crate::ring::slot_of;
-use crate::runtime::tasks::BoxFuture;
-use crate::types::{Db, Slot};
-
 use super::Coordinator;
+use crate::call::plan::Port;
+use crate::call::{ReplyOptions, error_reply};
 
 /// A key that a client watches.
 #[derive(Clone, Debug)]
@@ -30,7 +29,7 @@ pub struct WatchedKey {
 impl Coordinator {
     /// Reads the current state of keys for `WATCH`. The error is the encoded reply to send to the
     /// client.
-    pub(in crate::cluster) fn watch(
+    pub(crate) fn watch(
         self: &Arc<Self>,
         port: Port,
         db: Db,
@@ -75,7 +74,7 @@ impl Coordinator {
 
 /// Returns the first arguments of the operation that runs a transaction in one slot. They make the
 /// primary check that the watched keys are unchanged. The caller appends the commands.
-pub(in crate::cluster) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
+pub(crate) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
     let mut args = transaction::begin();
     for WatchedKey { db, key, seen } in watched {
         transaction::put_watch(&mut args, *db, key.clone(), *seen);
@@ -84,7 +83,7 @@ pub(in crate::cluster) fn watches(watched: &[WatchedKey]) -> Vec<Bytes> {
 }
 
 /// Returns whether all slots are the same.
-pub(in crate::cluster) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
+pub(crate) fn are_equal(mut slots: impl Iterator<Item = Slot>) -> bool {
     let first = slots.next();
     slots.all(|slot| Some(slot) == first)
 }

@@ -15,19 +15,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::resp::Proto;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{BLOCK, ByteSize, NodeId, Phase, Slot, SlotSet, Term};
+use chickadee_command::table::parse::resolve;
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::wire::message::SlotReport;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::{BLOCK_READS, SlotCopy};
 
-use crate::cluster::call::CommandCall;
-use crate::cluster::serve::PeerService;
-use crate::cluster::state::ClusterHandle;
-use crate::cluster::tests::{FixedMembers, clock, node_with, table_of};
-use crate::command::table::parse::resolve;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::message::SlotReport;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::Proto;
-use crate::ring::slot_of;
-use crate::store::{BLOCK_READS, SlotCopy};
-use crate::types::{BLOCK, ByteSize, NodeId, Phase, Slot, SlotSet, Term};
+use crate::call::CommandCall;
+use crate::serve::PeerService;
+use crate::state::ClusterHandle;
+use crate::tests::{FixedMembers, clock, node_with, table_of};
 
 /// The numbers of items in the values.
 const SMALL: usize = 600;

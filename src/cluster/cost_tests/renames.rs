@@ -1,6 +1,6 @@
 //! Values that get another key in their slot.
 
-use crate::types::{Db, Key, Version};
+use chickadee_base::types::{Db, Key, Version};
 
 use super::table::{MOVES, lines};
 use super::*;

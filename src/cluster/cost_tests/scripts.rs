@@ -1,10 +1,10 @@
 //! The source of a script on its way to the primary.
 
-use crate::cluster::registry::libraries::FunctionLibrary;
-use crate::command::function::FunctionInfo;
-use crate::script::Sha;
+use chickadee_command::function::FunctionInfo;
+use chickadee_script::Sha;
 
 use super::*;
+use crate::registry::libraries::FunctionLibrary;
 
 const SOURCE: usize = 20_000;
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::Runs;
-use crate::command::table::ROWS;
-use crate::types::{BodyRef, Db, Key, OwnBlocks};
+use chickadee_base::types::{BodyRef, Db, Key, OwnBlocks};
+use chickadee_command::Runs;
+use chickadee_command::table::ROWS;
 
 use super::*;
 

@@ -14,25 +14,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::outcome::finish;
-use crate::cluster::call::owned_call::OwnedCall;
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, StartResult, args_len, null_reply};
-use crate::cluster::coordinator::watch::are_equal;
-use crate::cluster::observers::wait_groups::{Awaited, WaitList, Wakeup};
-use crate::command::table::parse::{keys, streams};
-use crate::command::{CommandSpec, Id, blocking};
-use crate::peer::wire::message::Ticket;
-use crate::peer::wire::operation::{OperationContext, OperationOutcome, outcome_of};
-use crate::resp::{Encoder, Proto, Reply, elements, is_null};
-use crate::ring::slot_of;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, BoxFuture};
-use crate::types::{Instant, Key, Kind, Slot, put_block};
+use chickadee_base::resp::{Encoder, Proto, Reply, elements, is_null};
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::types::{Instant, Key, Kind, Slot, put_block};
+use chickadee_command::table::parse::{keys, streams};
+use chickadee_command::{CommandSpec, Id, blocking};
+use chickadee_peer::wire::message::Ticket;
+use chickadee_peer::wire::operation::{OperationContext, OperationOutcome, outcome_of};
 
 use super::Dispatcher;
 use super::wait_request::{RETRY_PAUSE, UNAVAILABLE_PAUSE};
+use crate::call::outcome::finish;
+use crate::call::owned_call::OwnedCall;
+use crate::call::plan::Port;
+use crate::call::{CommandCall, StartResult, args_len, null_reply};
+use crate::coordinator::watch::are_equal;
+use crate::observers::wait_groups::{Awaited, WaitList, Wakeup};
 
 /// Timeouts of at least this length end on a tick, so that a thread wakes once for many clients.
 const COARSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);

@@ -12,32 +12,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::cluster::call::class::RequestClass;
-use crate::cluster::call::ordering::CommandOrder;
-use crate::cluster::call::outcome::run_to_reply;
-use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
-use crate::cluster::call::program::Program;
-use crate::cluster::call::standalone::run_standalone;
-use crate::cluster::call::{CommandCall, ReplyOptions, args_len, error_reply};
-use crate::cluster::coordinator::multi::{Queued, Transaction, splits};
-use crate::cluster::coordinator::watch::{WatchedKey, watches};
-use crate::cluster::publisher::audience::ChannelQuery;
-use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::command::lookups::Lookups;
-use crate::command::pubsub::is_message;
-use crate::command::script_trace::ScriptTrace;
-use crate::command::table::parse::{keys, reads_other_keys};
-use crate::command::{Id, OwnedCommand, Runs, transaction};
-use crate::limits::{ATOMIC_KEYS_MAX, READ_AHEAD_MAX};
-use crate::peer::wire::operation::{OperationContext, OperationOutcome, OperationReply};
-use crate::resp::{Encoder, Proto, elements, errors, is_null};
-use crate::runtime::tasks::BoxFuture;
-use crate::script::Sha;
-use crate::types::Db;
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::resp::{Encoder, Proto, elements, errors, is_null};
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::Db;
+use chickadee_command::lookups::Lookups;
+use chickadee_command::pubsub::is_message;
+use chickadee_command::script_trace::ScriptTrace;
+use chickadee_command::table::parse::{keys, reads_other_keys};
+use chickadee_command::{Id, OwnedCommand, Runs, transaction};
+use chickadee_peer::wire::operation::{OperationContext, OperationOutcome, OperationReply};
+use chickadee_script::Sha;
 
 use super::Dispatcher;
 use super::pipeline::BacklogGuard;
+use crate::call::class::RequestClass;
+use crate::call::ordering::CommandOrder;
+use crate::call::outcome::run_to_reply;
+use crate::call::plan::{KeySpan, Plan, Port, plan};
+use crate::call::program::Program;
+use crate::call::standalone::run_standalone;
+use crate::call::{CommandCall, ReplyOptions, args_len, error_reply};
+use crate::coordinator::multi::{Queued, Transaction, splits};
+use crate::coordinator::watch::{WatchedKey, watches};
+use crate::limits::ATOMIC_KEYS_MAX;
+use crate::publisher::audience::ChannelQuery;
+use crate::transient_memory::MEMORY_BUSY;
 
 /// In a `MULTI` without `WATCH`, a piece over several slots ends once the size of its arguments
 /// reaches the transient memory limit divided by this number.
@@ -90,7 +90,7 @@ struct Execution {
 
 impl Dispatcher {
     /// Runs a transaction, and returns the whole reply.
-    pub(in crate::cluster) fn transact(
+    pub(crate) fn transact(
         self: &Arc<Self>,
         transaction: Transaction,
     ) -> BoxFuture<'static, Bytes> {
@@ -99,7 +99,7 @@ impl Dispatcher {
     }
 
     /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
-    pub(in crate::cluster) fn transact_with(
+    pub(crate) fn transact_with(
         self: &Arc<Self>,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,

@@ -8,19 +8,18 @@ use std::future::pending;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::resp::Proto;
+use chickadee_base::types::Kind;
+use chickadee_command::{Id, blocking};
+use chickadee_peer::wire::message::Ticket;
 use futures_util::future::join;
 use tokio::sync::oneshot;
 
-use crate::cluster::call::ReplyOptions;
-use crate::cluster::call::plan::Port;
-use crate::cluster::observers::wait_groups::{Awaited, WaitGroup, Wakeup};
-use crate::command::{Id, blocking};
-use crate::peer::wire::message::Ticket;
-use crate::resp::Proto;
-use crate::types::Kind;
-
 use super::Dispatcher;
 use super::wait_request::{QueuePlace, WaitResult};
+use crate::call::ReplyOptions;
+use crate::call::plan::Port;
+use crate::observers::wait_groups::{Awaited, WaitGroup, Wakeup};
 
 /// The most clients that may have left the front of a group since its last turn, for the group to
 /// pass. Where clients come and go all the time, every node would pass again and again.

@@ -14,15 +14,15 @@ mod wait_request;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::publisher::Publisher;
-use crate::cluster::roles::Roles;
-use crate::cluster::script::ScriptCatalog;
+use crate::context::NodeContext;
+use crate::coordinator::Coordinator;
+use crate::keyspace::KeyspaceCommands;
+use crate::links::Links;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::publisher::Publisher;
+use crate::roles::Roles;
+use crate::script::ScriptCatalog;
 
 /// Chooses how each command of this thread's clients runs.
 pub(super) struct Dispatcher {

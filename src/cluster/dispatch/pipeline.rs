@@ -7,26 +7,25 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::cluster::call::backlog::Offer;
-use crate::cluster::call::class::RequestClass;
-use crate::cluster::call::ordering::CommandOrder;
-use crate::cluster::call::outcome::{acknowledged, run_to_reply};
-use crate::cluster::call::owned_call::OwnedCall;
-use crate::cluster::call::plan::{KeySpan, Port};
-use crate::cluster::call::program::Program;
-use crate::cluster::call::{CommandCall, StartResult, error_reply};
-use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
-use crate::cluster::script::coordinator::{SourceLookup, row_with_text};
-use crate::cluster::transaction::group::STALLED;
-use crate::command::pubsub::is_message;
-use crate::command::table::parse::keys;
-use crate::command::{OwnedCommand, Runs};
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::resp::{Proto, errors};
-use crate::runtime::tasks;
+use chickadee_base::resp::{Proto, errors};
+use chickadee_base::runtime::tasks;
+use chickadee_command::pubsub::is_message;
+use chickadee_command::table::parse::keys;
+use chickadee_command::{OwnedCommand, Runs};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 
 use super::Dispatcher;
+use crate::call::backlog::Offer;
+use crate::call::class::RequestClass;
+use crate::call::ordering::CommandOrder;
+use crate::call::outcome::{acknowledged, run_to_reply};
+use crate::call::owned_call::OwnedCall;
+use crate::call::plan::{KeySpan, Port};
+use crate::call::program::Program;
+use crate::call::{CommandCall, StartResult, error_reply};
+use crate::program::group::{GROUP_PROGRAMS_MAX, fits_group};
+use crate::script::coordinator::{SourceLookup, row_with_text};
+use crate::transaction::group::STALLED;
 
 /// A request's position in its connection's backlog. Dropping it passes the turn on.
 pub(super) struct BacklogGuard {
@@ -56,7 +55,7 @@ fn span_of(call: &CommandCall<'_>) -> KeySpan {
 impl Dispatcher {
     /// Like [`Self::start_with`], after the requests in the connection's backlog.
     #[inline]
-    pub(in crate::cluster) fn start_in_order(
+    pub(crate) fn start_in_order(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -74,7 +73,7 @@ impl Dispatcher {
     }
 
     /// Like [`Self::start_script`], after the requests in the connection's backlog.
-    pub(in crate::cluster) fn start_script_in_order(
+    pub(crate) fn start_script_in_order(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,

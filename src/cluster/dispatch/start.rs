@@ -5,30 +5,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
-
-use crate::cluster::call::operation::ReplyTo;
-use crate::cluster::call::outcome::run_to_reply;
-use crate::cluster::call::owned_call::OwnedCall;
-use crate::cluster::call::plan::{KeySpan, Plan, Port, plan};
-use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
-use crate::cluster::program::scripts::{NEEDS_SOURCE, travels_by_hash};
-use crate::cluster::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
-use crate::cluster::transient_memory::MEMORY_BUSY;
-use crate::command::table::parse::{has_one_key, keys};
-use crate::command::table::spec::Group;
-use crate::command::transaction::has_script;
-use crate::command::{Id, Runs, blocking};
-use crate::peer::wire::operation::{
+use chickadee_base::resp::errors;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::Db;
+use chickadee_command::table::parse::{has_one_key, keys};
+use chickadee_command::table::spec::Group;
+use chickadee_command::transaction::has_script;
+use chickadee_command::{Id, Runs, blocking};
+use chickadee_peer::wire::operation::{
     NO_CONTEXT, OperationContext, OperationOutcome, OperationReply, ReplyDetails, ReplyForm,
 };
-use crate::resp::errors;
-use crate::ring::slot_of;
-use crate::runtime::tasks::BoxFuture;
-use crate::store::{Access, KeyPlace};
-use crate::types::Db;
+use chickadee_store::{Access, KeyPlace};
+use smallvec::SmallVec;
 
 use super::Dispatcher;
+use crate::call::operation::ReplyTo;
+use crate::call::outcome::run_to_reply;
+use crate::call::owned_call::OwnedCall;
+use crate::call::plan::{KeySpan, Plan, Port, plan};
+use crate::call::{CommandCall, StartResult, args_len, error_reply};
+use crate::program::scripts::{NEEDS_SOURCE, travels_by_hash};
+use crate::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
+use crate::transient_memory::MEMORY_BUSY;
 
 /// The interval at which a waiting command checks for free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -47,7 +46,7 @@ fn must_widen(details: &ReplyDetails, port: Port) -> bool {
 impl Dispatcher {
     /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
     /// `StartResult` says.
-    pub(in crate::cluster) fn start(
+    pub(crate) fn start(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
@@ -73,7 +72,7 @@ impl Dispatcher {
     }
 
     /// Like [`Self::start`], for a command with a context.
-    pub(in crate::cluster) fn start_with(
+    pub(crate) fn start_with(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -188,7 +187,7 @@ impl Dispatcher {
 
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
     /// appended to `out`, its details are stored in `details`.
-    pub(in crate::cluster) fn start_script(
+    pub(crate) fn start_script(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -362,8 +361,8 @@ impl Dispatcher {
     /// each command's first key, if any; the store locations of these keys are appended to
     /// `places`. See [`Store::warm`].
     ///
-    /// [`Store::warm`]: crate::store::Store::warm
-    pub(in crate::cluster) fn warm<'k>(
+    /// [`Store::warm`]: chickadee_store::Store::warm
+    pub(crate) fn warm<'k>(
         &self,
         (db, access): (Db, Access),
         names: impl Iterator<Item = Option<&'k [u8]>>,
@@ -375,13 +374,13 @@ impl Dispatcher {
     }
 
     /// Returns whether any command holds transient memory.
-    pub(in crate::cluster) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         !self.context.transient_memory.is_empty()
     }
 
     /// Returns a future that waits until there is memory for a command, or until the command's
     /// timeout. Returns `None` if the memory is available now.
-    pub(in crate::cluster) fn wait_for_memory(
+    pub(crate) fn wait_for_memory(
         self: &Arc<Self>,
         args: &[&[u8]],
     ) -> Option<BoxFuture<'static, ()>> {

@@ -4,19 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::observers::wait_groups::Awaited;
-use crate::cluster::observers::wait_queues::{WaitCondition, WaiterHandle, WakeReason};
-use crate::command::blocking;
-use crate::limits::{BLOCKED_MAX, BLOCKED_REMOTE_MAX};
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response, Ticket, WaitRequest};
-use crate::peer::wire::raw::Args;
-use crate::runtime::clock::within;
-use crate::store::EntryRef;
-use crate::types::{BodyRef, Kind, NodeId, Slot};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{BodyRef, Kind, NodeId, Slot};
+use chickadee_command::blocking;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::{Request, Response, Ticket, WaitRequest};
+use chickadee_peer::wire::raw::Args;
+use chickadee_store::EntryRef;
 
 use super::Dispatcher;
+use crate::limits::{BLOCKED_MAX, BLOCKED_REMOTE_MAX};
+use crate::observers::wait_groups::Awaited;
+use crate::observers::wait_queues::{WaitCondition, WaiterHandle, WakeReason};
 
 /// How long a primary holds a peer's wait request before it answers that there is no data.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -125,10 +124,7 @@ impl Dispatcher {
     }
 
     /// Serves a peer's request to start or cancel the wait of one of its clients.
-    pub(in crate::cluster) fn serve_waiting(
-        self: &Arc<Self>,
-        request: &Request<'_>,
-    ) -> ServerAnswer {
+    pub(crate) fn serve_waiting(self: &Arc<Self>, request: &Request<'_>) -> ServerAnswer {
         let unsupported = ServerAnswer::Now(Response::Unsupported.encode());
         let wait_request = match request {
             Request::Await(wait_request) => wait_request,

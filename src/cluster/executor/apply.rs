@@ -2,29 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::call::operation::ExecutionResult;
-use crate::cluster::call::operation::Operation;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::ledger;
-use crate::cluster::locks::table::Access;
-use crate::cluster::primary::keyspace::SlotKeyspace;
-use crate::cluster::primary::watch::{self, state_of};
-use crate::cluster::view::View;
-use crate::command::transaction::{Step, steps};
-use crate::command::{CommandError, CommandSpec, Keyspace, OwnedCommand, WatchedState, table};
-
-use crate::peer::wire::raw::Raw;
-use crate::peer::wire::transaction::{
-    Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
-};
-use crate::resp::errors;
-use crate::store::{EntryRef, Shard, Store};
-use crate::types::{
+use chickadee_base::log;
+use chickadee_base::resp::errors;
+use chickadee_base::types::{
     BlocksMut, BlocksRef, Db, Key, Kind, Receipt, Slot, Splices, Version, WallMillis, WriterTag,
 };
+use chickadee_command::transaction::{Step, steps};
+use chickadee_command::{CommandError, CommandSpec, Keyspace, OwnedCommand, WatchedState, table};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::transaction::{
+    Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
+};
+use chickadee_store::{EntryRef, Shard, Store};
 
 use super::SlotExecutor;
+use crate::call::operation::{ExecutionResult, Operation};
+use crate::link::ToDrive;
+use crate::link::quorum::PendingWrite;
+use crate::locks::ledger;
+use crate::locks::table::Access;
+use crate::primary::keyspace::SlotKeyspace;
+use crate::primary::watch::{self, state_of};
+use crate::view::View;
 
 /// The most blocks that a collection gains at once. It gains that many when it outgrows a single
 /// block. A splice is invalid if its block lies further than that beyond the collection's end.
@@ -87,7 +86,7 @@ fn apply(keyspace: &mut SlotKeyspace<'_>, writes: &Writes<'_>, is_included: &[bo
         keyspace.select(db);
         keyspace.begins(row.id);
         if let Err(error) = apply_change(keyspace, name, change) {
-            tracing::error!(%error, "a write of a transaction was not applied");
+            log::error!(%error, "a write of a transaction was not applied");
         }
     }
 }

@@ -3,30 +3,27 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use chickadee_base::resp::Proto;
+use chickadee_base::runtime::buffer_pool::PooledBuffer;
+use chickadee_base::types::{Slot, WallMillis, WriteId};
+use chickadee_command::table::parse;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::bundle::{parts, put};
+use chickadee_peer::wire::envelope::{Envelope, REPLY, RESPONSE, add_details};
+use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
+use chickadee_peer::wire::operation::{ReceiptRequest, ReplyDetails};
+use chickadee_store::{Access, KeyPlace};
 use smallvec::SmallVec;
 
-use crate::cluster::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
-use crate::cluster::call::operation::{ExecutionResult, Operation};
-use crate::cluster::call::outcome::unknown_outcome;
-use crate::cluster::call::proto_of;
-use crate::cluster::link::quorum::Verdict;
-use crate::cluster::link::quorum::{PendingWrite, acknowledgements};
-use crate::cluster::primary::execute::Disposition;
-use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::table::parse;
-use crate::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
-use crate::peer::ServerAnswer;
-use crate::peer::wire::bundle::{parts, put};
-use crate::peer::wire::envelope::{Envelope, REPLY, RESPONSE, add_details};
-use crate::peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
-use crate::peer::wire::operation::ReceiptRequest;
-use crate::peer::wire::operation::ReplyDetails;
-use crate::resp::Proto;
-use crate::runtime::buffer_pool::PooledBuffer;
-use crate::store::{Access, KeyPlace};
-use crate::types::{Slot, WallMillis, WriteId};
-
 use super::SlotExecutor;
+use crate::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
+use crate::call::operation::{ExecutionResult, Operation};
+use crate::call::outcome::unknown_outcome;
+use crate::call::proto_of;
+use crate::link::quorum::{PendingWrite, Verdict, acknowledgements};
+use crate::primary::execute::Disposition;
+use crate::transient_memory::MemoryPermit;
 
 /// The answer to a bundle, under construction.
 #[derive(Default)]
@@ -49,7 +46,7 @@ pub(super) struct BundleAnswer {
 
 impl SlotExecutor {
     /// Executes the operations of a bundle.
-    pub(in crate::cluster) fn execute_bundle(
+    pub(crate) fn execute_bundle(
         self: &Arc<Self>,
         bundle: &[u8],
         receipts: Option<&BundleReceipts>,

@@ -1,23 +1,21 @@
 //! Repeats provisional writes at the primary, on the keys that have not changed since the split.
 
-use crate::cluster::call::outcome::verdict;
-use crate::cluster::executor::SlotExecutor;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::table::Access;
-use crate::cluster::observers::event_log::Marker;
-use crate::command::{Id, Keyspace};
-use crate::peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome};
-use crate::ring::slot_of;
-use crate::store::Shard;
-use crate::types::{BodyRef, Key, Slot, Version};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{BodyRef, Key, Slot, Version};
+use chickadee_command::{Id, Keyspace};
+use chickadee_peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome};
+use chickadee_store::Shard;
+
+use crate::call::outcome::verdict;
+use crate::executor::SlotExecutor;
+use crate::link::ToDrive;
+use crate::link::quorum::PendingWrite;
+use crate::locks::table::Access;
+use crate::observers::event_log::Marker;
 
 impl SlotExecutor {
     /// Executes carried writes, and returns their outcomes once the replicas have them.
-    pub(in crate::cluster) async fn carry_over(
-        &self,
-        writes: &[CarriedWrite],
-    ) -> Vec<CarryOutcome> {
+    pub(crate) async fn carry_over(&self, writes: &[CarriedWrite]) -> Vec<CarryOutcome> {
         let mut to_drive = ToDrive::new();
         let started: Vec<_> = writes
             .iter()

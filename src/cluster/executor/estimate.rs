@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::call::args_len;
-use crate::command::Id;
-use crate::command::table::parse;
-use crate::command::transaction::steps;
-use crate::command::work::{may_be_slow, padding_of, work_of};
-use crate::types::Db;
+use chickadee_base::types::Db;
+use chickadee_command::Id;
+use chickadee_command::table::parse;
+use chickadee_command::transaction::steps;
+use chickadee_command::work::{may_be_slow, padding_of, work_of};
+
+use crate::call::args_len;
 
 /// The most work in place, in bytes of visited items. The slowest commands take seconds for it.
 const IN_PLACE_WORK_MAX: usize = 32 * 1024 * 1024;
@@ -54,9 +55,9 @@ pub(super) fn may_be_long(args: &[&[u8]], stored: impl Fn(Db, &[u8]) -> usize) -
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use chickadee_command::{table, transaction};
 
     use super::*;
-    use crate::command::{table, transaction};
 
     #[test]
     fn only_repeated_work_on_large_values_may_be_long() {

@@ -1,14 +1,13 @@
 //! Grants key locks to a transaction, and returns the locked values.
 
 use bytes::Bytes;
-
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::table::{KeyHashes, has_intent, lock_hash};
-use crate::cluster::program::base::{self, Prefetch};
-use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
-use crate::types::Slot;
+use chickadee_base::types::Slot;
+use chickadee_peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 
 use super::SlotExecutor;
+use crate::link::quorum::PendingWrite;
+use crate::locks::table::{KeyHashes, has_intent, lock_hash};
+use crate::program::base::{self, Prefetch};
 
 /// The size limit, in bytes, of the values in one answer to `Lock`. Once it is reached, the
 /// remaining values are described, but their contents are left out.
@@ -35,7 +34,7 @@ impl SlotExecutor {
     /// Grants all requested locks or none, without waiting. The answer is `Busy` if a key has a
     /// conflicting lock or a pending intent, or if the request must queue behind others. A grant
     /// shows the values, so it may be used only after the returned write.
-    pub(in crate::cluster) fn try_lock(
+    pub(crate) fn try_lock(
         &self,
         id: TransactionId,
         slot: Slot,

@@ -1,17 +1,16 @@
 //! Tells a coordinator whether its unanswered write has run, and makes that answer final.
 
 use bytes::Bytes;
-
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::table::Access;
-use crate::config::AcksShortfall;
-use crate::peer::wire::transaction::{Inquiry, SlotResponse};
-use crate::store::Shard;
-use crate::types::{Key, Slot};
+use chickadee_base::config::AcksShortfall;
+use chickadee_base::types::{Key, Slot};
+use chickadee_peer::wire::transaction::{Inquiry, SlotResponse};
+use chickadee_store::Shard;
 
 use super::SlotExecutor;
+use crate::fault_injection::Rule;
+use crate::link::ToDrive;
+use crate::link::quorum::PendingWrite;
+use crate::locks::table::Access;
 
 impl SlotExecutor {
     /// Answers an inquiry at the slot's primary. The response is valid once the replicas have

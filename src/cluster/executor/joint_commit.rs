@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::cluster::link::ToDrive;
-use crate::cluster::locks::ledger;
-use crate::config::AcksShortfall;
-use crate::peer::wire::transaction::{TransactionId, Writes};
-use crate::types::Slot;
+use chickadee_base::config::AcksShortfall;
+use chickadee_base::types::Slot;
+use chickadee_peer::wire::transaction::{TransactionId, Writes};
 
 use super::SlotExecutor;
 use super::apply::{GroupEnd, is_intact, padding_of, room_for};
+use crate::link::ToDrive;
+use crate::locks::ledger;
 
 /// The most bytes of a joint commit. This bounds the time for which it holds several shards, and
 /// the excess over the memory limit, because each slot is admitted by itself.
@@ -21,7 +21,7 @@ const JOINT_MAX: usize = 64 * 1024;
 
 impl SlotExecutor {
     /// Returns whether writes need no other node, and no verdict about missing copies.
-    pub(in crate::cluster) fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         self.context.view.load().table.members.len() == 1
             && self.context.options.acks_shortfall == AcksShortfall::Accept
     }
@@ -29,7 +29,7 @@ impl SlotExecutor {
     /// Applies the writes of a transaction, and releases its locks in the slots `locked`. Returns
     /// `Ok(false)` if the transaction needs the two-phase commit, or the error for the client.
     /// Nothing is written then.
-    pub(in crate::cluster) fn commit_jointly(
+    pub(crate) fn commit_jointly(
         self: &Arc<Self>,
         id: TransactionId,
         locked: &[Slot],

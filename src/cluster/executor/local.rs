@@ -1,20 +1,20 @@
 //! The entry point of the primary: every operation that this node executes passes through here.
 
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::{error_reply, hazard, proto_of};
-use crate::cluster::link::ToDrive;
-use crate::command::{Id, transaction};
-use crate::peer::wire::message::SlotOperation;
-use crate::resp::errors;
-use crate::store::EntryRef;
-use crate::types::Slot;
+use chickadee_base::resp::errors;
+use chickadee_base::types::Slot;
+use chickadee_command::{Id, transaction};
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_store::EntryRef;
 
 use super::SlotExecutor;
 use super::estimate::may_be_long;
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::{error_reply, hazard, proto_of};
+use crate::link::ToDrive;
 
 impl SlotExecutor {
     /// Executes an operation at this node, and starts sending its writes to the replicas.
-    pub(in crate::cluster) fn execute_locally(
+    pub(crate) fn execute_locally(
         &self,
         operation: Operation<'_, '_>,
         mut reply: ReplyTo<'_>,
@@ -44,11 +44,7 @@ impl SlotExecutor {
 
     /// Completes the result of an operation with all that its reply has to wait for.
     #[inline]
-    pub(in crate::cluster) fn release(
-        &self,
-        slot: Slot,
-        executed: ExecutionResult,
-    ) -> ExecutionResult {
+    pub(crate) fn release(&self, slot: Slot, executed: ExecutionResult) -> ExecutionResult {
         let own = match executed {
             ExecutionResult::Done => None,
             ExecutionResult::Waiting(own) => Some(own),

@@ -25,16 +25,16 @@ pub(super) mod shipment;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::locks::KeyLocks;
-use crate::cluster::observers::Observers;
-use crate::cluster::primary::Primary;
-use crate::cluster::program::Programs;
-use crate::cluster::publisher::Publisher;
-use crate::cluster::replica_reads::ReplicaReader;
-use crate::cluster::replication::{Replication, Replicator};
-use crate::cluster::roles::Roles;
-use crate::cluster::usage::Usage;
+use crate::context::NodeContext;
+use crate::locks::KeyLocks;
+use crate::observers::Observers;
+use crate::primary::Primary;
+use crate::program::Programs;
+use crate::publisher::Publisher;
+use crate::replica_reads::ReplicaReader;
+use crate::replication::{Replication, Replicator};
+use crate::roles::Roles;
+use crate::usage::Usage;
 
 /// Executes the operations and transaction requests that reach this node as a primary.
 pub(super) struct SlotExecutor {

@@ -13,30 +13,31 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::call::outcome::outcome_of;
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::quorum::{PendingWrite, Verdict, acknowledgements};
-use crate::cluster::locks::{ledger, renames};
-use crate::cluster::program::base::BaseValue;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::Response;
-use crate::peer::wire::raw::Raw;
-use crate::peer::wire::transaction::{
+use chickadee_base::log;
+use chickadee_base::resp::errors;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::{Db, Receipt, Slot};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::Response;
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::transaction::{
     FetchRequest, Inquiry, LedgerRecord, Round, SlotRequest, SlotResponse, TransactionId, Writes,
     WrittenKey, encode_ledger,
 };
-use crate::resp::errors;
-use crate::runtime::tasks::BoxFuture;
-use crate::store::{EntryRef, Shard};
-use crate::types::{Db, Receipt, Slot};
+use chickadee_store::{EntryRef, Shard};
 
 use super::SlotExecutor;
 use super::apply::{GroupEnd, is_intact};
+use crate::call::outcome::outcome_of;
+use crate::fault_injection::Rule;
+use crate::link::ToDrive;
+use crate::link::quorum::{PendingWrite, Verdict, acknowledgements};
+use crate::locks::{ledger, renames};
+use crate::program::base::BaseValue;
 
 /// The responses to a round. Some are valid only once the replicas have acknowledged their writes.
 #[derive(Default)]
-pub(in crate::cluster) struct PendingRound {
+pub(crate) struct PendingRound {
     responses: Vec<SlotResponse>,
     awaited: Vec<PendingWrite>,
     /// For each write in `awaited`: the position of its response, and its slot.
@@ -60,10 +61,7 @@ impl SlotExecutor {
     /// Executes the requests of a round. Once a `Lock` request has found its slot busy, the later
     /// `Lock` requests of this round are refused too. They are for higher slots, whose locks the
     /// coordinator would have to release before it waits for the busy slot, to avoid a deadlock.
-    pub(in crate::cluster) fn execute_round(
-        self: &Arc<Self>,
-        Round { id, requests }: &Round,
-    ) -> PendingRound {
+    pub(crate) fn execute_round(self: &Arc<Self>, Round { id, requests }: &Round) -> PendingRound {
         let mut pending = PendingRound::default();
         let mut to_drive = ToDrive::new();
         let mut is_busy = false;
@@ -93,10 +91,7 @@ impl SlotExecutor {
     }
 
     /// Waits for the acknowledgements of a round, and returns its responses.
-    pub(in crate::cluster) async fn confirm_round(
-        &self,
-        mut pending: PendingRound,
-    ) -> Vec<SlotResponse> {
+    pub(crate) async fn confirm_round(&self, mut pending: PendingRound) -> Vec<SlotResponse> {
         acknowledgements(&pending.awaited).await;
         if let Some(delivery) = pending.delivery {
             delivery.await;
@@ -113,7 +108,7 @@ impl SlotExecutor {
     }
 
     /// Answers the round of another node.
-    pub(in crate::cluster) fn serve_round(self: &Arc<Self>, round: &Round) -> ServerAnswer {
+    pub(crate) fn serve_round(self: &Arc<Self>, round: &Round) -> ServerAnswer {
         let pending = self.execute_round(round);
         if pending.awaited.is_empty() && pending.delivery.is_none() {
             return ServerAnswer::Now(Response::Round(pending.responses).encode());
@@ -147,7 +142,7 @@ fn is_due(shard: &Shard, slot: Slot, written: &WrittenKey<'_>, clock: u64) -> bo
         version.is_none_or(|version| version.clock < clock || version <= written.base)
     };
     if !is_due {
-        tracing::warn!(%slot, "a write of a committed transaction was dropped: its key has changed");
+        log::warn!(%slot, "a write of a committed transaction was dropped: its key has changed");
     }
     is_due || Rule::WritesWait.is_broken()
 }
@@ -247,7 +242,7 @@ impl<'p> Participant<'p> {
         let slot = self.slot;
         let refused = |error: &str| SlotResponse::Refused(error.to_owned());
         let is_of_slot = |written: &WrittenKey<'_>| {
-            written.key.0.get(1..).is_some_and(|name| crate::ring::slot_of(name) == slot)
+            written.key.0.get(1..).is_some_and(|name| chickadee_base::ring::slot_of(name) == slot)
         };
         let writes = Writes::decode(encoded).filter(|writes| writes.keys.iter().all(is_of_slot));
         let writes = writes.ok_or_else(|| refused("ERR the write is damaged"))?;
@@ -384,7 +379,7 @@ impl<'p> Participant<'p> {
         let inlined = included.contains(&false).then(|| renames::inline(shard, slot, &writes));
         let inlined = inlined.flatten();
         if inlined.iter().flat_map(|it| &it.lost).any(|key| included[*key]) {
-            tracing::warn!(%slot, "a committed rename was dropped: its source is gone");
+            log::warn!(%slot, "a committed rename was dropped: its source is gone");
         }
         let effects = inlined.as_ref().map_or(writes.effects, |it| Raw(&it.encoded));
         self.write_ledger(shard, ledger, Some((&Writes { effects, ..writes }, &included)));

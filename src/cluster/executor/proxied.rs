@@ -4,29 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::outcome::unknown_outcome;
-use crate::cluster::call::proto_of;
-use crate::cluster::primary::execute::Disposition;
-use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::Id;
-use crate::limits::LANE_PAYLOAD_MAX;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::envelope::{Envelope, RESPONSE_HEAD};
-use crate::peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_command::Id;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::envelope::{Envelope, RESPONSE_HEAD};
+use chickadee_peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
 
 use super::SlotExecutor;
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::outcome::unknown_outcome;
+use crate::call::proto_of;
+use crate::primary::execute::Disposition;
+use crate::transient_memory::MemoryPermit;
 
 /// The initial capacity of a reply buffer. Most replies are shorter.
 const REPLY_LEN: usize = 256;
 
 impl SlotExecutor {
     /// Executes a peer's operation. A long reply holds transient memory until it is sent.
-    pub(in crate::cluster) fn execute_for_peer(
-        &self,
-        envelope: &Envelope<'_>,
-    ) -> (ExecutionResult, Bytes) {
+    pub(crate) fn execute_for_peer(&self, envelope: &Envelope<'_>) -> (ExecutionResult, Bytes) {
         let mut out = Vec::with_capacity(REPLY_LEN);
         let mut permit = None;
         let mut details = ReplyDetails::default();

@@ -13,26 +13,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::metrics::GaugeGuard;
+use chickadee_base::resp::errors;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::types::{Key, Slot};
+use chickadee_command::{CommandSpec, blocking};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::envelope::Envelope;
+use chickadee_peer::wire::message::{Response, SlotOperation};
+use chickadee_peer::wire::operation::{OperationOutcome, OperationReply};
+use chickadee_peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 use tokio::sync::oneshot;
 
-use crate::cluster::call::operation::ExecutionResult;
-use crate::cluster::call::{error_reply, proto_of};
-use crate::cluster::link::quorum::acknowledgements;
-use crate::cluster::locks::table::SlotLocks;
-use crate::cluster::locks::waiter::{Waiter, Work};
-use crate::command::{CommandSpec, blocking};
-use crate::metrics::GaugeGuard;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::message::{Response, SlotOperation};
-use crate::peer::wire::operation::{OperationOutcome, OperationReply};
-use crate::peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
-use crate::resp::errors;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, BoxFuture};
-use crate::types::{Key, Slot};
-
 use super::SlotExecutor;
+use crate::call::operation::ExecutionResult;
+use crate::call::{error_reply, proto_of};
+use crate::link::quorum::acknowledgements;
+use crate::locks::table::SlotLocks;
+use crate::locks::waiter::{Waiter, Work};
 
 /// The bytes that are charged for a waiter in addition to its request.
 const WAITER_OVERHEAD: usize = 512;
@@ -41,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time after which `drain` leaves the rest of a queue to a new task.
 const DRAIN_TIME: Duration = Duration::from_millis(1);
 /// The error of a request that has waited too long.
-pub(in crate::cluster) const LOCKED: &str = "another transaction holds the keys";
+pub(crate) const LOCKED: &str = "another transaction holds the keys";
 
 fn lock_response(response: SlotResponse) -> ServerAnswer {
     ServerAnswer::Now(Response::Round(vec![response]).encode())
@@ -50,7 +49,7 @@ fn lock_response(response: SlotResponse) -> ServerAnswer {
 impl SlotExecutor {
     /// Returns the response to a peer's operation. An operation that found its keys locked is
     /// queued, and answered when it has run.
-    pub(in crate::cluster) fn respond(
+    pub(crate) fn respond(
         self: &Arc<Self>,
         executed: ExecutionResult,
         reply: Bytes,
@@ -61,7 +60,7 @@ impl SlotExecutor {
     }
 
     /// Queues a command that found its keys locked. The future returns the encoded response.
-    pub(in crate::cluster) fn park_command(
+    pub(crate) fn park_command(
         self: &Arc<Self>,
         envelope: &Envelope<'_>,
     ) -> BoxFuture<'static, Bytes> {
@@ -70,7 +69,7 @@ impl SlotExecutor {
     }
 
     /// Queues a request for locks. The future returns the encoded response.
-    pub(in crate::cluster) fn park_lock(
+    pub(crate) fn park_lock(
         self: &Arc<Self>,
         id: TransactionId,
         slot: Slot,
@@ -108,7 +107,7 @@ impl SlotExecutor {
 
     /// Executes the requests at the head of a slot's queue, up to the first that has to wait. After
     /// `DRAIN_TIME` it leaves the rest to a new task, so that the thread's other work goes on.
-    pub(in crate::cluster) fn drain(self: &Arc<Self>, slot: Slot) {
+    pub(crate) fn drain(self: &Arc<Self>, slot: Slot) {
         let mut next = self.key_locks.with_locks(
             &mut self.context.store.lock(slot),
             slot,
@@ -191,7 +190,7 @@ impl SlotExecutor {
     /// If none does, and an intent still blocks them, for example because its coordinator died,
     /// they may wait only for the operation timeout, which is also how long a command waits for a
     /// failover.
-    pub(in crate::cluster) fn expire_waiters(&self, slot: Slot) {
+    pub(crate) fn expire_waiters(&self, slot: Slot) {
         let now = self.context.clock.now();
         let expired =
             self.key_locks.with_locks(&mut self.context.store.lock(slot), slot, |locks| {
@@ -223,7 +222,7 @@ impl SlotExecutor {
 
     /// Calls `park` and returns the ticket for its response; `None`, without calling `park`, if no
     /// ticket is available.
-    pub(in crate::cluster) fn issue_ticket(
+    pub(crate) fn issue_ticket(
         &self,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
     ) -> Option<u64> {
@@ -234,7 +233,7 @@ impl SlotExecutor {
     }
 
     /// Queues a peer's request by calling `park`, and answers with the response or with its ticket.
-    pub(in crate::cluster) fn serve_parked(
+    pub(crate) fn serve_parked(
         self: &Arc<Self>,
         park: impl FnOnce() -> BoxFuture<'static, Bytes>,
     ) -> ServerAnswer {
@@ -246,7 +245,7 @@ impl SlotExecutor {
 
     /// Answers with the response for a ticket. If that is not ready within a fraction of the call's
     /// timeout, answers with the ticket again.
-    pub(in crate::cluster) fn serve_ticket(self: &Arc<Self>, number: u64) -> ServerAnswer {
+    pub(crate) fn serve_ticket(self: &Arc<Self>, number: u64) -> ServerAnswer {
         let executor = Arc::clone(self);
         let Some(mut response) = executor.key_locks.tickets.remove(number) else {
             return ServerAnswer::Now(Response::Unsupported.encode());
@@ -267,7 +266,7 @@ impl SlotExecutor {
 
     /// Answers another node's request for locks. If they cannot be granted at once, the request is
     /// queued, and the answer may be a ticket with which that node collects the response later.
-    pub(in crate::cluster) fn serve_lock(
+    pub(crate) fn serve_lock(
         self: &Arc<Self>,
         id: TransactionId,
         slot: Slot,

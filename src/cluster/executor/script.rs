@@ -4,23 +4,23 @@
 
 use std::sync::Arc;
 
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::{error_reply, hazard, proto_of};
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::table::Access;
-use crate::cluster::program::base::BaseValue;
-use crate::cluster::program::draft::Source;
-use crate::cluster::program::history::History;
-use crate::cluster::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
-use crate::command::transaction::Step;
-use crate::command::{CommandSpec, Flags};
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::operation::{OperationContext, needs_many_slots};
-use crate::resp::errors;
-use crate::types::{Key, Slot, WallMillis};
+use chickadee_base::resp::errors;
+use chickadee_base::types::{Key, Slot, WallMillis};
+use chickadee_command::transaction::Step;
+use chickadee_command::{CommandSpec, Flags};
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::{OperationContext, needs_many_slots};
 
 use super::SlotExecutor;
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::{error_reply, hazard, proto_of};
+use crate::link::ToDrive;
+use crate::link::quorum::PendingWrite;
+use crate::locks::table::Access;
+use crate::program::base::BaseValue;
+use crate::program::draft::Source;
+use crate::program::history::History;
+use crate::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
 
 /// The number of conflicts after which a short script is treated as a long one.
 const CONFLICTS_MAX: usize = 4;
@@ -53,7 +53,7 @@ impl Source for StoreSource<'_, '_> {
 impl SlotExecutor {
     /// Runs a script on a draft of this node's store, without key locks. The error says why it
     /// cannot run here now.
-    pub(in crate::cluster) fn run_unlocked(
+    pub(crate) fn run_unlocked(
         &self,
         Operation { row, run, context, .. }: Operation<'_, '_>,
         scope: Scope,
@@ -84,7 +84,7 @@ impl SlotExecutor {
     /// Runs a script on a slot whose primary is this node. Returns `ExecutionResult::Long`, with
     /// nothing committed, if the script needs more time or memory than a brief run allows, or
     /// conflicts `CONFLICTS_MAX` times.
-    pub(in crate::cluster) fn run_script(
+    pub(crate) fn run_script(
         &self,
         operation: Operation<'_, '_>,
         mut out: ReplyTo<'_>,
@@ -106,7 +106,7 @@ impl SlotExecutor {
 
     /// Commits the result of `run_unlocked`, and appends the reply, which [`Self::release`] must
     /// then release. Returns `None` after a conflict.
-    pub(in crate::cluster) fn conclude(
+    pub(crate) fn conclude(
         &self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,

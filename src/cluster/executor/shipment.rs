@@ -7,20 +7,19 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-
-use crate::cluster::link::quorum::AckCounter;
-use crate::cluster::link::{Link, Message};
-use crate::limits::LANE_PAYLOAD_MAX;
-use crate::peer::ServerAnswer;
-use crate::peer::shipment::Shipment;
-use crate::peer::wire::message::BundleReceipts;
-use crate::types::NodeId;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::types::NodeId;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::shipment::Shipment;
+use chickadee_peer::wire::message::BundleReceipts;
 
 use super::SlotExecutor;
 use super::bundle::BundleAnswer;
+use crate::link::quorum::AckCounter;
+use crate::link::{Link, Message};
 
 /// The bundles with writes that one coordinator has sent in the current turn.
-pub(in crate::cluster) struct BundleTurn {
+pub(crate) struct BundleTurn {
     executor: Arc<SlotExecutor>,
     coordinator: NodeId,
     has_begun: bool,
@@ -28,12 +27,12 @@ pub(in crate::cluster) struct BundleTurn {
 }
 
 impl BundleTurn {
-    pub(in crate::cluster) fn new(executor: &Arc<SlotExecutor>, coordinator: NodeId) -> Self {
+    pub(crate) fn new(executor: &Arc<SlotExecutor>, coordinator: NodeId) -> Self {
         Self { executor: Arc::clone(executor), coordinator, has_begun: false, kept: Vec::new() }
     }
 
     /// Executes a bundle. Keeps its answer if that waits for replicas.
-    pub(in crate::cluster) fn execute(
+    pub(crate) fn execute(
         &mut self,
         id: u64,
         bundle: &[u8],
@@ -50,8 +49,8 @@ impl BundleTurn {
         None
     }
 
-    /// See [`crate::peer::shipment::LaneSession::end_turn`].
-    pub(in crate::cluster) fn end(
+    /// See [`chickadee_peer::shipment::LaneSession::end_turn`].
+    pub(crate) fn end(
         &mut self,
         answers: &mut Vec<(u64, ServerAnswer)>,
     ) -> Option<Box<dyn Shipment>> {

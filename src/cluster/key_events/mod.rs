@@ -13,28 +13,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::audit::LogThrottle;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::{SharedClock, within};
+use chickadee_base::runtime::tasks::Stop;
+use chickadee_base::types::{Event, Instant, NodeId, Phase};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::bundle::parts;
+use chickadee_peer::wire::message::{EventCursor, Request, Response};
+use chickadee_peer::wire::raw::Raw;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-
-use crate::audit::LogThrottle;
-use crate::cluster::context::NodeContext;
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::observers::Observers;
-use crate::cluster::observers::event_log::{EventBatch, EventLog, Marker, split_writer};
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::replication::Replication;
-use crate::cluster::roles::Roles;
-use crate::cluster::view::View;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::bundle::parts;
-use crate::peer::wire::message::{EventCursor, Request, Response};
-use crate::peer::wire::raw::Raw;
-use crate::runtime::clock::{SharedClock, within};
-use crate::runtime::tasks::Stop;
-use crate::types::{Event, Instant, NodeId, Phase};
-
 use source::Source;
+
+use crate::context::NodeContext;
+use crate::fault_injection::Rule;
+use crate::link::peer_health::Liveness;
+use crate::observers::Observers;
+use crate::observers::event_log::{EventBatch, EventLog, Marker, split_writer};
+use crate::peer_calls::PeerCalls;
+use crate::replication::Replication;
+use crate::roles::Roles;
+use crate::view::View;
 
 /// How long a node waits for an event before it answers that there is none.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -285,6 +285,6 @@ fn count_gap(
     if event_reader.observers.channels.notices().are_on()
         && let Some(earlier_gaps) = warnings.try_log(event_reader.context.clock.now())
     {
-        tracing::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
+        log::warn!(%node, events, earlier_gaps, "keyspace events of a node were missed");
     }
 }

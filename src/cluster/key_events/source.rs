@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::peer::wire::message::EventCursor;
-use crate::types::{Generation, Instant, Phase};
+use chickadee_base::types::{Generation, Instant, Phase};
+use chickadee_peer::wire::message::EventCursor;
 
 /// How long after its last answer a member may be silent. A failed poll only delays events.
 const SILENCE_GRACE: Duration = Duration::from_secs(1);

@@ -1,15 +1,15 @@
 //! Describes every copy of a key, for `chickadee explain`.
 
-use crate::cluster::observers::field_expiry::is_visible;
-use crate::peer::CallError;
-use crate::peer::wire::message::{CopyOfKey, Request, Response};
-use crate::peer::wire::raw::Raw;
-use crate::ring::slot_of;
-use crate::runtime::clock::SharedClock;
-use crate::store::Store;
-use crate::types::{Db, Key, NodeId, Slot};
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::types::{Db, Key, NodeId, Slot};
+use chickadee_peer::CallError;
+use chickadee_peer::wire::message::{CopyOfKey, Request, Response};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_store::Store;
 
 use super::KeyspaceCommands;
+use crate::observers::field_expiry::is_visible;
 
 /// A copy of a key at a node.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct CopyFacts {
 }
 
 /// Describes this node's copy of a key, which is given in its stored form.
-pub(in crate::cluster) fn explain_local(
+pub(crate) fn explain_local(
     store: &Store,
     clock: &SharedClock,
     slot: Slot,
@@ -43,7 +43,7 @@ pub(in crate::cluster) fn explain_local(
 
 impl KeyspaceCommands {
     /// Describes the copy of a key at every member that is not gone.
-    pub(in crate::cluster) async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
+    pub(crate) async fn explain(&self, db: Db, name: &[u8]) -> (Slot, Vec<CopyFacts>) {
         let slot = slot_of(name);
         let key = Key::new(db, name);
         let request = Request::Explain { slot, key: Raw(key.stored()) }.encode();

@@ -7,17 +7,17 @@
 
 use std::time::Duration;
 
-use crate::cluster::call::outcome::verdict;
-use crate::cluster::call::plan::Port;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::renames::has_move_from;
-use crate::cluster::observers::event_log::{Marker, ORDERING_WAIT};
-use crate::peer::wire::message::{Request, Response};
-use crate::resp::errors;
-use crate::types::{Db, Quorum, Slot, SlotSet, Version};
+use chickadee_base::resp::errors;
+use chickadee_base::types::{Db, Quorum, Slot, SlotSet, Version};
+use chickadee_peer::wire::message::{Request, Response};
 
 use super::KeyspaceCommands;
+use crate::call::outcome::verdict;
+use crate::call::plan::Port;
+use crate::link::ToDrive;
+use crate::link::quorum::PendingWrite;
+use crate::locks::renames::has_move_from;
+use crate::observers::event_log::{Marker, ORDERING_WAIT};
 
 /// The pause before a flush is repeated.
 const FLUSH_PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ const FLUSH_TRIES: u32 = 4;
 impl KeyspaceCommands {
     /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
     /// slots of which this node is the primary. Then tells all tracking clients.
-    pub(in crate::cluster) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
+    pub(crate) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
         if self.roles.quorum() == Quorum::Lost || self.roles.is_survivor() {
             return Err(errors::NEEDS_MAJORITY.to_owned());
         }
@@ -99,7 +99,7 @@ impl KeyspaceCommands {
 
     /// Flushes those of `slots` whose primary is this node, with the acknowledgements of an
     /// ordinary write. Returns the slots that were flushed within `timeout`.
-    pub(in crate::cluster) async fn flush_locally(
+    pub(crate) async fn flush_locally(
         &self,
         db: Option<Db>,
         slots: &SlotSet,

@@ -7,13 +7,13 @@ pub(super) mod scan;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::locks::KeyLocks;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::replication::{Replication, Replicator};
-use crate::cluster::roles::Roles;
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::locks::KeyLocks;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::replication::{Replication, Replicator};
+use crate::roles::Roles;
 
 /// Runs the commands that cover the whole keyspace.
 pub(super) struct KeyspaceCommands {

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
-use crate::limits::STORE_SHARDS_MAX;
-use crate::runtime::stripe::{Striped, thread_number};
-use crate::runtime::tasks::lock;
-use crate::types::Slot;
+use chickadee_base::runtime::stripe::{Striped, thread_number};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Slot;
+use chickadee_store::limits::STORE_SHARDS_MAX;
 
 use super::OutgoingGroup;
 use super::group::Batch;
@@ -149,12 +149,12 @@ impl Queues {
 mod tests {
     use std::collections::BTreeMap;
 
-    use crate::cluster::link::group::Group;
-    use crate::peer::wire::replication::{Item, ReplicationOp, items};
-    use crate::runtime::rng::Randomness;
-    use crate::types::Term;
+    use chickadee_base::runtime::rng::Randomness;
+    use chickadee_base::types::Term;
+    use chickadee_peer::wire::replication::{Item, ReplicationOp, items};
 
     use super::*;
+    use crate::link::group::Group;
 
     /// Queues a group that `counter` identifies.
     fn push(queues: &Queues, slot: u16, counter: u16) -> Option<usize> {

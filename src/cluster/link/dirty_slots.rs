@@ -5,12 +5,13 @@
 //! repaired. During the repair, the bit moves to a second set, so that another dropped write can
 //! mark the slot as dirty again. The slot does not count as clean until the repair has ended.
 
-use crate::cluster::fault_injection::Rule;
-use crate::types::{Slot, SlotSet};
+use chickadee_base::types::{Slot, SlotSet};
+
+use crate::fault_injection::Rule;
 
 /// The dirty slots of one peer.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct DirtySlots {
+pub(crate) struct DirtySlots {
     dirty: SlotSet,
     repairing: SlotSet,
     /// The dirty or repairing slots whose missing data, as far as is known, is all in flight.
@@ -20,7 +21,7 @@ pub(in crate::cluster) struct DirtySlots {
 
 impl DirtySlots {
     /// Marks a slot as dirty.
-    pub(in crate::cluster) fn set(&mut self, slot: Slot) {
+    pub(crate) fn set(&mut self, slot: Slot) {
         if !Rule::DirtyBits.is_broken() {
             self.dirty.insert(slot);
             self.in_flight.remove(slot);
@@ -39,18 +40,18 @@ impl DirtySlots {
     }
 
     /// Clears the dirty bit of a slot whose sync is starting.
-    pub(in crate::cluster) fn clear(&mut self, slot: Slot) {
+    pub(crate) fn clear(&mut self, slot: Slot) {
         self.dirty.remove(slot);
         self.in_flight.remove(slot);
     }
 
     /// Returns the slots that wait for a repair.
-    pub(in crate::cluster) fn dirty(&self) -> SlotSet {
+    pub(crate) fn dirty(&self) -> SlotSet {
         self.dirty.clone()
     }
 
     /// Returns the slots that are dirty or being repaired.
-    pub(in crate::cluster) fn all(&self) -> SlotSet {
+    pub(crate) fn all(&self) -> SlotSet {
         let mut all = self.dirty.clone();
         all.union_with(&self.repairing);
         all
@@ -58,33 +59,33 @@ impl DirtySlots {
 
     /// Returns the dirty or repairing slots for which some of the missing data is not on its way to
     /// the peer.
-    pub(in crate::cluster) fn lacking(&self) -> SlotSet {
+    pub(crate) fn lacking(&self) -> SlotSet {
         let mut lacking = self.all();
         lacking.subtract(&self.in_flight);
         lacking
     }
 
     /// Returns whether a slot is dirty or being repaired.
-    pub(in crate::cluster) fn contains(&self, slot: Slot) -> bool {
+    pub(crate) fn contains(&self, slot: Slot) -> bool {
         self.dirty.contains(slot) || self.repairing.contains(slot)
     }
 
     /// Returns a counter that grows with each missed write, and each repair that sent records. A
     /// caller compares two readings to detect either in between. Repairs count because a repair can
     /// end while its records are still queued, so a clean slot does not prove that they arrived.
-    pub(in crate::cluster) const fn changes(&self) -> u64 {
+    pub(crate) const fn changes(&self) -> u64 {
         self.changes
     }
 
     /// Returns whether no slot is dirty or being repaired.
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.dirty.is_empty() && self.repairing.is_empty()
     }
 
     /// Starts repairing a slot whose digest on this node differs from the peer's. The slot does not
     /// count as clean until the repair ends. Returns `false` if it was already being repaired as a
     /// dirty slot.
-    pub(in crate::cluster) fn begin_slot_repair(&mut self, slot: Slot) -> bool {
+    pub(crate) fn begin_slot_repair(&mut self, slot: Slot) -> bool {
         let begun = self.repairing.insert(slot);
         if begun && !self.dirty.contains(slot) {
             self.in_flight.insert(slot);
@@ -94,7 +95,7 @@ impl DirtySlots {
 
     /// Ends the repair of one slot, after any records were queued. `begun` is the result of
     /// `begin_slot_repair`.
-    pub(in crate::cluster) fn end_slot_repair(&mut self, slot: Slot, begun: bool, has_sent: bool) {
+    pub(crate) fn end_slot_repair(&mut self, slot: Slot, begun: bool, has_sent: bool) {
         self.changes += u64::from(has_sent);
         if begun {
             self.repairing.remove(slot);
@@ -103,7 +104,7 @@ impl DirtySlots {
     }
 
     /// Starts a repair of these slots, and returns those that were dirty.
-    pub(in crate::cluster) fn begin_repair(&mut self, slots: &[Slot]) -> SlotSet {
+    pub(crate) fn begin_repair(&mut self, slots: &[Slot]) -> SlotSet {
         let begun: SlotSet =
             slots.iter().copied().filter(|slot| self.dirty.contains(*slot)).collect();
         self.dirty.subtract(&begun);
@@ -113,7 +114,7 @@ impl DirtySlots {
 
     /// Ends the repair of the dirty slots `begun`. The slots in `left` were not repaired, and
     /// become dirty again.
-    pub(in crate::cluster) fn end_repair(&mut self, begun: &SlotSet, left: &SlotSet) {
+    pub(crate) fn end_repair(&mut self, begun: &SlotSet, left: &SlotSet) {
         self.changes += u64::from(!begun.is_empty());
         self.repairing.subtract(begun);
         self.in_flight.subtract(begun);

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::peer::wire::split::{ExclusionNotice, Severity};
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, NodeId};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, NodeId};
+use chickadee_peer::wire::split::{ExclusionNotice, Severity};
 
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Exclusion {
+pub(crate) struct Exclusion {
     record: Mutex<Option<ExclusionRecord>>,
     /// Whether there is a record, for readers that take no lock.
     is_set: AtomicBool,
@@ -37,18 +37,18 @@ impl ExclusionRecord {
 }
 
 impl Exclusion {
-    pub(in crate::cluster) fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.is_set.load(Ordering::SeqCst)
     }
 
     /// Records that `by` continues without the peer from now on.
-    pub(in crate::cluster) fn declare(&self, severity: Severity, by: NodeId, now: Instant) {
+    pub(crate) fn declare(&self, severity: Severity, by: NodeId, now: Instant) {
         let age = std::time::Duration::ZERO;
         self.merge(ExclusionNotice { age, duration: age, severity, by: BTreeSet::from([by]) }, now);
     }
 
     /// Adds to the notice that the peer must confirm.
-    pub(in crate::cluster) fn merge(&self, mut notice: ExclusionNotice, now: Instant) {
+    pub(crate) fn merge(&self, mut notice: ExclusionNotice, now: Instant) {
         let mut record = lock(&self.record);
         if let Some(earlier) = record.as_ref().map(|record| record.notice(now)) {
             notice.age = notice.age.min(earlier.age);
@@ -61,12 +61,12 @@ impl Exclusion {
     }
 
     /// Returns the notice that the peer must confirm, if it is excluded.
-    pub(in crate::cluster) fn notice(&self, now: Instant) -> Option<ExclusionNotice> {
+    pub(crate) fn notice(&self, now: Instant) -> Option<ExclusionNotice> {
         self.is_set().then(|| lock(&self.record).as_ref().map(|record| record.notice(now)))?
     }
 
     /// Ends the exclusion, unless it has changed since the confirmed notice was made.
-    pub(in crate::cluster) fn end(&self, notice_made_at: Instant) {
+    pub(crate) fn end(&self, notice_made_at: Instant) {
         let mut record = lock(&self.record);
         record.take_if(|record| record.updated_at < notice_made_at);
         self.is_set.store(record.is_some(), Ordering::SeqCst);

@@ -1,38 +1,38 @@
 //! Groups: the changes that one operation made to a slot. A replica applies a group atomically.
 
 use bytes::Bytes;
+use chickadee_base::runtime::buffer_pool::PooledBuffer;
+use chickadee_base::types::{BodyRef, Slot};
+use chickadee_peer::wire::message::{HEAD_MAX, Request};
+use chickadee_peer::wire::replication::{self, Item, ReplicationOp, put_item};
+use chickadee_store::SlotHeader;
 
-use crate::cluster::transient_memory::MemoryPermit;
 use crate::limits::{REPLICATION_BATCH_MAX, UNCHUNKED_MAX};
-use crate::peer::wire::message::{HEAD_MAX, Request};
-use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
-use crate::runtime::buffer_pool::PooledBuffer;
-use crate::store::SlotHeader;
-use crate::types::{BodyRef, Slot};
+use crate::transient_memory::MemoryPermit;
 
 /// Returns whether a value is sent in parts, rather than in one group, to a copy that lacks it.
-pub(in crate::cluster) fn is_large(body: BodyRef<'_>) -> bool {
+pub(crate) fn is_large(body: BodyRef<'_>) -> bool {
     body.kind().is_some() && body.len() > UNCHUNKED_MAX
 }
 
 /// The encoded items of one operation on one slot. An *item* here is one `ReplicationOp` with its
 /// slot and term, not an element of a collection.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Group {
+pub(crate) struct Group {
     /// The items, after space for the header that [`Request::replicate_in_place`] writes.
     bytes: PooledBuffer,
     /// The offset of the last item in `bytes`.
     last: usize,
-    pub(in crate::cluster) count: usize,
+    pub(crate) count: usize,
     /// The total size of the values of which the group carries only a change. A replica that lacks
     /// the previous version must be sent such a value in full.
     changed_bytes: usize,
-    pub(in crate::cluster) alone: Option<Box<Batch>>,
+    pub(crate) alone: Option<Box<Batch>>,
 }
 
 impl Group {
     /// Creates a group of one item.
-    pub(in crate::cluster) fn of(item: &Item<'_>) -> Self {
+    pub(crate) fn of(item: &Item<'_>) -> Self {
         let mut group = Self::default();
         group.put(item);
         group
@@ -40,23 +40,19 @@ impl Group {
 
     /// Creates a group in which the slot's primary sends something other than a new write. The
     /// group repeats the sequence number of the slot's last write.
-    pub(in crate::cluster) fn of_primary(
-        slot: Slot,
-        header: &SlotHeader,
-        op: ReplicationOp<'_>,
-    ) -> Self {
+    pub(crate) fn of_primary(slot: Slot, header: &SlotHeader, op: ReplicationOp<'_>) -> Self {
         let mut group = Self::of(&Item { slot, term: header.copy.term(), op });
         group.end(header.copy.writes());
         group
     }
 
     /// Creates an empty group with capacity for `bytes` bytes.
-    pub(in crate::cluster) fn with_capacity(bytes: usize) -> Self {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
         Self { bytes: PooledBuffer::with_capacity(bytes), ..Self::default() }
     }
 
     /// Appends an item.
-    pub(in crate::cluster) fn put(&mut self, item: &Item<'_>) {
+    pub(crate) fn put(&mut self, item: &Item<'_>) {
         if self.bytes.is_empty() {
             self.bytes.extend_from_slice(&[0; HEAD_MAX]);
         }
@@ -70,36 +66,36 @@ impl Group {
     }
 
     /// Finishes the group with its number in the slot's sequence of writes.
-    pub(in crate::cluster) fn end(&mut self, number: u32) {
+    pub(crate) fn end(&mut self, number: u32) {
         if self.count > 0 {
             replication::put_number(&mut self.bytes, self.last, number);
         }
     }
 
     /// Records that the group changes a value of `value` bytes, which a replica may need in full.
-    pub(in crate::cluster) const fn add_changed_bytes(&mut self, value: usize) {
+    pub(crate) const fn add_changed_bytes(&mut self, value: usize) {
         self.changed_bytes = self.changed_bytes.saturating_add(value);
     }
 
     /// Returns the maximum number of bytes that a replica may be sent for this group.
-    pub(in crate::cluster) fn max_bytes(&self) -> usize {
+    pub(crate) fn max_bytes(&self) -> usize {
         self.bytes().saturating_add(self.changed_bytes)
     }
 
     /// Returns the encoded size in bytes.
-    pub(in crate::cluster) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.alone.as_ref().map_or_else(|| self.items().len(), |batch| batch.items.len())
     }
 
     /// Returns the encoded items.
-    pub(in crate::cluster) fn items(&self) -> &[u8] {
+    pub(crate) fn items(&self) -> &[u8] {
         self.bytes.get(HEAD_MAX..).unwrap_or_default()
     }
 
     /// Turns the group into a message of its own, if it is larger than `REPLICATION_BATCH_MAX` and
     /// `permit` is given. One buffer is then sent to all peers, and keeps the permit until the last
     /// peer has received it.
-    pub(in crate::cluster) fn make_standalone(&mut self, permit: Option<MemoryPermit>) {
+    pub(crate) fn make_standalone(&mut self, permit: Option<MemoryPermit>) {
         if let Some(room) = permit.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut *self.bytes);
             let start = Request::replicate_in_place(&mut bytes);
@@ -111,14 +107,14 @@ impl Group {
     }
 
     /// Returns whether the group has no items.
-    pub(in crate::cluster) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.count == 0
     }
 }
 
 /// A large group in a message of its own.
 #[derive(Clone, Debug)]
-pub(in crate::cluster) struct Batch {
-    pub(in crate::cluster) items: Bytes,
-    pub(in crate::cluster) request: Bytes,
+pub(crate) struct Batch {
+    pub(crate) items: Bytes,
+    pub(crate) request: Bytes,
 }

@@ -23,20 +23,18 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
-use bytes::Bytes;
-use tokio::sync::{Notify, Semaphore};
-
-use crate::peer::wire::message::ApplyOutcome;
-use crate::peer::wire::replication;
-use crate::runtime::tasks::lock;
-use crate::types::{NodeId, Slot};
-
 use assignment::{QueueFull, Queues};
+use bytes::Bytes;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{NodeId, Slot};
+use chickadee_peer::wire::message::ApplyOutcome;
+use chickadee_peer::wire::replication;
 use dirty_slots::DirtySlots;
 use group::{Batch, Group};
 use peer_health::{Liveness, PeerHealth};
 use queue::QueuedGroup;
 use quorum::{AckCounter, UnappliedGroup, outcome};
+use tokio::sync::{Notify, Semaphore};
 
 /// The queues that the caller must start sending, because [`Link::push`] returned them.
 pub(super) type ToDrive = smallvec::SmallVec<[(Arc<Link>, usize); 2]>;

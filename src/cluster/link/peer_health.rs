@@ -11,10 +11,10 @@
 //!      └────────────── any answer ─────────┴───────────────────────────────┘
 //! ```
 
-use crate::cluster::link::exclusion::Exclusion;
-
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
+
+use crate::link::exclusion::Exclusion;
 
 /// The liveness of a member, as routing and replication see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,43 +36,43 @@ enum Reachability {
 
 /// The health of one peer. Initially the peer is alive and answering.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct PeerHealth {
+pub(crate) struct PeerHealth {
     liveness: AtomicU8,
     reach: AtomicU8,
     answers: AtomicU64,
-    pub(in crate::cluster) exclusion: Exclusion,
+    pub(crate) exclusion: Exclusion,
 }
 
 impl PeerHealth {
     /// Returns whether the peer is dead or has left.
-    pub(in crate::cluster) fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         self.liveness.load(Relaxed) == Liveness::Gone as u8
     }
 
     /// Returns whether writes are sent to the peer.
-    pub(in crate::cluster) fn takes_writes(&self) -> bool {
+    pub(crate) fn takes_writes(&self) -> bool {
         !self.is_gone() && !self.exclusion.is_set()
     }
 
     /// Returns whether writes wait for the peer's acknowledgements.
-    pub(in crate::cluster) fn is_waited_for(&self) -> bool {
+    pub(crate) fn is_waited_for(&self) -> bool {
         self.reach.load(Relaxed) != Reachability::Unreachable as u8
     }
 
     /// Returns whether the peer is excluded, or failed to answer a call, and has not answered
     /// since.
-    pub(in crate::cluster) fn is_unresponsive(&self) -> bool {
+    pub(crate) fn is_unresponsive(&self) -> bool {
         self.reach.load(Relaxed) != Reachability::Answering as u8 || self.exclusion.is_set()
     }
 
     /// Returns the number of the peer's answers, so that a caller can detect any answer during its
     /// wait.
-    pub(in crate::cluster) fn answers(&self) -> u64 {
+    pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Relaxed)
     }
 
     /// Records an answer from the peer.
-    pub(in crate::cluster) fn record_answer(&self) {
+    pub(crate) fn record_answer(&self) {
         self.answers.fetch_add(1, Relaxed);
         if !self.exclusion.is_set() {
             self.reach.store(Reachability::Answering as u8, Relaxed);
@@ -80,20 +80,20 @@ impl PeerHealth {
     }
 
     /// Records an unanswered call. Returns whether the peer was answering until now.
-    pub(in crate::cluster) fn set_unresponsive(&self) -> bool {
+    pub(crate) fn set_unresponsive(&self) -> bool {
         self.reach.fetch_max(Reachability::Unresponsive as u8, Relaxed)
             == Reachability::Answering as u8
     }
 
     /// Records that no write waits. Only the peer's `Link`, which holds its replication queues,
     /// may call this, because the link must also release the writes that wait for the peer.
-    pub(in crate::cluster) fn set_unreachable(&self) {
+    pub(crate) fn set_unreachable(&self) {
         self.reach.store(Reachability::Unreachable as u8, Relaxed);
     }
 
     /// Records the peer's liveness. Only the peer's `Link` may call this, because it drops the
     /// queues of a peer that is gone.
-    pub(in crate::cluster) fn set_liveness(&self, liveness: Liveness) {
+    pub(crate) fn set_liveness(&self, liveness: Liveness) {
         self.liveness.store(liveness as u8, Relaxed);
     }
 }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-
-use crate::cluster::fault_injection::Rule;
-use crate::limits::{REPLICATION_BATCH_MAX, REPLICATION_QUEUE_MAX};
-use crate::peer::wire::message::{HEAD_MAX, Request};
+use chickadee_peer::wire::message::{HEAD_MAX, Request};
 
 use super::group::{Batch, Group};
 use super::quorum::AckCounter;
+use crate::fault_injection::Rule;
+use crate::limits::{REPLICATION_BATCH_MAX, REPLICATION_QUEUE_MAX};
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {

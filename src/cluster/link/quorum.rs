@@ -8,15 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::{Alarm, timer_now, within};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_peer::wire::message::ApplyOutcome;
 use tokio::time::{Instant as TimerInstant, Sleep, sleep_until};
-
-use crate::peer::wire::message::ApplyOutcome;
-use crate::runtime::clock::{Alarm, timer_now, within};
-use crate::runtime::tasks::lock;
 
 /// The result of waiting for a write's acknowledgements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Verdict {
+pub(crate) enum Verdict {
     /// The required number of copies have applied the write.
     Enough,
     /// Every replica has answered or was given up on, and too few applied the write.
@@ -27,7 +26,7 @@ pub(in crate::cluster) enum Verdict {
 
 /// The acknowledgement counter of one write, shared by the queues to its replicas.
 #[derive(Debug)]
-pub(in crate::cluster) struct AckCounter {
+pub(crate) struct AckCounter {
     state: Mutex<AckState>,
     /// Whether an answer has released the verdict `Enough`. Reading this takes no lock.
     is_confirmed: AtomicBool,
@@ -74,17 +73,17 @@ pub struct PendingWrite {
 }
 
 impl PendingWrite {
-    pub(in crate::cluster) const fn new(acks: Arc<AckCounter>, timeout: Duration) -> Self {
+    pub(crate) const fn new(acks: Arc<AckCounter>, timeout: Duration) -> Self {
         Self { acks, timeout, is_leased: false }
     }
 
     /// Replaces the timeout.
-    pub(in crate::cluster) fn with_timeout(self, timeout: Duration) -> Self {
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
     /// Returns the verdict, or `None` if there is none yet.
-    pub(in crate::cluster) fn verdict(&self) -> Option<Verdict> {
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
         if self.acks.is_confirmed.load(Ordering::Acquire) {
             return Some(Verdict::Enough);
         }
@@ -92,31 +91,32 @@ impl PendingWrite {
     }
 
     /// Records whether the write's slot was under a read lease.
-    pub(in crate::cluster) fn with_lease(self, is_leased: bool) -> Self {
+    pub(crate) fn with_lease(self, is_leased: bool) -> Self {
         Self { is_leased, ..self }
     }
 
     /// Returns whether a replica may serve the value before this write until there is a verdict.
-    pub(crate) const fn is_leased(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_leased(&self) -> bool {
         self.is_leased
     }
 
     /// Returns the identity of the write's counter, if one copy is left to answer, and its
     /// acknowledgement completes the write.
-    pub(in crate::cluster) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
+    pub(crate) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
         let state = lock(&self.acks.state);
         matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, is_missed: false, .. })
             .then(|| Arc::as_ptr(&self.acks))
     }
 
     /// Returns the time to wait for acknowledgements.
-    pub(in crate::cluster) const fn timeout(&self) -> Duration {
+    pub(crate) const fn timeout(&self) -> Duration {
         self.timeout
     }
 
     /// Waits until there is a verdict or `is_late` returns `true`. The future has no timer: the
     /// caller, which waits for many writes, must poll it periodically.
-    pub(in crate::cluster) async fn decided(&self, is_late: impl Fn() -> bool) {
+    pub(crate) async fn decided(&self, is_late: impl Fn() -> bool) {
         poll_fn(|context| match self.poll(context) {
             Poll::Pending if !is_late() => Poll::Pending,
             _ => Poll::Ready(()),
@@ -125,7 +125,8 @@ impl PendingWrite {
     }
 
     /// Like [`acknowledgements`], with a timer that the caller keeps from one batch to the next.
-    pub(crate) async fn await_all(mut writes: &[Self], alarm: &mut Alarm) {
+    #[doc(hidden)]
+    pub async fn await_all(mut writes: &[Self], alarm: &mut Alarm) {
         let Some(timeout) = writes.iter().map(Self::timeout).max() else { return };
         let deadline = timer_now() + timeout;
         poll_fn(|context| match Self::poll_all(&mut writes, context) {
@@ -164,7 +165,7 @@ impl PendingWrite {
 }
 
 /// Waits until all these writes have a verdict, or the longest of their timeouts has passed.
-pub(in crate::cluster) async fn acknowledgements(mut of: &[PendingWrite]) {
+pub(crate) async fn acknowledgements(mut of: &[PendingWrite]) {
     let Some(timeout) = of.iter().map(|awaited| awaited.timeout).max() else { return };
     let all = poll_fn(|context| PendingWrite::poll_all(&mut of, context));
     let _timed_out = within(timeout, all).await;
@@ -172,13 +173,13 @@ pub(in crate::cluster) async fn acknowledgements(mut of: &[PendingWrite]) {
 
 /// A *group*, the replication items of one operation, that a replica could not apply because it
 /// lacks the values that the items change.
-pub(in crate::cluster) struct UnappliedGroup {
+pub(crate) struct UnappliedGroup {
     /// The group's items, as indexes into the message.
-    pub(in crate::cluster) items: Range<usize>,
+    pub(crate) items: Range<usize>,
     /// Whether the replica lacks only parts of large values, and has applied the rest.
-    pub(in crate::cluster) is_partial: bool,
+    pub(crate) is_partial: bool,
     /// The counter that waits for the group's outcome.
-    pub(in crate::cluster) acks: Option<Arc<AckCounter>>,
+    pub(crate) acks: Option<Arc<AckCounter>>,
 }
 
 /// Derives a group's outcome from those of its items. For `items`, `None` or an empty list means
@@ -187,7 +188,7 @@ pub(in crate::cluster) struct UnappliedGroup {
 /// The last item decides. That covers `Deposed` and `Unwanted`, which a replica answers for all
 /// items of a group. But `MissingBase` or `Partial` for any item takes precedence, because the
 /// replica has the group only after the missing values have been sent.
-pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
+pub(crate) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
     let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
     // An item that lost to another node's version keeps the whole group from counting.
     let overruled = ApplyOutcome::Superseded { same_origin: false };
@@ -199,21 +200,21 @@ pub(in crate::cluster) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcom
 
 impl AckCounter {
     /// Creates a counter that needs `needed` acknowledgements from `waiting` replicas.
-    pub(in crate::cluster) fn new(needed: u8, waiting: u8) -> Arc<Self> {
+    pub(crate) fn new(needed: u8, waiting: u8) -> Arc<Self> {
         let mut state = AckState { needed, waiting, ..AckState::default() };
         state.conclude();
         Arc::new(Self { state: Mutex::new(state), is_confirmed: AtomicBool::new(false) })
     }
 
     /// Creates a counter that needs the answer of one copy, in sync or not.
-    pub(in crate::cluster) fn for_any_copy() -> Arc<Self> {
+    pub(crate) fn for_any_copy() -> Arc<Self> {
         let counter = Self::new(1, 1);
         lock(&counter.state).accepts_any_copy = true;
         counter
     }
 
     /// Returns whether the answer of an out-of-sync copy counts.
-    pub(in crate::cluster) fn accepts_any_copy(&self) -> bool {
+    pub(crate) fn accepts_any_copy(&self) -> bool {
         lock(&self.state).accepts_any_copy
     }
 
@@ -223,14 +224,14 @@ impl AckCounter {
     ///
     /// The followers' answers are not acknowledgements. But a write with too few acknowledgements
     /// waits for them, because a former replica may have the only other in-sync copy.
-    pub(in crate::cluster) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
+    pub(crate) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
         let counter = Self::new(followers, followers);
         lock(&counter.state).parent = Some(Arc::clone(self));
         counter
     }
 
     /// Withholds the verdict until each replica has answered or was given up on.
-    pub(in crate::cluster) fn await_all_replicas(&self) {
+    pub(crate) fn await_all_replicas(&self) {
         lock(&self.state).awaits_all = true;
     }
 
@@ -240,13 +241,13 @@ impl AckCounter {
     }
 
     /// Withholds the verdict until all copies have answered, or until `end`.
-    pub(in crate::cluster) fn hold_until(&self, end: TimerInstant) {
+    pub(crate) fn hold_until(&self, end: TimerInstant) {
         lock(&self.state).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
     }
 
     /// Returns a counter whose verdict is `Enough` once this one is no longer held; `None` if it is
     /// not held now.
-    pub(in crate::cluster) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
+    pub(crate) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
         let mut state = lock(&self.state);
         let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
         let observer = Self::new(0, 1);
@@ -256,7 +257,7 @@ impl AckCounter {
     }
 
     /// Counts a replica's answer.
-    pub(in crate::cluster) fn record_answer(&self, applied: ApplyOutcome) {
+    pub(crate) fn record_answer(&self, applied: ApplyOutcome) {
         let mut state = lock(&self.state);
         state.waiting = state.waiting.saturating_sub(1);
         match applied {
@@ -279,12 +280,12 @@ impl AckCounter {
     }
 
     /// Marks the write's outcome as unknown, because this node may have lost its role.
-    pub(in crate::cluster) fn disown(&self) {
+    pub(crate) fn disown(&self) {
         lock(&self.state).decide(Verdict::Deposed);
     }
 
     /// Stops waiting for one of the replicas.
-    pub(in crate::cluster) fn give_up_one(&self) {
+    pub(crate) fn give_up_one(&self) {
         self.end_one(true);
     }
 
@@ -343,8 +344,9 @@ impl AckState {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Term;
+
     use super::*;
-    use crate::types::Term;
 
     fn verdict(needed: u8, waiting: u8, steps: &[Option<ApplyOutcome>]) -> Option<Verdict> {
         let counter = AckCounter::new(needed, waiting);

@@ -1,12 +1,14 @@
 //! The writes that did not reach a peer, and wait for proof that this node is not cut off.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::peer_health::PeerHealth;
-use crate::cluster::link::quorum::AckCounter;
-use crate::runtime::tasks::lock;
+use chickadee_base::runtime::tasks::lock;
+
+use crate::fault_injection::Rule;
+use crate::link::peer_health::PeerHealth;
+use crate::link::quorum::AckCounter;
 
 /// The counters of undelivered writes. The next round or answer releases them, or a fence disowns
 /// them.

@@ -9,7 +9,7 @@ const BYTES_PER_MICROSECOND: u64 = 50;
 
 /// The waits for one replica.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct ReplicaWaits {
+pub(crate) struct ReplicaWaits {
     messages: AtomicU64,
     micros: AtomicU64,
     /// The shortest wait so far, in microseconds; 0 before the first.
@@ -20,16 +20,16 @@ pub(in crate::cluster) struct ReplicaWaits {
 
 /// The waits for one replica in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct WaitSample {
+pub struct WaitSample {
     /// The mean wait; zero if no message was confirmed.
-    pub(crate) mean: Duration,
+    pub mean: Duration,
     /// The shortest wait of all intervals, which reflects the distance of the replica.
-    pub(crate) shortest: Duration,
+    pub shortest: Duration,
 }
 
 impl ReplicaWaits {
     /// Records a confirmed message. The time that its size explains does not count as a wait.
-    pub(in crate::cluster) fn record(&self, took: Duration, bytes: usize) {
+    pub(crate) fn record(&self, took: Duration, bytes: usize) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         self.messages.fetch_add(1, Relaxed);
         self.micros.fetch_add(micros.saturating_sub(bytes as u64 / BYTES_PER_MICROSECOND), Relaxed);
@@ -39,12 +39,12 @@ impl ReplicaWaits {
     }
 
     /// Records a message that travelled with the answer to its writes, so that none waited for it.
-    pub(in crate::cluster) fn record_shipment(&self) {
+    pub(crate) fn record_shipment(&self) {
         self.messages.fetch_add(1, Relaxed);
     }
 
     /// Ends the current interval, and returns its waits.
-    pub(in crate::cluster) fn end_interval(&self) -> WaitSample {
+    pub(crate) fn end_interval(&self) -> WaitSample {
         let messages = self.messages.swap(0, Relaxed);
         let mean = self.micros.swap(0, Relaxed).checked_div(messages).map_or(0, |it| it.max(1));
         self.last_mean.store(mean, Relaxed);
@@ -52,7 +52,7 @@ impl ReplicaWaits {
         WaitSample { mean: Duration::from_micros(mean), shortest }
     }
 
-    pub(in crate::cluster) fn last_mean(&self) -> Duration {
+    pub(crate) fn last_mean(&self) -> Duration {
         Duration::from_micros(self.last_mean.load(Relaxed))
     }
 }

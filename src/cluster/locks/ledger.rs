@@ -4,31 +4,32 @@
 //! repair and snapshots treat it like any other entry. It is never evicted, and a flush that
 //! removes it stores it again at once, under a version above the floor.
 
-use crate::cluster::link::group::Group;
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::peer::wire::transaction::{LedgerRecord, Writes, WrittenKey, decode_ledger};
-use crate::store::{EntryRef, Shard};
-use crate::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
+use chickadee_base::log;
+use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
+use chickadee_peer::wire::transaction::{LedgerRecord, Writes, WrittenKey, decode_ledger};
+use chickadee_store::{EntryRef, Shard};
 
 use super::KeyLocks;
+use crate::link::group::Group;
 
 /// Returns the encoded ledger of a slot; `None` if it has no intents or commit records.
-pub(in crate::cluster) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
+pub(crate) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
     let entry = shard.header(slot).has_ledger().then(|| shard.find(slot, &ledger_key(slot)));
     entry.flatten().and_then(EntryRef::value)
 }
 
 /// Returns the intents and commit records of an encoded ledger.
-pub(in crate::cluster) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
+pub(crate) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
     let Some(value) = value else { return Vec::new() };
     decode_ledger(value).unwrap_or_else(|| {
-        tracing::error!("a ledger is damaged: its transactions might end up partly applied");
+        log::error!("a ledger is damaged: its transactions might end up partly applied");
         Vec::new()
     })
 }
 
 /// Returns the value that a transaction has read and modifies, if it is still stored.
-pub(in crate::cluster) fn base_value<'s>(
+pub(crate) fn base_value<'s>(
     shard: &'s Shard,
     slot: Slot,
     written: &WrittenKey<'_>,
@@ -48,7 +49,7 @@ impl KeyLocks {
     /// Flushes a database of a slot, or all of them, up to `floor`, and returns the items to send
     /// to the replicas. The ledger survives. The slot's key locks are released, so that the
     /// transactions that hold them cannot write values that they read before the flush.
-    pub(in crate::cluster) fn flush_slot(
+    pub(crate) fn flush_slot(
         &self,
         shard: &mut Shard,
         slot: Slot,

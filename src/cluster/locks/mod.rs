@@ -16,13 +16,13 @@ pub(super) mod waiter;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::roles::Roles;
-
 use table::LockTable;
 use tickets::Tickets;
 use unacknowledged::UnacknowledgedSlots;
 use waiter::Waiter;
+
+use crate::context::NodeContext;
+use crate::roles::Roles;
 
 /// The key locks that this node grants as a primary, and the requests that wait for them.
 pub(super) struct KeyLocks {

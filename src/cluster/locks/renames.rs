@@ -6,22 +6,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::peer::wire::raw::Raw;
-use crate::peer::wire::replication::ReplicationOp;
-use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey, encode_ledger};
-use crate::store::{EntryRef, Shard};
-use crate::types::{
+use chickadee_base::types::{
     BodyRef, Db, Kind, PartRef, RecordRef, Slot, Version, WallMillis, ledger_index, ledger_key,
     put_block,
 };
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::replication::ReplicationOp;
+use chickadee_peer::wire::transaction::{Change, Effect, Writes, WrittenKey, encode_ledger};
+use chickadee_store::{EntryRef, Shard};
 
 use super::ledger;
 
 /// Effects without a rename that give the same values as those of an intent.
-pub(in crate::cluster) struct InlinedEffects {
-    pub(in crate::cluster) encoded: Vec<u8>,
+pub(crate) struct InlinedEffects {
+    pub(crate) encoded: Vec<u8>,
     /// The positions of the keys whose source is gone, unless they were flushed too.
-    pub(in crate::cluster) lost: Vec<usize>,
+    pub(crate) lost: Vec<usize>,
 }
 
 /// The steps that build the final value of a key.
@@ -63,11 +63,7 @@ fn copy_value(entry: EntryRef<'_>, now: WallMillis, mut put: impl FnMut(Change<'
 
 /// Replaces the renames of an intent by copies. A value is copied once, however often it is
 /// renamed. Returns `None` if there is no rename.
-pub(in crate::cluster) fn inline(
-    shard: &Shard,
-    slot: Slot,
-    writes: &Writes<'_>,
-) -> Option<InlinedEffects> {
+pub(crate) fn inline(shard: &Shard, slot: Slot, writes: &Writes<'_>) -> Option<InlinedEffects> {
     let mut values: BTreeMap<_, _> =
         renames(writes).flatten().map(|key| (key, Derivation::default())).collect();
     if values.is_empty() {
@@ -127,7 +123,7 @@ fn leaves(db: Db, [old, new]: [&[u8]; 2]) -> bool {
 }
 
 /// Returns whether an intent moves a value out of a database. A flush has to wait for it.
-pub(in crate::cluster) fn has_move_from(shard: &Shard, slot: Slot, db: Db) -> bool {
+pub(crate) fn has_move_from(shard: &Shard, slot: Slot, db: Db) -> bool {
     let records = ledger::records(ledger::value(shard, slot));
     let mut intents = records.iter().filter_map(|record| Writes::decode(record.intent?.0));
     intents.any(|writes| renames(&writes).any(|keys| leaves(db, keys)))
@@ -136,7 +132,7 @@ pub(in crate::cluster) fn has_move_from(shard: &Shard, slot: Slot, db: Db) -> bo
 /// Inlines the renames of each intent whose source one of `ops` is about to replace. Reads the
 /// intents at most once, because a group may write as many keys as they have.
 #[cold]
-pub(in crate::cluster) fn preserve_sources<'a>(
+pub(crate) fn preserve_sources<'a>(
     shard: &mut Shard,
     slot: Slot,
     ops: impl IntoIterator<Item = ReplicationOp<'a>>,

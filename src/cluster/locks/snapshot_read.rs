@@ -10,12 +10,13 @@
 
 use std::time::Duration;
 
-use crate::cluster::context::ClusterOptions;
-use crate::cluster::fault_injection::Rule;
-use crate::hlc;
-use crate::runtime::clock::SharedClock;
-use crate::store::Shard;
-use crate::types::{Instant, Slot, WallMillis, ledger_key};
+use chickadee_base::hlc;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::types::{Instant, Slot, WallMillis, ledger_key};
+use chickadee_store::Shard;
+
+use crate::context::ClusterOptions;
+use crate::fault_injection::Rule;
 
 /// The allowance for inaccuracy of the clocks that timestamp a ledger and measure a command's
 /// duration.
@@ -25,7 +26,7 @@ const FOREIGN_MARGIN_MILLIS: u64 = 2_000;
 
 /// Returns the milliseconds since the ledger of a slot changed; `None` if it never did, or so long
 /// ago that its tombstone is gone.
-pub(in crate::cluster) fn ledger_age(
+pub(crate) fn ledger_age(
     options: &ClusterOptions,
     shard: &Shard,
     slot: Slot,
@@ -38,10 +39,6 @@ pub(in crate::cluster) fn ledger_age(
 
 /// Returns whether a read that began at `began` may have seen only some of a transaction's writes,
 /// given the age of the most recently changed ledger among its slots.
-pub(in crate::cluster) fn may_be_torn(
-    clock: &SharedClock,
-    began: Instant,
-    ledger_age: Duration,
-) -> bool {
+pub(crate) fn may_be_torn(clock: &SharedClock, began: Instant, ledger_age: Duration) -> bool {
     ledger_age <= clock.now().saturating_since(began) + CLOCK_MARGIN && !Rule::MgetAge.is_broken()
 }

@@ -9,20 +9,19 @@ use std::sync::Mutex;
 use std::thread::ThreadId;
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, Slot, Term};
+use chickadee_peer::wire::transaction::{LockMode, TransactionId};
+use chickadee_store::{Shard, Store};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cluster::fault_injection::Rule;
-use crate::peer::wire::transaction::{LockMode, TransactionId};
-use crate::runtime::tasks::lock;
-use crate::store::{Shard, Store};
-use crate::types::{Instant, Slot, Term};
-
 use super::waiter::Waiter;
 use super::{KeyLocks, ledger};
+use crate::fault_injection::Rule;
 
 /// How long locks stay without a message from their coordinator.
-pub(in crate::cluster) const LEASE: Duration = Duration::from_millis(500);
+pub(crate) const LEASE: Duration = Duration::from_millis(500);
 
 /// The time that a lease gains for each slot with locks at its node, and the most that it gains.
 const LEASE_PER_SLOT: Duration = Duration::from_millis(1);
@@ -32,20 +31,20 @@ const FEW_SLOTS: usize = 64;
 
 /// Returns the lease at a node that has locks in this many slots. A step of a wide transaction
 /// takes long, and renewals queue behind it.
-pub(in crate::cluster) fn lease_for(slots: usize) -> Duration {
+pub(crate) fn lease_for(slots: usize) -> Duration {
     let slots = u32::try_from(slots.saturating_sub(FEW_SLOTS)).unwrap_or(u32::MAX);
     LEASE + (LEASE_PER_SLOT * slots).min(LEASE_GAIN_MAX)
 }
 
 /// The way in which a command outside a transaction accesses a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Access {
+pub(crate) enum Access {
     Read,
     Write,
 }
 
 /// The hashes of key names.
-pub(in crate::cluster) type KeyHashes = SmallVec<[u64; 2]>;
+pub(crate) type KeyHashes = SmallVec<[u64; 2]>;
 
 /// The locks of one transaction in one slot.
 #[derive(Debug)]
@@ -59,7 +58,7 @@ struct Holder {
 
 /// The locks of one slot, and the requests that wait for them.
 #[derive(Debug)]
-pub(in crate::cluster) struct SlotLocks<W> {
+pub(crate) struct SlotLocks<W> {
     /// The term under which the locks were granted.
     term: Term,
     holders: Vec<Holder>,
@@ -76,7 +75,7 @@ type ShardLocks<W> = Mutex<BTreeMap<Slot, SlotLocks<W>>>;
 
 /// The slots that have locks or waiters, by store shard.
 #[derive(Debug)]
-pub(in crate::cluster) struct LockTable<W>(Box<[ShardLocks<W>]>);
+pub(crate) struct LockTable<W>(Box<[ShardLocks<W>]>);
 
 impl<W> LockTable<W> {
     pub(super) fn new(shards: usize) -> Self {
@@ -84,7 +83,7 @@ impl<W> LockTable<W> {
     }
 
     /// Returns the slots that have locks or waiters.
-    pub(in crate::cluster) fn slots(&self) -> Vec<Slot> {
+    pub(crate) fn slots(&self) -> Vec<Slot> {
         self.0.iter().flat_map(|slots| lock(slots).keys().copied().collect::<Vec<_>>()).collect()
     }
 }
@@ -106,12 +105,7 @@ impl<W> SlotLocks<W> {
 
     /// Returns whether locking `key` in `mode` conflicts with a lock that is held by a transaction
     /// other than `id`.
-    pub(in crate::cluster) fn conflicts(
-        &self,
-        id: Option<TransactionId>,
-        mode: LockMode,
-        key: u64,
-    ) -> bool {
+    pub(crate) fn conflicts(&self, id: Option<TransactionId>, mode: LockMode, key: u64) -> bool {
         self.holders.iter().any(|holder| {
             Some(holder.id) != id
                 && (holder.mode == LockMode::Exclusive || mode == LockMode::Exclusive)
@@ -120,13 +114,13 @@ impl<W> SlotLocks<W> {
     }
 
     /// Returns the transaction that has the exclusive lock of a key.
-    pub(in crate::cluster) fn writer_of(&self, key: u64) -> Option<TransactionId> {
+    pub(crate) fn writer_of(&self, key: u64) -> Option<TransactionId> {
         let mut writers = self.holders.iter().filter(|holder| holder.mode == LockMode::Exclusive);
         writers.find(|holder| holder.keys.binary_search(&key).is_ok()).map(|holder| holder.id)
     }
 
     /// Adds keys to the locks of a transaction. The caller has checked for conflicts.
-    pub(in crate::cluster) fn grant(
+    pub(crate) fn grant(
         &mut self,
         id: TransactionId,
         mode: LockMode,
@@ -146,31 +140,31 @@ impl<W> SlotLocks<W> {
     }
 
     /// Extends the lease of a transaction. Returns `false` if it has none.
-    pub(in crate::cluster) fn renew(&mut self, id: TransactionId, now: Instant) -> bool {
+    pub(crate) fn renew(&mut self, id: TransactionId, now: Instant) -> bool {
         let holder = self.holders.iter_mut().find(|holder| holder.id == id);
         holder.map(|holder| holder.renewed_at = now).is_some() || Rule::StillHeld.is_broken()
     }
 
     /// Returns whether a transaction has a lease.
-    pub(in crate::cluster) fn has_lease(&self, id: TransactionId) -> bool {
+    pub(crate) fn has_lease(&self, id: TransactionId) -> bool {
         self.holders.iter().any(|holder| holder.id == id)
     }
 
     /// Returns whether any transaction has a lease.
-    pub(in crate::cluster) fn has_leases(&self) -> bool {
+    pub(crate) fn has_leases(&self) -> bool {
         !self.holders.is_empty()
     }
 
     /// Releases the key locks of a transaction, but keeps it as a holder with no keys, so that it
     /// still has a lease. The home slot does this to keep its commit record until the coordinator
     /// removes it: `transaction/recovery` treats a commit record without a lease as abandoned.
-    pub(in crate::cluster) fn unlock(&mut self, id: TransactionId) {
+    pub(crate) fn unlock(&mut self, id: TransactionId) {
         let own = self.holders.iter_mut().filter(|holder| holder.id == id);
         own.for_each(|holder| holder.keys.clear());
     }
 
     /// Releases the locks and the lease of a transaction. Returns `false` if it had no lease.
-    pub(in crate::cluster) fn release(&mut self, id: TransactionId) -> bool {
+    pub(crate) fn release(&mut self, id: TransactionId) -> bool {
         let count = self.holders.len();
         self.holders.retain(|holder| holder.id != id);
         self.holders.len() < count || Rule::StillHeld.is_broken()
@@ -182,35 +176,35 @@ impl<W> SlotLocks<W> {
     }
 
     /// Releases the locks whose lease is over. Returns the number of their transactions.
-    pub(in crate::cluster) fn release_expired(&mut self, now: Instant, lease: Duration) -> usize {
+    pub(crate) fn release_expired(&mut self, now: Instant, lease: Duration) -> usize {
         let count = self.holders.len();
         self.holders.retain(|holder| now.saturating_since(holder.renewed_at) < lease);
         count - self.holders.len()
     }
 
     /// Returns the number of locked keys.
-    pub(in crate::cluster) fn locked_keys(&self) -> usize {
+    pub(crate) fn locked_keys(&self) -> usize {
         self.holders.iter().map(|holder| holder.keys.len()).sum()
     }
 
     /// Returns whether any request waits, or is being taken from the queue.
-    pub(in crate::cluster) fn has_waiters(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         !self.queue.is_empty() || self.drainer.is_some()
     }
 
     /// Returns whether a request on the current thread has to queue behind others.
-    pub(in crate::cluster) fn must_queue(&self) -> bool {
+    pub(crate) fn must_queue(&self) -> bool {
         self.has_waiters() && self.drainer != Some(std::thread::current().id())
     }
 
-    pub(in crate::cluster) const fn queue_mut(&mut self) -> &mut VecDeque<W> {
+    pub(crate) const fn queue_mut(&mut self) -> &mut VecDeque<W> {
         &mut self.queue
     }
 
     /// Starts to drain the queue on the current thread, and returns the first waiter. Returns
     /// `None` if there is none, or if another caller is draining. In the latter case, that caller
     /// will retry its current waiter if the waiter turns out to be blocked.
-    pub(in crate::cluster) fn begin_drain(&mut self) -> Option<W> {
+    pub(crate) fn begin_drain(&mut self) -> Option<W> {
         if self.drainer.is_some() {
             self.has_changed = true;
             return None;
@@ -220,14 +214,14 @@ impl<W> SlotLocks<W> {
 
     /// Ends the drain although waiters may be left, and returns `None`. The caller must start
     /// another drain.
-    pub(in crate::cluster) const fn end_drain(&mut self) -> Option<W> {
+    pub(crate) const fn end_drain(&mut self) -> Option<W> {
         self.drainer = None;
         None
     }
 
     /// Returns the next waiter to execute, or ends the drain. `blocked` is the previous waiter if
     /// it has to wait longer.
-    pub(in crate::cluster) fn continue_drain(&mut self, blocked: Option<W>) -> Option<W> {
+    pub(crate) fn continue_drain(&mut self, blocked: Option<W>) -> Option<W> {
         debug_assert!(
             self.drainer.is_none_or(|thread| thread == std::thread::current().id()),
             "one thread drains a queue at a time"
@@ -249,7 +243,7 @@ impl<W> SlotLocks<W> {
 impl KeyLocks {
     /// Calls `access` with the locks of a slot. First releases all of them if they were granted
     /// under another term, or if this node is no longer the primary.
-    pub(in crate::cluster) fn with_locks<T>(
+    pub(crate) fn with_locks<T>(
         &self,
         shard: &mut Shard,
         slot: Slot,
@@ -279,7 +273,7 @@ impl KeyLocks {
     /// write waits for locks on its keys, but a read does not. Both wait for intents that write
     /// their keys. Both also wait behind the slot's queued requests, unless `passes_queue` is set.
     #[cold]
-    pub(in crate::cluster) fn is_blocked<'k>(
+    pub(crate) fn is_blocked<'k>(
         &self,
         shard: &mut Shard,
         slot: Slot,
@@ -304,12 +298,12 @@ impl KeyLocks {
 }
 
 /// Returns the hash by which a key is locked.
-pub(in crate::cluster) fn lock_hash(store: &Store, name: &[u8]) -> u64 {
+pub(crate) fn lock_hash(store: &Store, name: &[u8]) -> u64 {
     xxh3_64_with_seed(name, store.hash_seed())
 }
 
 /// Returns whether an intent writes any of these keys.
-pub(in crate::cluster) fn has_intent(
+pub(crate) fn has_intent(
     store: &Store,
     shard: &Shard,
     slot: Slot,
@@ -323,8 +317,9 @@ pub(in crate::cluster) fn has_intent(
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::runtime::clock::{Clock as _, SystemClock};
+
     use super::*;
-    use crate::runtime::clock::{Clock as _, SystemClock};
 
     const fn id(number: u64) -> TransactionId {
         TransactionId { origin: 1, number }

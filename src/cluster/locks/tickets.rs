@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
+use chickadee_base::types::Instant;
 
 use crate::limits::TICKETS_MAX;
-use crate::runtime::tasks::{BoxFuture, lock};
-use crate::types::Instant;
 
 /// How long a ticket is kept after the last call that asked for it, in addition to the timeout of
 /// that call.
 const TICKET_GRACE: Duration = Duration::from_millis(750);
 
 /// The responses that other nodes have yet to collect, by ticket number.
-pub(in crate::cluster) struct Tickets {
+pub(crate) struct Tickets {
     next: AtomicU64,
     results: Mutex<BTreeMap<u64, Ticket>>,
 }
@@ -35,29 +35,24 @@ impl Tickets {
     }
 
     /// Returns an unused ticket number, or `None` if too many tickets are outstanding.
-    pub(in crate::cluster) fn next_number(&self) -> Option<u64> {
+    pub(crate) fn next_number(&self) -> Option<u64> {
         let is_full = lock(&self.results).len() >= TICKETS_MAX;
         (!is_full).then(|| self.next.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Stores a pending response under a ticket number.
-    pub(in crate::cluster) fn insert(
-        &self,
-        number: u64,
-        response: BoxFuture<'static, Bytes>,
-        now: Instant,
-    ) {
+    pub(crate) fn insert(&self, number: u64, response: BoxFuture<'static, Bytes>, now: Instant) {
         lock(&self.results).insert(number, Ticket { response, collected_at: now });
     }
 
     /// Removes and returns the pending response of a ticket.
-    pub(in crate::cluster) fn remove(&self, number: u64) -> Option<BoxFuture<'static, Bytes>> {
+    pub(crate) fn remove(&self, number: u64) -> Option<BoxFuture<'static, Bytes>> {
         lock(&self.results).remove(&number).map(|ticket| ticket.response)
     }
 
     /// Drops the tickets that nobody collects. A request that still waits for its lock then stops
     /// waiting, and is not executed.
-    pub(in crate::cluster) fn expire(&self, now: Instant, call_timeout: Duration) {
+    pub(crate) fn expire(&self, now: Instant, call_timeout: Duration) {
         let grace = call_timeout + TICKET_GRACE;
         lock(&self.results).retain(|_, ticket| now.saturating_since(ticket.collected_at) < grace);
     }

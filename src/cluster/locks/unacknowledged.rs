@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::cluster::view::View;
-use crate::runtime::tasks::lock;
-use crate::store::Shard;
-use crate::types::Slot;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Slot;
+use chickadee_store::Shard;
 
 use super::KeyLocks;
 use super::snapshot_read::ledger_age;
+use crate::view::View;
 
 /// Slots in which a replica did not acknowledge a write of a transaction.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct UnacknowledgedSlots(Mutex<BTreeSet<Slot>>);
+pub(crate) struct UnacknowledgedSlots(Mutex<BTreeSet<Slot>>);
 
 impl UnacknowledgedSlots {
-    pub(in crate::cluster) fn insert(&self, slot: Slot) {
+    pub(crate) fn insert(&self, slot: Slot) {
         lock(&self.0).insert(slot);
     }
 
     /// Removes the slots whose replicas have all been repaired.
-    pub(in crate::cluster) fn remove_repaired(&self, view: &View) {
+    pub(crate) fn remove_repaired(&self, view: &View) {
         lock(&self.0).retain(|slot| view.links(*slot).any(|it| it.dirty_slots().contains(*slot)));
     }
 }
@@ -30,7 +30,7 @@ impl UnacknowledgedSlots {
 impl KeyLocks {
     /// Returns whether a replica that could take over may have missed a write of a transaction, and
     /// has not been repaired since.
-    pub(in crate::cluster) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
+    pub(crate) fn awaits_repair(&self, shard: &Shard, slot: Slot) -> bool {
         let view = self.context.view.load();
         let mut lagging =
             view.links(slot).filter(|link| link.dirty_slots().contains(slot)).peekable();

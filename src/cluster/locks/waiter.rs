@@ -1,21 +1,21 @@
 //! A command or a lock request that waits in the queue of a slot.
 
 use bytes::Bytes;
+use chickadee_base::metrics::GaugeGuard;
+use chickadee_base::types::Instant;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::transaction::{LockRequest, TransactionId};
 use tokio::sync::oneshot;
 
-use crate::cluster::transient_memory::MemoryPermit;
-use crate::metrics::GaugeGuard;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::transaction::{LockRequest, TransactionId};
-use crate::types::Instant;
+use crate::transient_memory::MemoryPermit;
 
 /// A request in the queue of a slot.
-pub(in crate::cluster) struct Waiter {
-    pub(in crate::cluster) work: Work,
-    pub(in crate::cluster) since: Instant,
-    pub(in crate::cluster) result: oneshot::Sender<ServerAnswer>,
-    pub(in crate::cluster) _room: MemoryPermit,
-    pub(in crate::cluster) _counted: GaugeGuard,
+pub(crate) struct Waiter {
+    pub(crate) work: Work,
+    pub(crate) since: Instant,
+    pub(crate) result: oneshot::Sender<ServerAnswer>,
+    pub(crate) _room: MemoryPermit,
+    pub(crate) _counted: GaugeGuard,
 }
 
 impl std::fmt::Debug for Waiter {
@@ -24,7 +24,7 @@ impl std::fmt::Debug for Waiter {
     }
 }
 
-pub(in crate::cluster) enum Work {
+pub(crate) enum Work {
     /// An encoded `Envelope`.
     Command(Bytes),
     Lock(TransactionId, LockRequest),

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::maintenance::Maintenance;
-use crate::cluster::roles::provisional::{CarryPurpose, PendingCarry};
-use crate::limits::LANE_PAYLOAD_MAX;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::split::{CarriedWrite, CarryOutcome};
-use crate::runtime::tasks::Stop;
-use crate::types::NodeId;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::runtime::tasks::Stop;
+use chickadee_base::types::NodeId;
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::split::{CarriedWrite, CarryOutcome};
+
+use crate::fault_injection::Rule;
+use crate::maintenance::Maintenance;
+use crate::roles::provisional::{CarryPurpose, PendingCarry};
 
 /// The encoded size of a write beside its key and value, at most.
 const WRITE_OVERHEAD: usize = 32;
@@ -18,7 +19,7 @@ const WRITE_OVERHEAD: usize = 32;
 const FLUSHES_PER_MESSAGE: usize = 16;
 
 /// Makes one attempt after each round, until the task group stops.
-pub(in crate::cluster) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
+pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
     let mut rounds = maintenance.roles.completed_rounds();
     let mut pending = Vec::new();
     stop.until(async {

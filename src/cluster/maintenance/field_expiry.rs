@@ -5,19 +5,19 @@
 //! thousand per round, for hashes that the index lacks: those that came from another node, or did
 //! not fit into the index. In this file, a *round* is one call of `remove_expired_fields`.
 
-use crate::cluster::call::operation::Operation;
-use crate::cluster::observers::field_expiry::FieldExpiryIndex;
-use crate::collections::HashRef;
-use crate::command::DROP_EXPIRED_FIELDS;
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::operation::NO_CONTEXT;
-use crate::peer::wire::raw::Args;
-use crate::ring::slot_of;
-use crate::runtime::clock::SharedClock;
-use crate::store::{EntryRef, Store};
-use crate::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
+use chickadee_command::DROP_EXPIRED_FIELDS;
+use chickadee_command::collections::HashRef;
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::NO_CONTEXT;
+use chickadee_peer::wire::raw::Args;
+use chickadee_store::{EntryRef, Store};
 
 use super::Maintenance;
+use crate::call::operation::Operation;
+use crate::observers::field_expiry::FieldExpiryIndex;
 
 /// The maximum number of hashes checked in one round.
 const HASHES_PER_ROUND: usize = 8_192;
@@ -191,11 +191,12 @@ fn scan_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Optio
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{BlocksRef, OwnBlocks, Phase, RecordRef, Version};
+    use chickadee_command::collections::HashMut;
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::tests::{node, table};
-    use crate::collections::HashMut;
-    use crate::store::SlotCopy;
-    use crate::types::{BlocksRef, OwnBlocks, Phase, RecordRef, Version};
+    use crate::tests::{node, table};
 
     #[tokio::test(start_paused = true)]
     async fn the_background_scan_keeps_the_pause_of_a_large_hash() {

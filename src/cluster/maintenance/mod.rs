@@ -7,24 +7,25 @@ mod field_expiry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::executor::SlotExecutor;
-use crate::cluster::observers::Observers;
-use crate::cluster::ownership::Ownership;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::primary::Evictor;
-use crate::cluster::replication::Replication;
-use crate::cluster::roles::Roles;
-use crate::cluster::status::StatusReporter;
-use crate::cluster::status::gauges::update_store_gauges;
-use crate::cluster::transaction::Transactor;
-use crate::hlc;
+use chickadee_base::hlc;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::Stop;
+use chickadee_base::types::WallMillis;
+use chickadee_store::Remains;
+
+use crate::context::NodeContext;
+use crate::executor::SlotExecutor;
 use crate::limits::{TOMBSTONE_AGE_MIN, TOMBSTONE_SETTLED};
-use crate::runtime::beat;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::Stop;
-use crate::store::Remains;
-use crate::types::WallMillis;
+use crate::observers::Observers;
+use crate::ownership::Ownership;
+use crate::peer_calls::PeerCalls;
+use crate::primary::Evictor;
+use crate::replication::Replication;
+use crate::roles::Roles;
+use crate::status::StatusReporter;
+use crate::status::gauges::update_store_gauges;
+use crate::transaction::Transactor;
 
 /// The interval between two sweeps for expired entries.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -222,21 +223,22 @@ impl Maintenance {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
+    use chickadee_peer::memory::MemoryNetwork;
+    use chickadee_peer::wire::replication::{Item, ReplicationOp};
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::link::group::Group;
-    use crate::cluster::link::{Link, OutgoingGroup};
-    use crate::cluster::tests::{cache_beside, node, table};
-    use crate::peer::memory::MemoryNetwork;
-    use crate::peer::wire::replication::{Item, ReplicationOp};
-    use crate::store::SlotCopy;
-    use crate::types::{BodyRef, NodeId, Phase, RecordRef, Term, Version};
+    use crate::link::group::Group;
+    use crate::link::{Link, OutgoingGroup};
+    use crate::tests::{cache_beside, node, table};
 
     /// Expires a value whose record is queued for the replica; `fate` decides the outcome of its
     /// delivery. Returns the numbers of values and tombstones that remain.
     async fn left_after(fate: impl Fn(&Link, usize)) -> (u32, u32) {
         let members = || table(&[(0, Phase::Active), (1, Phase::Active)]);
         let shared = node(members());
-        let slot = crate::ring::slot_of(b"k");
+        let slot = chickadee_base::ring::slot_of(b"k");
         shared.publish(members());
         shared.replication.set_incomplete(false);
         let version = Version { clock: 1, ..Version::ZERO };
@@ -260,8 +262,8 @@ mod tests {
         let members = [(0, Phase::Active), (1, Phase::Paused)];
         for (members, is_kept) in [(&members[..1], false), (&members[..], true)] {
             let shared = node(table(members));
-            let slot = crate::ring::slot_of(b"k");
-            let keys = [&b"\0k"[..], &crate::types::ledger_key(slot)];
+            let slot = chickadee_base::ring::slot_of(b"k");
+            let keys = [&b"\0k"[..], &chickadee_base::types::ledger_key(slot)];
             let clock = hlc::reading_at(WallMillis(shared.wall().0 - 11_000));
             for key in keys {
                 let version = Version { clock, ..Version::ZERO };

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::limits::EVENTS_MAX;
-use crate::peer::wire::message::{EventHandover, SlotEvents};
-use crate::runtime::clock::SharedClock;
-use crate::store::Shard;
-use crate::types::{Db, Slot, WallMillis};
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::types::{Db, Slot, WallMillis};
+use chickadee_peer::wire::message::{EventHandover, SlotEvents};
+use chickadee_store::Shard;
 
 use super::event_log::{EVENT_OVERHEAD, EventLog};
+use crate::limits::EVENTS_MAX;
 
 /// The number of examined entries after which a handover leaves further slots to the next one.
 const EXAMINED_MAX: usize = 200_000;
@@ -22,23 +22,23 @@ const REPORTED_MAX: usize = EVENTS_MAX / 8;
 
 /// The number of handovers for which the removal of expired keys is paused.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct ExpiryPauses(Arc<AtomicUsize>);
+pub(crate) struct ExpiryPauses(Arc<AtomicUsize>);
 
 /// A pause of the removal of expired keys, which lasts until this is dropped.
-pub(in crate::cluster) struct ExpiryPause {
+pub(crate) struct ExpiryPause {
     count: Arc<AtomicUsize>,
     /// No key that expires at or after this time has been removed.
-    pub(in crate::cluster) since: WallMillis,
+    pub(crate) since: WallMillis,
 }
 
 impl ExpiryPauses {
-    pub(in crate::cluster) fn begin(&self, clock: &SharedClock) -> ExpiryPause {
+    pub(crate) fn begin(&self, clock: &SharedClock) -> ExpiryPause {
         self.0.fetch_add(1, Ordering::SeqCst);
         ExpiryPause { count: Arc::clone(&self.0), since: clock.wall() }
     }
 
     /// Returns whether the removal is paused. Call this after reading the time of the sweep.
-    pub(in crate::cluster) fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.0.load(Ordering::SeqCst) > 0
     }
 }
@@ -51,7 +51,7 @@ impl Drop for ExpiryPause {
 
 /// The old primary's report of expiries in one handover.
 #[derive(Default)]
-pub(in crate::cluster) struct FinalExpiries {
+pub(crate) struct FinalExpiries {
     /// The start of the next primary's pause. Its clock may be ahead.
     paused_at: WallMillis,
     examined: usize,
@@ -60,23 +60,17 @@ pub(in crate::cluster) struct FinalExpiries {
 }
 
 impl FinalExpiries {
-    pub(in crate::cluster) fn new(paused_at: WallMillis) -> Self {
+    pub(crate) fn new(paused_at: WallMillis) -> Self {
         Self { paused_at, ..Self::default() }
     }
 
     /// Returns whether the handover must include no further slot.
-    pub(in crate::cluster) const fn is_full(&self) -> bool {
+    pub(crate) const fn is_full(&self) -> bool {
         self.examined >= EXAMINED_MAX || self.reported >= REPORTED_MAX
     }
 
     /// Reports the expired keys of a slot whose role has ended under the current lock.
-    pub(in crate::cluster) fn report(
-        &mut self,
-        log: &EventLog,
-        shard: &Shard,
-        slot: Slot,
-        now: WallMillis,
-    ) {
+    pub(crate) fn report(&mut self, log: &EventLog, shard: &Shard, slot: Slot, now: WallMillis) {
         let until = now.max(self.paused_at);
         let header = shard.header(slot);
         let mut live_keys = if log.are_wanted() { header.keys() } else { 0 };
@@ -94,7 +88,7 @@ impl FinalExpiries {
     }
 
     /// Returns what the next primary needs to continue the events.
-    pub(in crate::cluster) fn finish(self, log: &EventLog) -> EventHandover {
+    pub(crate) fn finish(self, log: &EventLog) -> EventHandover {
         EventHandover { has_readers: log.are_wanted(), ..self.events }
     }
 }

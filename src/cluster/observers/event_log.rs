@@ -17,15 +17,16 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::runtime::clock::{SharedClock, within};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Event, Generation, Instant, NodeId, Slot, WallMillis, WriterTag};
+use chickadee_peer::wire::bundle::put;
+use chickadee_peer::wire::message::EventCursor;
 use tokio::sync::Notify;
 
 use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX};
-use crate::metrics::Metrics;
-use crate::peer::wire::bundle::put;
-use crate::peer::wire::message::EventCursor;
-use crate::runtime::clock::{SharedClock, within};
-use crate::runtime::tasks::lock;
-use crate::types::{Event, Generation, Instant, NodeId, Slot, WallMillis, WriterTag};
 
 /// How long events are kept after the last request from any reader.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,12 +50,12 @@ const TAGGED: u8 = u8::MAX;
 const NUMBER_STEP: u64 = (1 << 56) + 1;
 
 /// How long a handover or a flush waits for the readers, so that they get its events in order.
-pub(in crate::cluster) const ORDERING_WAIT: Duration = Duration::from_millis(100);
+pub(crate) const ORDERING_WAIT: Duration = Duration::from_millis(100);
 
 /// An entry of the log that is about no single key. It is encoded as the event number 0 and a
 /// suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Marker {
+pub(crate) enum Marker {
     /// Any key may have changed without an event.
     Gap,
     /// A slot of this node was flushed.
@@ -76,14 +77,14 @@ impl Marker {
     }
 
     /// Decodes an entry that is no known event. An unknown one is a gap.
-    pub(in crate::cluster) fn decode(entry: &[u8]) -> Self {
+    pub(crate) fn decode(entry: &[u8]) -> Self {
         let mut known = [Self::SlotFlushed, Self::FlushEnded, Self::End].into_iter();
         known.find(|it| entry.strip_prefix(&[0]) == Some(it.suffix())).unwrap_or(Self::Gap)
     }
 }
 
 /// Splits an encoded event into its writer, if it has one, and the rest.
-pub(in crate::cluster) fn split_writer(event: &[u8]) -> (Option<WriterTag>, &[u8]) {
+pub(crate) fn split_writer(event: &[u8]) -> (Option<WriterTag>, &[u8]) {
     match event.strip_prefix(&[TAGGED]).and_then(<[u8]>::split_first_chunk) {
         Some((tag, rest)) => (Some(WriterTag(u64::from_le_bytes(*tag))), rest),
         None => (None, event),
@@ -92,7 +93,7 @@ pub(in crate::cluster) fn split_writer(event: &[u8]) -> (Option<WriterTag>, &[u8
 
 /// The log of events.
 #[derive(Debug)]
-pub(in crate::cluster) struct EventLog {
+pub(crate) struct EventLog {
     is_wanted: AtomicBool,
     log: Mutex<LogState>,
     filled: Notify,
@@ -159,18 +160,18 @@ impl LogState {
 
 /// The result of reading the log.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct EventBatch {
+pub(crate) struct EventBatch {
     /// The position to resume at.
-    pub(in crate::cluster) next: EventCursor,
+    pub(crate) next: EventCursor,
     /// Whether the batch continues from the requested position without a gap.
-    pub(in crate::cluster) is_whole: bool,
+    pub(crate) is_whole: bool,
     /// The events, encoded as in `peer::wire::bundle`.
-    pub(in crate::cluster) events: Vec<u8>,
+    pub(crate) events: Vec<u8>,
 }
 
 impl EventLog {
     /// Creates an empty log without readers.
-    pub(in crate::cluster) fn new(generation: Generation, now: Instant) -> Self {
+    pub(crate) fn new(generation: Generation, now: Instant) -> Self {
         let log = LogState {
             number: generation.0,
             dropped: 0,
@@ -192,17 +193,17 @@ impl EventLog {
     }
 
     /// Returns whether the log has readers.
-    pub(in crate::cluster) fn are_wanted(&self) -> bool {
+    pub(crate) fn are_wanted(&self) -> bool {
         self.is_wanted.load(Ordering::SeqCst)
     }
 
     /// Records an event on a stored key. Call this under the lock of the key's store shard.
-    pub(in crate::cluster) fn note(&self, event: Event, key: &[u8]) {
+    pub(crate) fn note(&self, event: Event, key: &[u8]) {
         self.note_by(None, event, key);
     }
 
     /// Like [`Self::note`], for a write that a caching client may have tagged.
-    pub(in crate::cluster) fn note_by(&self, writer: Option<WriterTag>, event: Event, key: &[u8]) {
+    pub(crate) fn note_by(&self, writer: Option<WriterTag>, event: Event, key: &[u8]) {
         if self.are_wanted() {
             self.add(Some(event), writer, key);
         }
@@ -211,7 +212,7 @@ impl EventLog {
     /// Records that a stored key expired at time `at`, unless this node became the slot's primary
     /// only after that time. The primary at that time may have reported the expiry. Call this
     /// under the lock of the key's shard.
-    pub(in crate::cluster) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
+    pub(crate) fn note_expired(&self, slot: Slot, key: &[u8], at: WallMillis) {
         if !self.are_wanted() {
             return;
         }
@@ -230,7 +231,7 @@ impl EventLog {
     /// Records that this node became the primary of a slot. `reported_until` is the end of the
     /// previous primary's events; without it, the readers are told of a gap. Call this under the
     /// lock of the slot's store shard.
-    pub(in crate::cluster) fn note_taken(
+    pub(crate) fn note_taken(
         &self,
         slot: Slot,
         now: WallMillis,
@@ -253,14 +254,14 @@ impl EventLog {
     }
 
     /// Starts logging for the readers of a previous primary, which may not know this node yet.
-    pub(in crate::cluster) fn expect_readers(&self, now: Instant) {
+    pub(crate) fn expect_readers(&self, now: Instant) {
         let mut log = lock(&self.log);
         log.last_read = now;
         self.is_wanted.store(true, Ordering::SeqCst);
     }
 
     /// Records that a reader has delivered the events before `next`.
-    pub(in crate::cluster) fn confirm(&self, reader: NodeId, next: EventCursor) {
+    pub(crate) fn confirm(&self, reader: NodeId, next: EventCursor) {
         let mut log = lock(&self.log);
         if log.number == next.log
             && let Some(reader) = log.readers.get_mut(&reader)
@@ -272,17 +273,13 @@ impl EventLog {
     }
 
     /// Records that a node has stopped reading.
-    pub(in crate::cluster) fn forget_reader(&self, reader: NodeId) {
+    pub(crate) fn forget_reader(&self, reader: NodeId) {
         lock(&self.log).readers.remove(&reader);
         self.confirmed.notify_waiters();
     }
 
     /// Waits until all active readers have delivered the events so far, or for `timeout`.
-    pub(in crate::cluster) async fn wait_until_delivered(
-        &self,
-        clock: &SharedClock,
-        timeout: Duration,
-    ) {
+    pub(crate) async fn wait_until_delivered(&self, clock: &SharedClock, timeout: Duration) {
         let end = lock(&self.log).end().position;
         let now = clock.now();
         let is_behind = |reader: &ReaderState| reader.is_active(now) && reader.delivered < end;
@@ -300,7 +297,7 @@ impl EventLog {
 
     /// Returns whether events that can be postponed, such as expiries, may be added now: no active
     /// reader is far behind.
-    pub(in crate::cluster) fn has_capacity(&self, now: Instant) -> bool {
+    pub(crate) fn has_capacity(&self, now: Instant) -> bool {
         let log = lock(&self.log);
         log.readers
             .values()
@@ -309,7 +306,7 @@ impl EventLog {
     }
 
     /// Appends a marker.
-    pub(in crate::cluster) fn mark(&self, marker: Marker) {
+    pub(crate) fn mark(&self, marker: Marker) {
         if self.are_wanted() {
             self.add(None, None, marker.suffix());
         }
@@ -334,12 +331,7 @@ impl EventLog {
     /// Returns the events from position `from` on, and records the reader's progress. If `from`
     /// belongs to another log, or events after it were dropped, returns an empty batch that reports
     /// the gap and resumes at the log's end.
-    pub(in crate::cluster) fn read(
-        &self,
-        reader: NodeId,
-        from: EventCursor,
-        now: Instant,
-    ) -> EventBatch {
+    pub(crate) fn read(&self, reader: NodeId, from: EventCursor, now: Instant) -> EventBatch {
         // Enable logging before the log is read, so that every event after this answer is logged.
         self.expect_readers(now);
         let mut log = lock(&self.log);
@@ -372,7 +364,7 @@ impl EventLog {
     }
 
     /// Waits until the log's end differs from `from`. Does not wait while nothing is logged.
-    pub(in crate::cluster) async fn wait_for_events(&self, from: EventCursor) {
+    pub(crate) async fn wait_for_events(&self, from: EventCursor) {
         loop {
             // Created before the check, so that it receives every later `notify_waiters`.
             let notified = self.filled.notified();
@@ -384,7 +376,7 @@ impl EventLog {
     }
 
     /// Discards the log and stops logging if it has not been read for [`IDLE_TIMEOUT`].
-    pub(in crate::cluster) fn stop_if_idle(&self, now: Instant) {
+    pub(crate) fn stop_if_idle(&self, now: Instant) {
         if !self.are_wanted() {
             return;
         }
@@ -402,19 +394,20 @@ impl EventLog {
 impl EventLog {
     /// Counts and logs the withheld expiry events. This node withholds such an event if another
     /// node was the primary when the key expired, because that node may have published it.
-    pub(in crate::cluster) fn count_withheld_events(&self, metrics: &Metrics) {
+    pub(crate) fn count_withheld_events(&self, metrics: &Metrics) {
         let events = self.take_withheld();
         if events > 0 {
             metrics.cluster.events_withheld.increment(events);
-            tracing::warn!(events, "keyspace events of expiries before a failover were withheld");
+            log::warn!(events, "keyspace events of expiries before a failover were withheld");
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use chickadee_peer::wire::bundle::parts;
+
     use super::*;
-    use crate::peer::wire::bundle::parts;
 
     const READER: NodeId = NodeId(1);
 

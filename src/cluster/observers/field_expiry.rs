@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use crate::collections::has_ended;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{BodyRef, Kind, WallMillis};
+use chickadee_command::collections::has_ended;
+use chickadee_store::EntryRef;
+
 use crate::limits::FIELD_EXPIRY_INDEX_BYTES;
-use crate::runtime::tasks::lock;
-use crate::store::EntryRef;
-use crate::types::{BodyRef, Kind, WallMillis};
 
 /// The overhead of an indexed key beyond its name, in bytes.
 const KEY_OVERHEAD: usize = 128;
@@ -20,7 +21,7 @@ type StoredKey = Arc<[u8]>;
 
 /// The time of the next check for each hash with expiring fields.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct FieldExpiryIndex(Mutex<Schedule>);
+pub(crate) struct FieldExpiryIndex(Mutex<Schedule>);
 
 #[derive(Debug, Default)]
 struct Schedule {
@@ -32,7 +33,7 @@ struct Schedule {
 /// Returns whether clients can see an entry. A hash is invisible once all its fields have expired.
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
-pub(in crate::cluster) fn is_visible(entry: EntryRef<'_>, now: WallMillis) -> bool {
+pub(crate) fn is_visible(entry: EntryRef<'_>, now: WallMillis) -> bool {
     entry.is_live(now) && !(entry.kind() == Some(Kind::Hash) && is_expired_hash(entry, now))
 }
 
@@ -44,7 +45,7 @@ fn is_expired_hash(entry: EntryRef<'_>, now: WallMillis) -> bool {
 impl FieldExpiryIndex {
     /// Schedules a check of the hash under a stored key, unless an earlier one is scheduled or the
     /// index is full.
-    pub(in crate::cluster) fn schedule(&self, key: &[u8], at: WallMillis) {
+    pub(crate) fn schedule(&self, key: &[u8], at: WallMillis) {
         let due = &mut *lock(&self.0);
         let before = due.by_key.get(key).copied();
         if before.is_some_and(|before| before <= at)
@@ -62,12 +63,12 @@ impl FieldExpiryIndex {
     }
 
     /// Returns the time of the next check of a hash, if it is indexed.
-    pub(in crate::cluster) fn next_check(&self, key: &[u8]) -> Option<WallMillis> {
+    pub(crate) fn next_check(&self, key: &[u8]) -> Option<WallMillis> {
         lock(&self.0).by_key.get(key).copied()
     }
 
     /// Removes and returns a hash whose check is due.
-    pub(in crate::cluster) fn pop_due(&self, now: WallMillis) -> Option<StoredKey> {
+    pub(crate) fn pop_due(&self, now: WallMillis) -> Option<StoredKey> {
         let due = &mut *lock(&self.0);
         due.by_time.first().filter(|(at, _)| *at <= now)?;
         let (_, key) = due.by_time.pop_first()?;

@@ -17,16 +17,16 @@ pub(super) mod wait_queues;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::cluster::context::NodeContext;
-use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
-use crate::pubsub::Channels;
-
+use chickadee_peer::pubsub::Channels;
+use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
 use event_handover::ExpiryPauses;
 use event_log::EventLog;
 use field_expiry::FieldExpiryIndex;
 use removals::RemovalCounts;
 use wait_groups::WaitGroups;
 use wait_queues::WaitQueues;
+
+use crate::context::NodeContext;
 
 /// A function that receives the arguments of a command, and the time for which it ran.
 pub(crate) type SlowLogSink = Box<dyn Fn(&[&[u8]], Duration) + Send + Sync>;

@@ -4,29 +4,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The entries that this node has removed by expiry or eviction since it started.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct RemovalCounts {
+pub(crate) struct RemovalCounts {
     expired: AtomicU64,
     evicted: AtomicU64,
 }
 
 impl RemovalCounts {
     /// Counts expired entries.
-    pub(in crate::cluster) fn add_expired(&self, entries: u64) {
+    pub(crate) fn add_expired(&self, entries: u64) {
         self.expired.fetch_add(entries, Ordering::Relaxed);
     }
 
     /// Returns the number of expired entries.
-    pub(in crate::cluster) fn expired(&self) -> u64 {
+    pub(crate) fn expired(&self) -> u64 {
         self.expired.load(Ordering::Relaxed)
     }
 
     /// Counts evicted entries.
-    pub(in crate::cluster) fn add_evicted(&self, entries: u64) {
+    pub(crate) fn add_evicted(&self, entries: u64) {
         self.evicted.fetch_add(entries, Ordering::Relaxed);
     }
 
     /// Returns the number of evicted entries.
-    pub(in crate::cluster) fn evicted(&self) -> u64 {
+    pub(crate) fn evicted(&self) -> u64 {
         self.evicted.load(Ordering::Relaxed)
     }
 }

@@ -11,39 +11,38 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Key, Kind, Slot};
+use chickadee_peer::wire::message::Ticket;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
 
-use crate::peer::wire::message::Ticket;
-use crate::runtime::tasks::lock;
-use crate::types::{Key, Kind, Slot};
-
 /// What the clients of a group wait for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cluster) struct Awaited {
-    pub(in crate::cluster) slot: Slot,
-    pub(in crate::cluster) kind: Kind,
+pub(crate) struct Awaited {
+    pub(crate) slot: Slot,
+    pub(crate) kind: Kind,
     /// The keys with their wait markers, sorted.
-    pub(in crate::cluster) keys: SmallVec<[(Key, Vec<u8>); 1]>,
+    pub(crate) keys: SmallVec<[(Key, Vec<u8>); 1]>,
 }
 
 /// A woken client's turn at a primary. Dropping it lets the next client have its turn.
-pub(in crate::cluster) struct Wakeup {
-    pub(in crate::cluster) slot: Slot,
-    pub(in crate::cluster) _turn: Box<dyn Send + Sync>,
+pub(crate) struct Wakeup {
+    pub(crate) slot: Slot,
+    pub(crate) _turn: Box<dyn Send + Sync>,
 }
 
 /// Everything that a command waits for.
-pub(in crate::cluster) struct WaitList {
+pub(crate) struct WaitList {
     /// Bytes that are equal only for lists with the same `slots`.
     identity: Bytes,
     /// Sorted by slot.
-    pub(in crate::cluster) slots: Vec<Awaited>,
+    pub(crate) slots: Vec<Awaited>,
 }
 
 /// All groups of a node. A group stays until its task calls [`Self::first_or_remove`].
 #[derive(Default)]
-pub(in crate::cluster) struct WaitGroups(Mutex<State>);
+pub(crate) struct WaitGroups(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -71,29 +70,29 @@ struct GroupPlace {
 }
 
 /// The clients that wait for the same keys.
-pub(in crate::cluster) struct WaitGroup {
-    pub(in crate::cluster) awaited: Awaited,
+pub(crate) struct WaitGroup {
+    pub(crate) awaited: Awaited,
     /// The cohorts by the tickets of their places, each with the index of that place.
     cohorts: Mutex<BTreeMap<Ticket, (CohortId, usize)>>,
     /// Notified when the group becomes empty, or a client joins at its front.
-    pub(in crate::cluster) changed: Notify,
+    pub(crate) changed: Notify,
     /// Notified when a command could have skipped the keys, had they been known to be absent.
-    pub(in crate::cluster) absence_wanted: Notify,
+    pub(crate) absence_wanted: Notify,
     is_absent: AtomicBool,
     departures: AtomicU64,
 }
 
 /// A client's place in its cohort. It leaves when this is dropped.
-pub(in crate::cluster) struct Membership<'g> {
+pub(crate) struct Membership<'g> {
     groups: &'g WaitGroups,
     cohort: CohortId,
     ticket: Ticket,
-    pub(in crate::cluster) wakeup: oneshot::Receiver<Wakeup>,
+    pub(crate) wakeup: oneshot::Receiver<Wakeup>,
 }
 
 impl WaitGroups {
     /// Returns the list with this identity. Calls `slots` only if no blocked client has it.
-    pub(in crate::cluster) fn list(
+    pub(crate) fn list(
         &self,
         identity: Vec<u8>,
         slots: impl FnOnce() -> Vec<Awaited>,
@@ -103,7 +102,7 @@ impl WaitGroups {
     }
 
     /// Adds a client. Also returns the new groups, each of which needs a task.
-    pub(in crate::cluster) fn join(
+    pub(crate) fn join(
         &self,
         ticket: Ticket,
         list: &Arc<WaitList>,
@@ -136,7 +135,7 @@ impl WaitGroups {
 
     /// Returns whether a command need not try some keys: other clients are blocked on them, and the
     /// primary has reported no value.
-    pub(in crate::cluster) fn is_absent(&self, awaited: &Awaited) -> bool {
+    pub(crate) fn is_absent(&self, awaited: &Awaited) -> bool {
         let state = lock(&self.0);
         let Some(group) = state.groups.get(awaited).filter(|it| !lock(&it.cohorts).is_empty())
         else {
@@ -150,7 +149,7 @@ impl WaitGroups {
     }
 
     /// Returns whether a command need not try any key of its list.
-    pub(in crate::cluster) fn are_absent(&self, list: &WaitList) -> bool {
+    pub(crate) fn are_absent(&self, list: &WaitList) -> bool {
         let of_cohort = lock(&self.0).cohort_of(&list.identity).map(|cohort| {
             cohort.places.iter().all(|place| place.group.is_absent.load(Ordering::Acquire))
         });
@@ -158,12 +157,12 @@ impl WaitGroups {
     }
 
     /// Returns the ticket of a group's oldest client.
-    pub(in crate::cluster) fn first(&self, group: &WaitGroup) -> Option<Ticket> {
+    pub(crate) fn first(&self, group: &WaitGroup) -> Option<Ticket> {
         lock(&self.0).oldest(group).map(|(_, ticket)| ticket)
     }
 
     /// Like [`Self::first`], but removes a group that is empty.
-    pub(in crate::cluster) fn first_or_remove(&self, group: &WaitGroup) -> Option<Ticket> {
+    pub(crate) fn first_or_remove(&self, group: &WaitGroup) -> Option<Ticket> {
         let mut state = lock(&self.0);
         let first = state.oldest(group).map(|(_, ticket)| ticket);
         if first.is_none() {
@@ -173,10 +172,7 @@ impl WaitGroups {
     }
 
     /// Removes a group's oldest client from all its groups, and returns its sender.
-    pub(in crate::cluster) fn take_first(
-        &self,
-        group: &WaitGroup,
-    ) -> Option<oneshot::Sender<Wakeup>> {
+    pub(crate) fn take_first(&self, group: &WaitGroup) -> Option<oneshot::Sender<Wakeup>> {
         let mut state = lock(&self.0);
         let (cohort, ticket) = state.oldest(group)?;
         state.remove_client(cohort, ticket)
@@ -256,12 +252,12 @@ impl WaitGroup {
     }
 
     /// Returns how often the oldest client of the first cohort has left.
-    pub(in crate::cluster) fn departures(&self) -> u64 {
+    pub(crate) fn departures(&self) -> u64 {
         self.departures.load(Ordering::Relaxed)
     }
 
     /// Records whether the keys are absent, and the primary will report their creation.
-    pub(in crate::cluster) fn set_absent(&self, is_absent: bool) {
+    pub(crate) fn set_absent(&self, is_absent: bool) {
         self.is_absent.store(is_absent, Ordering::Release);
     }
 }
@@ -274,9 +270,10 @@ impl Drop for Membership<'_> {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::ring::slot_of;
+    use chickadee_base::types::Db;
+
     use super::*;
-    use crate::ring::slot_of;
-    use crate::types::Db;
 
     /// Returns the list with a key for each letter.
     fn list_of(groups: &WaitGroups, letters: &str) -> Arc<WaitList> {

@@ -23,24 +23,24 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, Kind, NodeId, Slot};
+use chickadee_command::blocking;
+use chickadee_peer::wire::message::Ticket;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::cluster::fault_injection::Rule;
-use crate::command::blocking;
-use crate::peer::wire::message::Ticket;
-use crate::ring::slot_of;
-use crate::runtime::clock::SharedClock;
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, Kind, NodeId, Slot};
+use crate::fault_injection::Rule;
 
 /// How long a woken waiter has to run its command before the next one is woken.
 const WAKE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The reason why a waiter is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum WakeReason {
+pub(crate) enum WakeReason {
     /// There is data to take.
     DataReady,
     /// This node is not the primary any more.
@@ -52,7 +52,7 @@ type WaiterId = (Slot, Ticket);
 
 /// The condition that a waiter waits for.
 #[derive(Debug)]
-pub(in crate::cluster) struct WaitCondition {
+pub(crate) struct WaitCondition {
     slot: Slot,
     kind: Option<Kind>,
     queues: Vec<QueueName>,
@@ -80,7 +80,7 @@ impl WaitCondition {
     /// Creates the condition that any of these stored keys has data of type `kind` for the waiter.
     /// Each key comes with its wait marker, which for a stream names either a consumer group or the
     /// id after which entries are awaited.
-    pub(in crate::cluster) fn new<'k>(
+    pub(crate) fn new<'k>(
         slot: Slot,
         kind: Option<Kind>,
         keys: impl Iterator<Item = (&'k [u8], &'k [u8])>,
@@ -94,7 +94,7 @@ impl WaitCondition {
     }
 }
 
-pub(in crate::cluster) struct WaitQueues {
+pub(crate) struct WaitQueues {
     clock: SharedClock,
     /// The number of queues with a waiting or woken client. If it is 0, writes do not lock
     /// `queues`.
@@ -135,7 +135,7 @@ struct Turn {
 
 /// A waiter's handle. If it is dropped before the wake-up is received, the waiter is removed from
 /// the queues.
-pub(in crate::cluster) struct WaiterHandle {
+pub(crate) struct WaiterHandle {
     waits: Arc<WaitQueues>,
     id: WaiterId,
     wakeup: oneshot::Receiver<WakeReason>,
@@ -144,7 +144,7 @@ pub(in crate::cluster) struct WaiterHandle {
 }
 
 impl WaitQueues {
-    pub(in crate::cluster) fn new(clock: SharedClock) -> Arc<Self> {
+    pub(crate) fn new(clock: SharedClock) -> Arc<Self> {
         Arc::new(Self {
             clock,
             count: AtomicUsize::new(0),
@@ -155,12 +155,12 @@ impl WaitQueues {
 
     /// Returns the sequence number for the next `Ticket` of this node. A ticket is a blocked
     /// command's position in the queues; tickets sort by the time of arrival at the cluster.
-    pub(in crate::cluster) fn next_ticket_number(&self) -> u64 {
+    pub(crate) fn next_ticket_number(&self) -> u64 {
         self.tickets_issued.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns whether any client is waiting, or was woken and has not run yet.
-    pub(in crate::cluster) fn has_waiters(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
@@ -168,7 +168,7 @@ impl WaitQueues {
     /// it has data for the waiter already. If so, it is woken as soon as no other has its turn.
     /// Returns `None` if the same coordinator already has `limit` other waiters, and there is no
     /// data.
-    pub(in crate::cluster) fn join(
+    pub(crate) fn join(
         self: &Arc<Self>,
         ticket: Ticket,
         wanted: WaitCondition,
@@ -210,12 +210,7 @@ impl WaitQueues {
 
     /// Wakes waiters after a change to a stored key. `current` is the type of its value now, and
     /// `is_taken` says that a blocking command made the change. Call this under the shard lock.
-    pub(in crate::cluster) fn key_changed(
-        &self,
-        key: &[u8],
-        current: Option<Kind>,
-        is_taken: bool,
-    ) {
+    pub(crate) fn key_changed(&self, key: &[u8], current: Option<Kind>, is_taken: bool) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
         let first = QueueName { key: key.into(), kind: None, group: Arc::default() };
@@ -246,13 +241,13 @@ impl WaitQueues {
     }
 
     /// Returns whether a woken waiter is about to take an item of a stored key.
-    pub(in crate::cluster) fn has_turn(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_turn(&self, key: &[u8]) -> bool {
         lock(&self.queues).turn_at(key).is_some()
     }
 
     /// Returns a receiver that resolves when the current turn at a stored key ends. Returns `None`
     /// if there is no turn, or if its receiver is already taken.
-    pub(in crate::cluster) fn end_of_turn(&self, key: &[u8]) -> Option<oneshot::Receiver<()>> {
+    pub(crate) fn end_of_turn(&self, key: &[u8]) -> Option<oneshot::Receiver<()>> {
         let mut queues = lock(&self.queues);
         let turn = queues.turn_at(key).filter(|turn| turn.end.is_none())?;
         let (sender, receiver) = oneshot::channel();
@@ -261,14 +256,14 @@ impl WaitQueues {
     }
 
     /// Handles the expiry or eviction of a stored key. Call this under the shard lock.
-    pub(in crate::cluster) fn key_removed(&self, key: &[u8]) {
+    pub(crate) fn key_removed(&self, key: &[u8]) {
         if self.has_waiters() {
             self.key_changed(key, None, false);
         }
     }
 
     /// Wakes all stream waiters after a flush, so that they check whether their group still exists.
-    pub(in crate::cluster) fn keys_flushed(&self) {
+    pub(crate) fn keys_flushed(&self) {
         if !self.has_waiters() {
             return;
         }
@@ -282,7 +277,7 @@ impl WaitQueues {
     }
 
     /// Wakes the next waiter in each queue whose woken waiter has not run in time.
-    pub(in crate::cluster) fn expire_wakeups(&self) {
+    pub(crate) fn expire_wakeups(&self) {
         if !self.has_waiters() {
             return;
         }
@@ -297,7 +292,7 @@ impl WaitQueues {
     }
 
     /// Wakes all waiters of these slots, because this node is no longer their primary.
-    pub(in crate::cluster) fn wake_for_lost_slots(&self, slots: RangeInclusive<Slot>) {
+    pub(crate) fn wake_for_lost_slots(&self, slots: RangeInclusive<Slot>) {
         if !self.has_waiters() || Rule::RedirectBlocked.is_broken() {
             return;
         }
@@ -311,7 +306,7 @@ impl WaitQueues {
     }
 
     /// Removes a waiter, whether or not it was woken.
-    pub(in crate::cluster) fn leave(&self, slot: Slot, ticket: Ticket) {
+    pub(crate) fn leave(&self, slot: Slot, ticket: Ticket) {
         let now = self.clock.now();
         let mut queues = lock(&self.queues);
         let wanted = queues.take((slot, ticket));
@@ -399,7 +394,7 @@ impl Queues {
 
 impl WaiterHandle {
     /// Waits for the wake-up.
-    pub(in crate::cluster) async fn woken(&mut self) -> WakeReason {
+    pub(crate) async fn woken(&mut self) -> WakeReason {
         let called = (&mut self.wakeup).await;
         self.is_woken = true;
         // If the waiter was removed without a wake-up, the sender was dropped. Treat that like a
@@ -420,9 +415,10 @@ impl Drop for WaiterHandle {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::runtime::clock::SimulatedClock;
+    use chickadee_base::types::WallMillis;
+
     use super::*;
-    use crate::runtime::clock::SimulatedClock;
-    use crate::types::WallMillis;
 
     const LIST: Option<Kind> = Some(Kind::List);
 

@@ -10,15 +10,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::roles::standing::Defeat;
-use crate::cluster::view::View;
-use crate::peer::wire::message::{CopyDescription, Terms};
-use crate::peer::wire::split::Severity;
-use crate::store::Store;
-use crate::types::{NodeId, Slot, SlotSet, Term};
+use chickadee_base::log;
+use chickadee_base::types::{NodeId, Slot, SlotSet, Term};
+use chickadee_peer::wire::message::{CopyDescription, Terms};
+use chickadee_peer::wire::split::Severity;
+use chickadee_store::Store;
 
 use super::Ownership;
 use super::terms::overruling;
+use crate::roles::standing::Defeat;
+use crate::view::View;
 
 impl Ownership {
     /// Lifts the fence. `count` is the value of this node's fence counter at the time when it asked
@@ -57,7 +58,7 @@ impl Ownership {
         if self.roles.fence().lift(count) {
             self.roles.reports().changed();
             self.roles.request_round();
-            tracing::info!(slots = slots.len(), lost, "fence lifted");
+            log::info!(slots = slots.len(), lost, "fence lifted");
         }
     }
 }
@@ -102,10 +103,11 @@ fn end_fence_of(
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Phase;
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::tests::{node, table};
-    use crate::store::SlotCopy;
-    use crate::types::Phase;
+    use crate::tests::{node, table};
 
     #[test]
     fn an_up_to_date_copy_still_learns_a_renewed_term() {

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::view::View;
-use crate::limits::REPORT_TIMEOUT;
-use crate::peer::wire::message::{Request, Response, SlotReport};
-use crate::types::{NodeId, Phase, Slot, SlotSet, Trailer};
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, Trailer};
+use chickadee_peer::wire::message::{Request, Response, SlotReport};
 
 use super::Reconciler;
+use crate::limits::REPORT_TIMEOUT;
+use crate::link::peer_health::Liveness;
+use crate::view::View;
 
 /// A health problem of a member. Members that are dead or have left are not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct Agreement {
 impl Reconciler {
     /// Asks every peer that is not gone for its slot report, and summarizes those reports together
     /// with this node's own.
-    pub(in crate::cluster) async fn agreement(&self) -> Agreement {
+    pub(crate) async fn agreement(&self) -> Agreement {
         let view = self.context.view();
         let heard = view.live_fingerprint();
         let request = Request::SlotReport { known: None, heard, notice: Trailer(None) };
@@ -116,9 +116,10 @@ fn problem_of(
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::MemberState;
+
     use super::*;
-    use crate::cluster::tests::table_of;
-    use crate::types::MemberState;
+    use crate::tests::table_of;
 
     /// Returns the reports of three healthy members.
     fn healthy_reports(view: &View) -> BTreeMap<NodeId, Option<SlotReport>> {

@@ -7,17 +7,17 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::cluster::link::ToDrive;
-use crate::peer::wire::message::SlotEvents;
-use crate::store::Moment;
-use crate::types::{Slot, SlotSet};
+use chickadee_base::types::{Slot, SlotSet};
+use chickadee_peer::wire::message::SlotEvents;
+use chickadee_store::Moment;
 
 use super::Ownership;
+use crate::link::ToDrive;
 
 /// The state recorded at the start of an attempt. The attempt fails for any slot that another node
 /// claims afterwards, and for all slots if this node is fenced afterwards.
 #[derive(Debug)]
-pub(in crate::cluster) struct ClaimAttempt {
+pub(crate) struct ClaimAttempt {
     /// The value of `ClaimCounter` at the start. A claim with a higher number arrived afterwards.
     pub(super) since: Moment,
     fences: u64,
@@ -33,7 +33,7 @@ pub(in crate::cluster) struct ClaimAttempt {
 /// The number of `Terms` requests that this node has received. Such a request asks for the terms of
 /// this node's copies, and may also claim their slots.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct ClaimCounter(AtomicU32);
+pub(crate) struct ClaimCounter(AtomicU32);
 
 impl ClaimCounter {
     /// Counts a request, and returns its sequence number.
@@ -44,7 +44,7 @@ impl ClaimCounter {
 
 impl Ownership {
     /// Starts an attempt. Must be called before any node is asked.
-    pub(in crate::cluster) fn attempt(&self) -> ClaimAttempt {
+    pub(crate) fn attempt(&self) -> ClaimAttempt {
         let since = Moment(self.claims.0.load(Ordering::SeqCst));
         ClaimAttempt {
             since,

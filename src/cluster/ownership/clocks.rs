@@ -21,14 +21,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::roles::Roles;
-use crate::cluster::view::View;
-use crate::runtime::clock::{SharedClock, SteadyClock};
-use crate::runtime::tasks::{Latch, lock};
-use crate::types::{Instant, NodeId, Phase, WallMillis};
+use chickadee_base::log;
+use chickadee_base::runtime::clock::{SharedClock, SteadyClock};
+use chickadee_base::runtime::tasks::{Latch, lock};
+use chickadee_base::types::{Instant, NodeId, Phase, WallMillis};
 
 use super::Ownership;
+use crate::fault_injection::Rule;
+use crate::roles::Roles;
+use crate::view::View;
 
 /// The smallest difference that counts as a step rather than a correction, in milliseconds.
 const STEP_MILLIS: u64 = 1_000;
@@ -42,7 +43,7 @@ const STEP_DELAY: Duration = Duration::from_mins(5);
 const ROUND_TRIP_MAX_MILLIS: u64 = 1_000;
 
 /// This node's clock and the latest samples of its peers' clocks.
-pub(in crate::cluster) struct Clocks {
+pub(crate) struct Clocks {
     own: Arc<SteadyClock>,
     samples: Mutex<BTreeMap<NodeId, ClockSample>>,
     /// The step of the system clock that the node clock will follow if the step persists, and the
@@ -90,7 +91,7 @@ impl Clocks {
     }
 
     /// Returns whether the clock is reliable enough to remove expired entries.
-    pub(in crate::cluster) fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.set.is_open()
     }
 
@@ -177,12 +178,12 @@ impl Clocks {
             return;
         }
         if is_off {
-            tracing::warn!(
+            log::warn!(
                 ahead_seconds = seconds(lead),
                 "the system clock has jumped or is wrong: the node keeps its own time"
             );
         } else {
-            tracing::info!("the system clock and the node clock agree again");
+            log::info!("the system clock and the node clock agree again");
         }
     }
 }
@@ -203,19 +204,19 @@ fn seconds(millis: i64) -> f64 {
 impl Ownership {
     /// Returns the seconds by which a peer's system clock is ahead of this node's, or `None` if
     /// there is no measurement.
-    pub(in crate::cluster) fn clock_offset(&self, node: NodeId) -> Option<f64> {
+    pub(crate) fn clock_offset(&self, node: NodeId) -> Option<f64> {
         let system = lock(&self.clocks.samples).get(&node)?.clocks?.system;
         Some(seconds(system.saturating_sub(self.clocks.lead())))
     }
 
     /// Returns the time, on this node's clock, at which a peer last answered a request for its slot
     /// report; `None` if it never has, or is gone.
-    pub(in crate::cluster) fn last_told(&self, node: NodeId) -> Option<WallMillis> {
+    pub(crate) fn last_told(&self, node: NodeId) -> Option<WallMillis> {
         lock(&self.clocks.samples).get(&node).map(|sample| sample.at)
     }
 
     /// Waits until the node clock has been compared with those of the other members.
-    pub(in crate::cluster) async fn clock_is_set(&self) {
+    pub(crate) async fn clock_is_set(&self) {
         self.clocks.set.opened().await;
     }
 
@@ -241,7 +242,7 @@ impl Ownership {
         } else if !is_step || !serves || clocks.has_persisted(wanted, self.context.clock.now()) {
             clocks.shift(wanted);
             if is_step {
-                tracing::warn!(by_seconds = seconds(wanted), "the node clock was stepped");
+                log::warn!(by_seconds = seconds(wanted), "the node clock was stepped");
             }
             if is_step && wanted < 0 {
                 // The clock was ahead, so entries were treated as expired too early.
@@ -283,8 +284,9 @@ impl Clocks {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::runtime::clock::{Clock, SimulatedClock};
+
     use super::*;
-    use crate::runtime::clock::{Clock, SimulatedClock};
 
     const HOUR: i64 = 3_600_000;
 

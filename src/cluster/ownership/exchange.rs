@@ -1,13 +1,14 @@
 //! The exchange of slot reports: in a full round a node requests those of all other members. (A
 //! settled cluster runs quiet rounds instead, which ask only two members.)
 
-use crate::cluster::roles::electorate::Attendance;
-use crate::cluster::view::View;
-use crate::peer::Answer;
-use crate::peer::wire::message::{ReportExtras, Response};
-use crate::types::{Generation, NodeId, SlotSet, WallMillis};
+use chickadee_base::log;
+use chickadee_base::types::{Generation, NodeId, SlotSet, WallMillis};
+use chickadee_peer::Answer;
+use chickadee_peer::wire::message::{ReportExtras, Response};
 
 use super::Ownership;
+use crate::roles::electorate::Attendance;
+use crate::view::View;
 
 impl Ownership {
     /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
@@ -31,7 +32,7 @@ impl Ownership {
             Some(Response::SlotReport(report, extras)) => (Some(report), extras),
             Some(Response::Unchanged(extras)) => (None, extras),
             _ => {
-                tracing::warn!(%node, "peer did not understand a request for its slot report");
+                log::warn!(%node, "peer did not understand a request for its slot report");
                 return;
             }
         };
@@ -53,7 +54,7 @@ impl Ownership {
     /// node's clock and figures. The report itself is omitted if `known`, the generation and
     /// revision of the report that the peer has, is current. `heard` is the fingerprint of the
     /// peer's list of live members. If this node's list differs, the answer includes it.
-    pub(in crate::cluster) fn answer_report(
+    pub(crate) fn answer_report(
         &self,
         known: Option<(Generation, u64)>,
         heard: u64,
@@ -81,9 +82,10 @@ impl Ownership {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Phase::Active;
+
     use super::*;
-    use crate::cluster::tests::{node, table};
-    use crate::types::Phase::Active;
+    use crate::tests::{node, table};
 
     /// A slot's primary tells a leaving node to drop its copy only if that node's report shows the
     /// same placement as the primary's. If the report were not resent, that would never happen.

@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::observers::event_handover::FinalExpiries;
-use crate::cluster::observers::event_log::ORDERING_WAIT;
-use crate::cluster::roles::watermarks;
-use crate::cluster::view::View;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{EventHandover, Request, Response, SlotHandover};
-use crate::runtime::clock::within;
-use crate::store::Store;
-use crate::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::{EventHandover, Request, Response, SlotHandover};
+use chickadee_store::Store;
 
 use super::attempt::ClaimAttempt;
 use super::{Ownership, Reconciler};
+use crate::link::peer_health::Liveness;
+use crate::observers::event_handover::FinalExpiries;
+use crate::observers::event_log::ORDERING_WAIT;
+use crate::roles::watermarks;
+use crate::view::View;
 
 /// The longest time that a handover waits for earlier writes to reach the requester.
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ impl Reconciler {
         if !both.is_empty()
             && let Err(error) = self.transfer.repair_with(primary, both).await
         {
-            tracing::info!(node = %self.context.name(primary), %error, "repair before a handover failed");
+            log::info!(node = %self.context.name(primary), %error, "repair before a handover failed");
             return;
         }
         let mut attempt = self.ownership.attempt();
@@ -65,7 +66,7 @@ impl Reconciler {
             let taken = self.ownership.accept(primary, &handed_over, &mut attempt);
             self.replicator.drive(attempt.to_drive);
             if taken > 0 {
-                tracing::info!(node = %self.context.name(primary), slots = taken, "slots taken over by handover");
+                log::info!(node = %self.context.name(primary), slots = taken, "slots taken over by handover");
                 self.finish_use_counts(missing_counts);
                 self.roles.request_round();
             }
@@ -74,7 +75,7 @@ impl Reconciler {
 
     /// Answers a node's request to hand over `slots`. `paused_at` is the time at which the
     /// requester paused its expiries.
-    pub(in crate::cluster) fn serve_handover(
+    pub(crate) fn serve_handover(
         self: &Arc<Self>,
         requester: NodeId,
         slots: &SlotSet,
@@ -132,7 +133,7 @@ impl Ownership {
     ///
     /// If the request is repeated, the result again includes the slots that were already handed to
     /// `requester`.
-    pub(in crate::cluster) fn hand_over(
+    pub(crate) fn hand_over(
         &self,
         view: &View,
         requester: NodeId,
@@ -182,7 +183,7 @@ impl Ownership {
 
     /// Takes back slots whose handover failed, except those that are no longer recorded as handed
     /// to `requester` under the same term.
-    pub(in crate::cluster) fn take_back(
+    pub(crate) fn take_back(
         &self,
         handed_over: &[SlotHandover],
         requester: NodeId,
@@ -208,7 +209,7 @@ impl Ownership {
     ///
     /// From its first write on, this node replicates to every node that `from` replicated to, so no
     /// in-sync member misses a write.
-    pub(in crate::cluster) fn accept(
+    pub(crate) fn accept(
         &self,
         from: NodeId,
         handed_over: &[SlotHandover],
@@ -267,7 +268,7 @@ impl Ownership {
     /// followers of handed-over slots, and records in `handed_over` which nodes have them all. The
     /// wait is needed because these writes carry the old term, so those nodes refuse them once they
     /// know the next term.
-    pub(in crate::cluster) async fn drain_followers(&self, handed_over: &mut [SlotHandover]) {
+    pub(crate) async fn drain_followers(&self, handed_over: &mut [SlotHandover]) {
         let me = self.context.options.me;
         let nodes: BTreeSet<NodeId> = handed_over
             .iter()
@@ -299,11 +300,7 @@ impl Ownership {
 /// Returns whether a slot that was handed to `requester` is still handed over. This node may have
 /// taken it back meanwhile, because an earlier request from `requester` for the same slot was still
 /// being served, and then failed.
-pub(in crate::cluster) fn is_handed_over(
-    store: &Store,
-    handover: &SlotHandover,
-    requester: NodeId,
-) -> bool {
+pub(crate) fn is_handed_over(store: &Store, handover: &SlotHandover, requester: NodeId) -> bool {
     let shard = store.lock(handover.slot);
     let copy = &shard.header(handover.slot).copy;
     !copy.is_primary() && copy.successor() == Some(requester) && copy.term() == handover.term

@@ -3,12 +3,12 @@
 //! An empty start is harmless in a new cluster, and after a restart from snapshots, which omit
 //! empty slots.
 
-use crate::cluster::view::View;
-use crate::peer::wire::message::SlotReport;
-use crate::types::{FigureId, MemberState, NodeId, Phase, SlotSet};
+use chickadee_base::types::{FigureId, MemberState, NodeId, Phase, SlotSet};
+use chickadee_peer::wire::message::SlotReport;
 
 use super::Ownership;
 use super::attempt::ClaimAttempt;
+use crate::view::View;
 
 /// The slots that lose data if this node promotes them.
 #[derive(Debug, Default)]

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::view::View;
-use crate::limits::SMALL_CLUSTER;
-use crate::types::{NodeId, WallMillis};
+use chickadee_base::types::{NodeId, WallMillis};
 
 use super::Ownership;
 use super::pacing::LATE_TOLERATED;
 use super::round::effect::SilentMember;
+use crate::limits::SMALL_CLUSTER;
+use crate::link::peer_health::Liveness;
+use crate::view::View;
 
 /// The time that each other joining member adds to the wait before activation, in milliseconds.
 const WAIT_PER_JOINER: u64 = 150;
@@ -99,10 +99,11 @@ pub(super) fn skip_strangers(
 mod tests {
     use std::collections::BTreeMap;
 
+    use chickadee_base::types::{Figures, MemberState, Phase};
+    use chickadee_peer::membership::service::MemberTable;
+
     use super::*;
-    use crate::cluster::tests::{node, table};
-    use crate::membership::service::MemberTable;
-    use crate::types::{Figures, MemberState, Phase};
+    use crate::tests::{node, table};
 
     /// Returns the view of a joining node in a cluster with one active member.
     fn view(joiners: u128, change: impl FnOnce(&mut MemberTable)) -> View {

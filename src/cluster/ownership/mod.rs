@@ -57,24 +57,24 @@ mod witnesses;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::publisher::summaries::Summaries;
-use crate::cluster::recovery::CopyTransfer;
-use crate::cluster::replication::{Replication, Replicator};
-use crate::cluster::roles::Roles;
-use crate::ring::Placement;
-use crate::runtime::clock::SteadyClock;
-use crate::runtime::tasks::lock;
-
 use attempt::ClaimCounter;
+use chickadee_base::ring::Placement;
+use chickadee_base::runtime::clock::SteadyClock;
+use chickadee_base::runtime::tasks::lock;
 use clocks::Clocks;
 use pacing::Pacing;
 use pending_handovers::PendingHandovers;
 use progress::Progress;
 use quiet::schedule::RoundSchedule;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::publisher::summaries::Summaries;
+use crate::recovery::CopyTransfer;
+use crate::replication::{Replication, Replicator};
+use crate::roles::Roles;
 
 /// The state with which this node acquires and hands over primary roles.
 pub(super) struct Ownership {

@@ -13,8 +13,9 @@
 
 use std::time::Duration;
 
+use chickadee_base::types::Instant;
+
 use crate::limits::RECONCILE_INTERVAL;
-use crate::types::Instant;
 
 /// The interval between rounds while slots need to move.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);

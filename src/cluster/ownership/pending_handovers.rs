@@ -3,54 +3,55 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use crate::runtime::tasks::lock;
-use crate::types::{NodeId, SlotSet};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{NodeId, SlotSet};
 
 /// The handover requests in flight, each with the node that was asked.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct PendingHandovers(Mutex<Vec<(NodeId, Arc<SlotSet>)>>);
+pub(crate) struct PendingHandovers(Mutex<Vec<(NodeId, Arc<SlotSet>)>>);
 
 impl PendingHandovers {
     /// Registers a request. The returned `Arc` identifies it.
-    pub(in crate::cluster) fn begin(&self, node: NodeId, slots: SlotSet) -> Arc<SlotSet> {
+    pub(crate) fn begin(&self, node: NodeId, slots: SlotSet) -> Arc<SlotSet> {
         let slots = Arc::new(slots);
         lock(&self.0).push((node, Arc::clone(&slots)));
         slots
     }
 
     /// Removes a request after it has failed, or after this node has taken the handed-over roles.
-    pub(in crate::cluster) fn end(&self, slots: &Arc<SlotSet>) {
+    pub(crate) fn end(&self, slots: &Arc<SlotSet>) {
         lock(&self.0).retain(|(_, known)| !Arc::ptr_eq(known, slots));
     }
 
     /// Abandons the requests to these nodes. This node may then claim the slots that it had
     /// requested from them, and ignores late answers.
-    pub(in crate::cluster) fn give_up(&self, nodes: &BTreeSet<NodeId>) {
+    pub(crate) fn give_up(&self, nodes: &BTreeSet<NodeId>) {
         lock(&self.0).retain(|(node, _)| !nodes.contains(node));
     }
 
     /// Returns whether a request is still pending, so that its answer is valid.
-    pub(in crate::cluster) fn contains(&self, slots: &Arc<SlotSet>) -> bool {
+    pub(crate) fn contains(&self, slots: &Arc<SlotSet>) -> bool {
         lock(&self.0).iter().any(|(_, known)| Arc::ptr_eq(known, slots))
     }
 
     /// Returns the slots of all pending requests.
-    pub(in crate::cluster) fn slots(&self) -> SlotSet {
+    pub(crate) fn slots(&self) -> SlotSet {
         let mut all = SlotSet::new();
         lock(&self.0).iter().for_each(|(_, slots)| all.union_with(slots));
         all
     }
 
     /// Returns whether no request is pending.
-    pub(in crate::cluster) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         lock(&self.0).is_empty()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Slot;
+
     use super::*;
-    use crate::types::Slot;
 
     /// If the request stayed pending, a killed primary's slots could not be claimed until the
     /// request timed out.

@@ -1,13 +1,13 @@
 //! The sync progress of this node's slots, which determines its status and its phase. A joining or
 //! returning node becomes active once all its slots are in sync.
 
-use crate::cluster::view::View;
-use crate::metrics::level;
-use crate::runtime::tasks::lock;
-use crate::types::Phase;
+use chickadee_base::metrics::level;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Phase;
 
 use super::Ownership;
 use super::mass_join::awaits_other_joiners;
+use crate::view::View;
 
 /// The slot counts of the last round.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,7 +34,7 @@ impl Progress {
 impl Ownership {
     /// Updates the metric for the fraction of this node's slots that is in sync. Rounds are too
     /// infrequent to keep the metric current.
-    pub(in crate::cluster) fn publish_sync_progress(&self, view: &View) {
+    pub(crate) fn publish_sync_progress(&self, view: &View) {
         let assigned = view.target.slots_of(view.me);
         let in_sync = assigned.intersection(&self.roles.own_report().in_sync).len();
         let ratio = if assigned.is_empty() { 1.0 } else { level(in_sync) / level(assigned.len()) };

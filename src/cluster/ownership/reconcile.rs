@@ -8,27 +8,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
+use chickadee_base::types::{NodeId, Phase, Quorum, Slot, SlotSet};
+use chickadee_peer::Answer;
+use chickadee_peer::wire::message::RoundNotice;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-
-use crate::cluster::context::MemberPort;
-use crate::limits::RECONCILE_INTERVAL;
-use crate::peer::Answer;
-use crate::peer::wire::message::RoundNotice;
-use crate::runtime::beat;
-use crate::runtime::tasks::{BoxFuture, Stop, TaskGroup, lock};
-use crate::types::{NodeId, Phase, Quorum, Slot, SlotSet};
 
 use super::Reconciler;
 use super::quiet::RoundScope;
 use super::round::{Action, Subject};
 use super::round_effects::{begin_round, run_effects};
+use crate::context::MemberPort;
+use crate::limits::RECONCILE_INTERVAL;
 
 /// The minimum time between rounds, so that a burst of changes causes only one.
 const SETTLE: Duration = Duration::from_millis(10);
 
 /// Runs rounds until the task group stops.
-pub(in crate::cluster) async fn run(
+pub(crate) async fn run(
     reconciler: Arc<Reconciler>,
     members: Arc<dyn MemberPort>,
     tasks: TaskGroup,
@@ -56,7 +56,7 @@ pub(in crate::cluster) async fn run(
         }
         let roles = reconciler.roles.take_lost_roles();
         if roles > 0 {
-            tracing::info!(slots = roles, "primary roles lost to higher terms");
+            log::info!(slots = roles, "primary roles lost to higher terms");
         }
         let RoundScope { sample, notice } = reconciler.ownership.choose_scope(is_requested);
         let RoundResult { is_idle, late } = if let Some(asked) = &sample {
@@ -111,7 +111,7 @@ impl Reconciler {
         let (done, ended) = self.transfer.pull_slots(from, &slots, &lone).await;
         if let Err(error) = ended {
             let node = self.context.name(from);
-            tracing::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");
+            log::info!(%node, %error, "slots not taken over: cannot fetch a peer's copies");
         }
         RoundInput::Pulled(done)
     }

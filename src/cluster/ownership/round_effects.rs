@@ -4,11 +4,9 @@
 
 use std::sync::Arc;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::{Link, ToDrive};
-use crate::cluster::view::View;
-use crate::peer::wire::message::RoundNotice;
-use crate::types::{NodeId, Slot};
+use chickadee_base::log;
+use chickadee_base::types::{NodeId, Slot};
+use chickadee_peer::wire::message::RoundNotice;
 
 use super::Ownership;
 use super::mass_join::{skip_strangers, spared_members};
@@ -16,6 +14,9 @@ use super::round::Round;
 use super::round::effect::{
     ClaimedRoles, CopyComparison, Effect, Epoch, PeerCopy, PlanStart, RoundPlan, SilentMember,
 };
+use crate::fault_injection::Rule;
+use crate::link::{Link, ToDrive};
+use crate::view::View;
 
 /// Begins a round under the current view, and carries out its first effects.
 pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) -> Round {
@@ -145,13 +146,13 @@ fn start_plan(
     let is_settling = ownership.replication.update_former_replicas(view, peers, &mut to_drive);
     ownership.renew_terms(view, &mut to_drive);
     if !plan.drops.is_empty() {
-        tracing::info!(slots = plan.drops.len(), "dropped slots that other nodes now hold");
+        log::info!(slots = plan.drops.len(), "dropped slots that other nodes now hold");
         for slot in plan.drops.iter() {
             ownership.roles.drop_copy(&mut ownership.context.store.lock(slot), slot);
         }
     }
     for (source, slots) in &plan.syncs {
-        tracing::info!(node = %ownership.context.name(*source), slots = slots.len(), "sync started");
+        log::info!(node = %ownership.context.name(*source), slots = slots.len(), "sync started");
     }
     let mut handovers = Vec::new();
     for (of, slots) in &plan.handovers {

@@ -4,22 +4,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::link::Link;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::replication::followers::{forget_followers, keep_former_replicas};
-use crate::cluster::roles::electorate::votes;
-use crate::cluster::roles::fence::FenceReason;
-use crate::cluster::view::{self, View};
-use crate::membership::service::MemberTable;
-use crate::store::Store;
-use crate::types::{NodeId, Phase, Slot};
+use chickadee_base::log;
+use chickadee_base::types::{NodeId, Phase, Slot};
+use chickadee_peer::membership::service::MemberTable;
+use chickadee_store::Store;
 
 use super::Ownership;
+use crate::link::Link;
+use crate::link::peer_health::Liveness;
+use crate::replication::followers::{forget_followers, keep_former_replicas};
+use crate::roles::electorate::votes;
+use crate::roles::fence::FenceReason;
+use crate::view::{self, View};
 
 impl Ownership {
     /// Applies a new member table: updates the replication links, then builds and publishes the
     /// view.
-    pub(in crate::cluster) fn publish(&self, table: Arc<MemberTable>) {
+    pub(crate) fn publish(&self, table: Arc<MemberTable>) {
         let _one_at_a_time = self.roles.lock_view();
         let last = self.context.view.load_full();
         // This comes first, so that no provisional write is queued for a member that returns.
@@ -42,7 +43,7 @@ impl Ownership {
             self.roles.reports().changed();
             mark_dirty_for_new_replicas(&self.context.store, &last, &view);
             self.context.metrics.view.ring_changes.increment(1);
-            tracing::info!(
+            log::info!(
                 placement_id = %view.placement.id(),
                 nodes = view.placement.members().len(),
                 "placement changed"

@@ -9,17 +9,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::group::Group;
-
-use crate::cluster::view::View;
-use crate::peer::wire::replication::ReplicationOp;
-use crate::runtime::tasks::lock;
-use crate::store::Shard;
-use crate::types::{MemberState, NodeId, Slot, SlotSet, Term};
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{MemberState, NodeId, Slot, SlotSet, Term};
+use chickadee_peer::wire::replication::ReplicationOp;
+use chickadee_store::Shard;
 
 use super::Ownership;
 use super::attempt::ClaimAttempt;
+use crate::link::ToDrive;
+use crate::link::group::Group;
+use crate::view::View;
 
 impl Ownership {
     /// Makes this node the primary under a new term, if its copy is in sync and, since the attempt
@@ -87,7 +87,7 @@ impl Ownership {
     ///
     /// The term advances by two: the last primary may have handed the role to a node that took the
     /// next term and is now isolated.
-    pub(in crate::cluster) fn take_free(&self, slot: Slot, attempt: &mut ClaimAttempt) {
+    pub(crate) fn take_free(&self, slot: Slot, attempt: &mut ClaimAttempt) {
         {
             let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
@@ -128,12 +128,7 @@ impl Ownership {
     /// the cluster, while those members still serve the slot with all its data. So it takes a
     /// *hollow* term, which every other term beats: when the partition heals, the side with the
     /// data wins. Returns whether the slot starts under a hollow term.
-    pub(in crate::cluster) fn promote(
-        &self,
-        view: &View,
-        slot: Slot,
-        attempt: &mut ClaimAttempt,
-    ) -> bool {
+    pub(crate) fn promote(&self, view: &View, slot: Slot, attempt: &mut ClaimAttempt) -> bool {
         let some_are_dead =
             view.table.members.iter().any(|member| member.state == MemberState::Dead);
         let mut shard = self.context.store.lock(slot);
@@ -181,7 +176,7 @@ impl Ownership {
         self.roles.provisional.keep_inherited(&self.context.store, &promoted);
         if rolled_back > 0 {
             self.roles.warm_restart().count_rolled_back(rolled_back);
-            tracing::warn!(slots = rolled_back, "slots went back to a snapshot");
+            log::warn!(slots = rolled_back, "slots went back to a snapshot");
         }
         if lost + rolled_back > 0 {
             self.has_new_loss.store(true, Ordering::Relaxed);
@@ -194,9 +189,9 @@ impl Ownership {
         self.context.metrics.cluster.promoted.increment(slots as u64);
         if lost > 0 {
             self.roles.count_lost(lost);
-            tracing::warn!(slots = lost, "slots had no copy left and begin empty");
+            log::warn!(slots = lost, "slots had no copy left and begin empty");
         } else {
-            tracing::info!(slots, "no copy was in sync: this node's was declared in sync");
+            log::info!(slots, "no copy was in sync: this node's was declared in sync");
         }
     }
 
@@ -220,6 +215,6 @@ impl Ownership {
         self.roles.count_taken_over(slots);
         self.context.metrics.cluster.failovers.increment(from_unreachable as u64);
         self.context.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);
-        tracing::info!(slots, from_unreachable, "slots without a primary taken over");
+        log::info!(slots, from_unreachable, "slots without a primary taken over");
     }
 }

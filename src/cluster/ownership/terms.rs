@@ -3,8 +3,8 @@
 //!
 //! A node requests terms after a fence, and when it claims slots without a primary.
 
-use crate::peer::wire::message::{CopyDescription, Terms};
-use crate::types::{NodeId, SlotSet, Term};
+use chickadee_base::types::{NodeId, SlotSet, Term};
+use chickadee_peer::wire::message::{CopyDescription, Terms};
 
 use super::Ownership;
 
@@ -20,7 +20,7 @@ impl Ownership {
     /// asked; otherwise it is `None`. If the primary of a copy's term is not among them, the copy
     /// accepts no more writes under that term, because the claimant would not learn of them. Copies
     /// under a hollow term are exempt.
-    pub(in crate::cluster) fn describe_copies(
+    pub(crate) fn describe_copies(
         &self,
         requester: NodeId,
         slots: &SlotSet,

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::peer::wire::message::{Request, Response};
-use crate::runtime::clock::within;
-use crate::runtime::tasks;
-use crate::types::{NodeId, SlotSet};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks;
+use chickadee_base::types::{NodeId, SlotSet};
+use chickadee_peer::wire::message::{Request, Response};
 
 use super::{Ownership, Reconciler};
 
@@ -73,7 +73,7 @@ impl Reconciler {
 impl Ownership {
     /// Answers `UseCounts`. It skips the slots that cannot be handed over to `requester` yet,
     /// because that node asks for them again in each round.
-    pub(in crate::cluster) fn answer_use_counts(
+    pub(crate) fn answer_use_counts(
         &self,
         requester: NodeId,
         slots: &SlotSet,

@@ -6,15 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::ownership::Ownership;
-use crate::cluster::roles::electorate::Attendance;
-use crate::cluster::roles::standing::VoteStart;
-use crate::cluster::view::View;
-use crate::membership::service::MemberInfo;
-use crate::peer::wire::split::Severity;
-use crate::runtime::tasks::lock;
-use crate::types::{FigureId, Generation, MemberState, NodeId, Phase, Quorum};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{FigureId, Generation, MemberState, NodeId, Phase, Quorum};
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::split::Severity;
+
+use crate::fault_injection::Rule;
+use crate::ownership::Ownership;
+use crate::roles::electorate::Attendance;
+use crate::roles::standing::VoteStart;
+use crate::view::View;
 
 /// The state of one round's vote.
 #[derive(Debug)]

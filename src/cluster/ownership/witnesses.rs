@@ -1,12 +1,12 @@
 //! Pings a member through other members, the *witnesses*.
 
-use crate::cluster::view::View;
-use crate::limits::{PING_TIMEOUT, PING_WITNESSES};
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response};
-use crate::types::NodeId;
+use chickadee_base::types::NodeId;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::{Request, Response};
 
 use super::{Ownership, Reconciler};
+use crate::limits::{PING_TIMEOUT, PING_WITNESSES};
+use crate::view::View;
 
 impl Ownership {
     /// Picks the *witnesses*: random members through which to ping `node`. Prefers members that
@@ -35,7 +35,7 @@ fn preferred_witnesses(
 
 impl Reconciler {
     /// Pings a node on behalf of a peer.
-    pub(in crate::cluster) fn probe(&self, node: NodeId) -> ServerAnswer {
+    pub(crate) fn probe(&self, node: NodeId) -> ServerAnswer {
         let timeout = PING_TIMEOUT * self.ownership.timeout_stretch();
         let call = self.calls.peers.call(node, Request::Present.encode(), timeout);
         ServerAnswer::Later(Box::pin(async move {

@@ -7,20 +7,20 @@
 //! (`nomination`). If neither helps, it drops entries of replica slots in two cases: it is well
 //! over its budget, or it would otherwise have to refuse a write.
 
-use crate::cluster::call::args_len;
-use crate::cluster::context::ClusterOptions;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::group::Group;
-use crate::cluster::observers::Observers;
-use crate::command::table::parse;
-use crate::command::transaction::{self, Step};
-use crate::command::{CommandSpec, Id, Property};
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard, Store};
-use crate::types::{Event, Slot, WallMillis};
+use chickadee_base::types::{Event, Slot, WallMillis};
+use chickadee_command::table::parse;
+use chickadee_command::transaction::{self, Step};
+use chickadee_command::{CommandSpec, Id, Property};
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
+use chickadee_store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard, Store};
 
 use super::{Evictor, Primary};
+use crate::call::args_len;
+use crate::context::ClusterOptions;
+use crate::link::ToDrive;
+use crate::link::group::Group;
+use crate::observers::Observers;
 
 /// The maximum overhead of an entry beyond its key and value, including tables.
 const ENTRY_OVERHEAD: usize = 160;
@@ -98,7 +98,7 @@ fn steps<'s, 'a>(
 }
 
 /// Returns whether an operation must be refused when there is no memory for it.
-pub(in crate::cluster) fn needs_memory(row: &CommandSpec, run: &SlotOperation<'_>) -> bool {
+pub(crate) fn needs_memory(row: &CommandSpec, run: &SlotOperation<'_>) -> bool {
     row.needs_memory() || row.id == Id::Exec && steps(row, run).any(|step| step.row.needs_memory())
 }
 
@@ -150,7 +150,7 @@ impl Primary {
 
     /// Evicts until `need` bytes fit, sparing these stored keys of a slot. Returns `false` if the
     /// bytes cannot fit. The caller must hold no shard lock.
-    pub(in crate::cluster) fn free_memory_for_keys<'k>(
+    pub(crate) fn free_memory_for_keys<'k>(
         &self,
         slot: Slot,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -202,7 +202,7 @@ fn pinned_keys(store: &Store, row: &CommandSpec, run: &SlotOperation<'_>) -> Pin
 
 /// Estimates the size of the values that an operation modifies rather than replaces, from the local
 /// copies and the arguments. A replica may have to be sent all of those bytes.
-pub(in crate::cluster) fn edited_len(
+pub(crate) fn edited_len(
     store: &Store,
     options: &ClusterOptions,
     row: &CommandSpec,
@@ -264,19 +264,20 @@ fn table_growth(store: &Store, shard: &Shard, row: &CommandSpec, run: &SlotOpera
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
+    use chickadee_command as command;
+    use chickadee_peer::wire::bundle::parts;
+    use chickadee_peer::wire::message::{EventCursor, Response};
+    use chickadee_peer::wire::operation::NO_CONTEXT;
+    use chickadee_peer::wire::raw::Args;
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::call::operation::{ExecutionResult, Operation};
-    use crate::cluster::link::ToDrive;
-    use crate::cluster::primary::keyspace::{MemoryShortage, SlotKeyspace};
-    use crate::cluster::state::ClusterState;
-    use crate::cluster::tests::{node, table};
-    use crate::command;
-    use crate::peer::wire::bundle::parts;
-    use crate::peer::wire::message::{EventCursor, Response};
-    use crate::peer::wire::operation::NO_CONTEXT;
-    use crate::peer::wire::raw::Args;
-    use crate::store::SlotCopy;
-    use crate::types::{BodyRef, ChangeRef, Db, NodeId, Phase, RecordRef, Term, Version};
+    use crate::call::operation::{ExecutionResult, Operation};
+    use crate::link::ToDrive;
+    use crate::primary::keyspace::{MemoryShortage, SlotKeyspace};
+    use crate::state::ClusterState;
+    use crate::tests::{node, table};
 
     fn operation<'a>(args: &[&'a [u8]]) -> (&'static CommandSpec, SlotOperation<'a>) {
         let row = parse::resolve(args).expect("a known command");
@@ -286,7 +287,7 @@ mod tests {
             resp3: false,
             failover: false,
             term: 0,
-            slot: crate::ring::slot_of(args[1]),
+            slot: chickadee_base::ring::slot_of(args[1]),
             reply_limit: u64::MAX,
             args: Args::Own(args.iter().copied().collect()),
         };
@@ -312,7 +313,7 @@ mod tests {
     }
 
     fn make_primary(shared: &ClusterState, name: &[u8]) {
-        let slot = crate::ring::slot_of(name);
+        let slot = chickadee_base::ring::slot_of(name);
         let mut shard = shared.context.store.lock(slot);
         let header = shard.header_mut(slot);
         header.copy = SlotCopy::PRIMARY;
@@ -327,7 +328,7 @@ mod tests {
         while shared.context.store.excess() <= shared.context.store.limit() / 50 {
             clock += 1;
             let key = [&[0][..], format!("theirs:{clock}").as_bytes()].concat();
-            let slot = crate::ring::slot_of(&key[1..]);
+            let slot = chickadee_base::ring::slot_of(&key[1..]);
             let version = Version { clock, ..Version::ZERO };
             let body = BodyRef::String(&[7; 300]);
             let record = RecordRef { key: &key, version, expires_at: None, body };
@@ -358,7 +359,7 @@ mod tests {
     fn a_replica_makes_no_room_within_a_group() {
         let shared = one_of_two();
         let key = &b"\0k"[..];
-        let slot = crate::ring::slot_of(b"k");
+        let slot = chickadee_base::ring::slot_of(b"k");
         shared.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         let [base, version] = [1, 2].map(|clock| Version { clock, ..Version::ZERO });
         let value = vec![7; 2 << 20];
@@ -401,7 +402,7 @@ mod tests {
         }
         let args = Args::Own(args.iter().map(|arg| &**arg).collect());
         let command = Id::Exec.wire();
-        let slot = crate::ring::slot_of(b"k");
+        let slot = chickadee_base::ring::slot_of(b"k");
         let db = Db::default();
         let room = u64::MAX;
         let run = SlotOperation {
@@ -514,7 +515,7 @@ mod tests {
     #[test]
     fn deletions_always_succeed_and_evict_nothing() {
         let shared = one_of_two();
-        let slot = crate::ring::slot_of(b"own");
+        let slot = chickadee_base::ring::slot_of(b"own");
         make_primary(&shared, b"own");
         assert_eq!(run(&shared, &[b"SET", b"{own}kept", b"v"]), "+OK");
         let store = &shared.context.store;

@@ -2,28 +2,29 @@
 //! section checks the primary role, gives the writes their versions, applies them, and queues them
 //! for the replicas.
 
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::{error_reply, proto_of};
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::group::Group;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::locks::table::Access;
-use crate::cluster::view::View;
-use crate::command::table::parse;
-use crate::command::{CommandSpec, Flags, Keyspace as _, blocking, transaction};
-use crate::limits::{LANE_PAYLOAD_MAX, RESERVE_ATTEMPTS_MAX};
-use crate::peer::wire::message::{Response, SlotOperation};
-use crate::resp::errors;
-use crate::store::{Shard, SlotHeader};
-use crate::types::{Key, Receipt};
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::resp::errors;
+use chickadee_base::types::{Key, Receipt};
+use chickadee_command::table::parse;
+use chickadee_command::{CommandSpec, Flags, Keyspace as _, blocking, transaction};
+use chickadee_peer::wire::message::{Response, SlotOperation};
+use chickadee_store::{Shard, SlotHeader};
 
 use super::Primary;
 use super::eviction::{memory_needed, needs_memory, reserve_memory};
 use super::keyspace::{MemoryShortage, SlotKeyspace};
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::{error_reply, proto_of};
+use crate::fault_injection::Rule;
+use crate::limits::RESERVE_ATTEMPTS_MAX;
+use crate::link::ToDrive;
+use crate::link::group::Group;
+use crate::link::quorum::PendingWrite;
+use crate::locks::table::Access;
+use crate::view::View;
 
 /// The next step for the node that has tried to execute an operation.
-pub(in crate::cluster) enum Disposition {
+pub(crate) enum Disposition {
     /// Send the reply, after the acknowledgements of the write if there is one.
     Reply(Option<PendingWrite>),
     /// Send this response instead.
@@ -48,7 +49,7 @@ impl From<ExecutionResult> for Disposition {
 
 impl Primary {
     /// Executes an operation and appends the reply, or returns why this node cannot execute it now.
-    pub(in crate::cluster) fn read_or_write(
+    pub(crate) fn read_or_write(
         &self,
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
@@ -228,7 +229,7 @@ impl Primary {
     /// Like [`Self::obstacle`], for an operation that accesses the given keys.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
-    pub(in crate::cluster) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
+    pub(crate) fn obstacle_for<'k, K: Iterator<Item = (&'k [u8], Access)>>(
         &self,
         shard: &mut Shard,
         row: &CommandSpec,

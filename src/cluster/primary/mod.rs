@@ -25,16 +25,16 @@ pub(super) mod watch;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::locks::KeyLocks;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::replication::{Replication, Replicator};
-use crate::cluster::roles::Roles;
-use crate::cluster::usage::Usage;
-
 use peer_operations::PeerOperations;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::locks::KeyLocks;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::replication::{Replication, Replicator};
+use crate::roles::Roles;
+use crate::usage::Usage;
 
 /// Executes reads and writes on the slots of which this node is the primary.
 pub(super) struct Primary {

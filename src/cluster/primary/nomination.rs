@@ -9,18 +9,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks;
+use chickadee_base::types::NodeId;
+use chickadee_base::types::eviction::{Nominee, NomineeState};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_store::NomineeBatch;
 use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
-use crate::cluster::link::ToDrive;
-use crate::peer::wire::message::{Request, Response};
-use crate::runtime::clock::within;
-use crate::runtime::tasks;
-use crate::store::NomineeBatch;
-use crate::types::NodeId;
-use crate::types::eviction::{Nominee, NomineeState};
-
 use super::Evictor;
+use crate::link::ToDrive;
 
 /// The number of nominees in one call. Judging them takes less than a millisecond.
 const NOMINEES_AT_ONCE: usize = 512;
@@ -33,7 +32,7 @@ impl Evictor {
     /// Evicts and nominates entries, if records from other nodes pushed the store over its memory
     /// budget. If the primaries are far behind with their answers, returns a future to await before
     /// more records are accepted.
-    pub(in crate::cluster) fn evict_after_replication(
+    pub(crate) fn evict_after_replication(
         self: &Arc<Self>,
     ) -> Option<impl Future<Output = ()> + use<>> {
         self.return_to_limit();
@@ -45,7 +44,7 @@ impl Evictor {
     }
 
     /// Runs the periodic eviction, and sends the nominees that no replicated write has sent.
-    pub(in crate::cluster) async fn maintain(self: &Arc<Self>) {
+    pub(crate) async fn maintain(self: &Arc<Self>) {
         self.context.store.enable_nominations();
         self.relieve().await;
         self.send_nominees();
@@ -104,7 +103,7 @@ impl Evictor {
     }
 
     /// Answers a replica's `Nominate`.
-    pub(in crate::cluster) fn judge_nominees(
+    pub(crate) fn judge_nominees(
         &self,
         replica: NodeId,
         nominees: &[Nominee],

@@ -3,24 +3,21 @@
 //! The watch of a missing key records the time in place of a version. The key has changed if it may
 //! have had a value after that time.
 
-use crate::cluster::observers::field_expiry::is_visible;
-use crate::command::WatchedState;
-use crate::hlc::DRAG_MAX_MILLIS;
-use crate::store::{EntryRef, KeyPlace, Shard};
-use crate::types::{Kind, Version, WallMillis};
+use chickadee_base::hlc::DRAG_MAX_MILLIS;
+use chickadee_base::types::{Kind, Version, WallMillis};
+use chickadee_command::WatchedState;
+use chickadee_store::{EntryRef, KeyPlace, Shard};
+
+use crate::observers::field_expiry::is_visible;
 
 /// Returns the state of a key that has this entry.
-pub(in crate::cluster) fn state_of(entry: Option<EntryRef<'_>>, now: WallMillis) -> WatchedState {
+pub(crate) fn state_of(entry: Option<EntryRef<'_>>, now: WallMillis) -> WatchedState {
     let version = entry.map_or(Version::ZERO, EntryRef::version);
     WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, now)) }
 }
 
 /// Returns the version after which a key in this state is known to have had only silent writes.
-pub(in crate::cluster) fn last_change(
-    shard: &Shard,
-    place: &KeyPlace,
-    state: WatchedState,
-) -> Version {
+pub(crate) fn last_change(shard: &Shard, place: &KeyPlace, state: WatchedState) -> Version {
     match shard.span_start(place, state) {
         Some(first) => first,
         None if state.is_live => state.version,
@@ -29,7 +26,7 @@ pub(in crate::cluster) fn last_change(
 }
 
 /// Returns whether a key has had no write that counts since a watch began.
-pub(in crate::cluster) fn is_unchanged(
+pub(crate) fn is_unchanged(
     shard: &Shard,
     place: &KeyPlace,
     watched: WatchedState,

@@ -19,17 +19,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
-
-use crate::cluster::context::NodeContext;
-use crate::cluster::primary::watch::{last_change, state_of};
-use crate::command::WatchedState;
-use crate::peer::wire::transaction::{LockedValue, StoredValue, ValueHead};
-use crate::runtime::tasks::lock;
-use crate::store::{EntryRef, Shard, Store};
-use crate::types::blocks::BlockPatch;
-use crate::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::blocks::BlockPatch;
+use chickadee_base::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
+use chickadee_command::WatchedState;
+use chickadee_peer::wire::transaction::{LockedValue, StoredValue, ValueHead};
+use chickadee_store::{EntryRef, Shard, Store};
 
 use super::patch::Patch;
+use crate::context::NodeContext;
+use crate::primary::watch::{last_change, state_of};
 
 /// The size in bytes up to which a value is *small*: copied whole, except with `Prefetch::Nothing`.
 pub(super) const SMALL_MAX: usize = 4 * 1024;
@@ -67,7 +66,7 @@ type Page = Box<[OnceLock<Bytes>; PAGE]>;
 
 /// How much of a value is copied at first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Prefetch {
+pub(crate) enum Prefetch {
     Nothing,
     /// Copies the value only if it is small. The reader can load the blocks of a large value from
     /// its own store.
@@ -78,7 +77,7 @@ pub(in crate::cluster) enum Prefetch {
 }
 
 /// One version of a key.
-pub(in crate::cluster) struct BaseValue {
+pub(crate) struct BaseValue {
     version: Version,
     /// The version after which the key has had only silent writes.
     last_change: Version,
@@ -107,7 +106,7 @@ struct LazyBlocks {
 }
 
 /// Returns the blocks of a live entry. A string is one block.
-pub(in crate::cluster) fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
+pub(crate) fn blocks_of(entry: EntryRef<'_>) -> BlocksRef<'_> {
     match entry.body() {
         BodyRef::String(value) => BlocksRef::One(value),
         BodyRef::Collection(_, blocks) => blocks,
@@ -131,7 +130,7 @@ fn cell_count(head: &ValueHead) -> usize {
 }
 
 /// Copies the block or the chunk with this number.
-pub(in crate::cluster) fn copy_cell(entry: EntryRef<'_>, number: usize) -> Bytes {
+pub(crate) fn copy_cell(entry: EntryRef<'_>, number: usize) -> Bytes {
     let blocks = blocks_of(entry);
     Bytes::copy_from_slice(match (entry.body(), number.checked_sub(blocks.count())) {
         (_, None) => blocks.block(number),
@@ -153,7 +152,7 @@ fn chunk_of(string: &[u8], index: usize) -> &[u8] {
 
 /// Reads the value of a key from a shard. The read counts as a hit or a miss, unless `prefetch` is
 /// `Nothing`.
-pub(in crate::cluster) fn read(
+pub(crate) fn read(
     shard: &mut Shard,
     slot: Slot,
     key: &Key,
@@ -190,7 +189,7 @@ pub(in crate::cluster) fn read(
 }
 
 impl BaseValue {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         store: &Arc<Store>,
         slot: Slot,
         key: &Key,
@@ -218,12 +217,12 @@ impl BaseValue {
 
     /// Returns a placeholder for a key that was not read, because the write replaces whatever is
     /// stored.
-    pub(in crate::cluster) const fn unknown() -> Self {
+    pub(crate) const fn unknown() -> Self {
         Self { version: Version::MAX, last_change: Version::MAX, head: None, rest: None }
     }
 
     /// Reads a key from a shard of this node's store.
-    pub(in crate::cluster) fn local(
+    pub(crate) fn local(
         context: &NodeContext,
         shard: &mut Shard,
         slot: Slot,
@@ -236,7 +235,7 @@ impl BaseValue {
     }
 
     /// Returns the state that `WATCH` compares.
-    pub(in crate::cluster) const fn seen(&self) -> WatchedState {
+    pub(crate) const fn seen(&self) -> WatchedState {
         WatchedState { version: self.version, is_live: self.head.is_some() }
     }
 
@@ -267,7 +266,7 @@ impl BaseValue {
     }
 
     /// Returns a block or a chunk by the number of its cell; empty if it is missing.
-    pub(in crate::cluster) fn cell(&self, number: usize) -> &[u8] {
+    pub(crate) fn cell(&self, number: usize) -> &[u8] {
         self.loaded(number).or_else(|| self.load(number)).map_or(&[], |block| block)
     }
 
@@ -282,7 +281,7 @@ impl BaseValue {
     }
 
     /// Estimates the size of the blocks or chunks that [`Self::take_wanted`] has returned.
-    pub(in crate::cluster) fn bytes_of(&self, wanted: &[u32]) -> usize {
+    pub(crate) fn bytes_of(&self, wanted: &[u32]) -> usize {
         let block = self.bytes() / self.count().max(1);
         let chunk = if self.has_chunks() { CHUNK } else { TABLE_CHUNK };
         wanted.iter().map(|it| if (*it as usize) < self.count() { block } else { chunk }).sum()
@@ -294,14 +293,14 @@ impl BaseValue {
     }
 
     /// Returns whether any block that was read is missing.
-    pub(in crate::cluster) fn has_missing(&self) -> bool {
+    pub(crate) fn has_missing(&self) -> bool {
         self.rest.as_ref().is_some_and(|rest| !lock(&rest.missing).is_empty())
     }
 
     /// Returns the numbers of the blocks to fetch next. A script or command that keeps reading
     /// absent blocks is probably scanning the value, so after the first `EXACT_FETCHES` fetches,
     /// the range around each missing block grows about fourfold with each fetch.
-    pub(in crate::cluster) fn take_wanted(&self) -> Vec<u32> {
+    pub(crate) fn take_wanted(&self) -> Vec<u32> {
         let Some(rest) = &self.rest else { return Vec::new() };
         let mut missing = std::mem::take(&mut *lock(&rest.missing));
         if self.has_chunks() {
@@ -343,7 +342,7 @@ impl BaseValue {
     }
 
     /// Returns the blocks that are in memory, with their numbers.
-    pub(in crate::cluster) fn loaded_blocks(&self) -> impl Iterator<Item = (u32, &Bytes)> {
+    pub(crate) fn loaded_blocks(&self) -> impl Iterator<Item = (u32, &Bytes)> {
         let first = self.head.iter().flat_map(|head| head.first.iter().enumerate());
         let pages = self.rest.iter().flat_map(|rest| rest.pages.iter().enumerate());
         let lazy = pages.filter_map(|(index, page)| Some((index * PAGE, page.get()?))).flat_map(
@@ -353,7 +352,7 @@ impl BaseValue {
     }
 
     /// Stores a block that the primary has sent.
-    pub(in crate::cluster) fn insert(&self, number: u32, block: Bytes) {
+    pub(crate) fn insert(&self, number: u32, block: Bytes) {
         if let Some(cell) = self.rest.as_ref().and_then(|rest| rest.cell(number as usize)) {
             cell.get_or_init(|| block);
         }

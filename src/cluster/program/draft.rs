@@ -14,35 +14,33 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::cluster::primary::keyspace::change::SpliceRecorder;
-use crate::cluster::publisher::audience::ChannelQuery;
-use crate::collections;
-use crate::command::keyspace::EntryPart;
-use crate::command::{
-    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Property, Value,
-    WatchedState,
-};
-use crate::peer::wire::raw::Raw;
-use crate::peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
-use crate::ring::slot_of;
-use crate::types::{
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{
     Blocks, BlocksMut, BlocksRef, Db, Key, Kind, Layer, LayerMut, Slot, Version, WallMillis,
     WriterTag, put_block,
 };
+use chickadee_command::keyspace::EntryPart;
+use chickadee_command::{
+    CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Property, Value,
+    WatchedState, collections,
+};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::transaction::{Change, Effect, Writes, WrittenKey};
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::base::{BaseValue, FETCH_COST, SMALL_MAX};
 use super::overdraft::Overdraft;
 use super::string_layer::StringLayer;
 use super::trace::{Trace, is_traceable, substitute_args};
+use crate::primary::keyspace::change::SpliceRecorder;
+use crate::publisher::audience::ChannelQuery;
 
 /// Bytes that a key takes in a draft, apart from its name and value.
 const KEY_OVERHEAD: usize = 256;
 
 /// The origin of the base values of a draft.
-pub(in crate::cluster) trait Source {
+pub(crate) trait Source {
     /// Returns the base value of a key; `None` if the key is not available to the transaction yet,
     /// for example because the transaction has not locked it.
     fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>>;
@@ -144,7 +142,7 @@ enum Content {
 
 /// The writes of a draft to one slot.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct SlotWrites {
+pub(crate) struct SlotWrites {
     keys: Vec<WrittenEntry>,
     effects: Vec<u8>,
     needs_memory: bool,
@@ -163,18 +161,18 @@ struct WrittenEntry {
 
 /// The keys and blocks that an incomplete draft lacks.
 #[derive(Default)]
-pub(in crate::cluster) struct Missing {
+pub(crate) struct Missing {
     /// Keys that are not locked, and whether their values are wanted.
-    pub(in crate::cluster) keys: Vec<(Key, bool)>,
+    pub(crate) keys: Vec<(Key, bool)>,
     /// Keys with missing blocks, and the commands that needed those blocks.
-    pub(in crate::cluster) blocks: Vec<(Key, Vec<Bytes>)>,
+    pub(crate) blocks: Vec<(Key, Vec<Bytes>)>,
     /// Questions about the subscribers of other nodes.
-    pub(in crate::cluster) queries: BTreeSet<ChannelQuery>,
+    pub(crate) queries: BTreeSet<ChannelQuery>,
 }
 
 impl SlotWrites {
     /// Returns the writes as the primary applies them at the time `now`.
-    pub(in crate::cluster) fn view(&self, now: WallMillis) -> Writes<'_> {
+    pub(crate) fn view(&self, now: WallMillis) -> Writes<'_> {
         let keys = self.keys.iter().map(|WrittenEntry { key, base, needs_base }| WrittenKey {
             key: Raw(key.stored()),
             base: *base,
@@ -186,16 +184,16 @@ impl SlotWrites {
     }
 
     /// Returns `false` if the writes may be applied before the outcome is known.
-    pub(in crate::cluster) const fn needs_intent(&self) -> bool {
+    pub(crate) const fn needs_intent(&self) -> bool {
         self.needs_intent
     }
 
-    pub(in crate::cluster) fn keys(&self) -> impl Iterator<Item = &Key> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.keys.iter().map(|written| &written.key)
     }
 
     /// Returns the size of the encoded effects in bytes.
-    pub(in crate::cluster) const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.effects.len()
     }
 }

@@ -4,22 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::cluster::call::args_len;
-use crate::cluster::call::program::Program;
-use crate::command::table::parse::reads_other_keys;
-use crate::command::transaction::{Step, steps};
-use crate::command::{Flags, OwnedCommand, Property};
-use crate::peer::wire::operation::OperationReply;
-use crate::types::{Slot, WallMillis};
+use chickadee_base::types::{Slot, WallMillis};
+use chickadee_command::table::parse::reads_other_keys;
+use chickadee_command::transaction::{Step, steps};
+use chickadee_command::{Flags, OwnedCommand, Property};
+use chickadee_peer::wire::operation::OperationReply;
 
 use super::Programs;
 use super::draft::{Draft, Missing, SlotWrites, Source};
 use super::history::History;
 use super::runner::{BRIEF_MEMORY, BRIEF_TIME, BRIEF_WORK, RunOptions, Scope};
 use super::steps::walked_bytes;
+use crate::call::args_len;
+use crate::call::program::Program;
 
 /// The most programs in a group.
-pub(in crate::cluster) const GROUP_PROGRAMS_MAX: usize = 256;
+pub(crate) const GROUP_PROGRAMS_MAX: usize = 256;
 /// The work and the memory after which a run starts no further program.
 const GROUP_WORK: usize = 8 * BRIEF_WORK;
 const GROUP_MEMORY: usize = 2 * BRIEF_MEMORY;
@@ -30,7 +30,7 @@ const MEMBER_BYTES_MAX: usize = 64 * 1024;
 const WALK_WORK: usize = 2;
 
 /// How the run of a group has ended.
-pub(in crate::cluster) enum GroupResult {
+pub(crate) enum GroupResult {
     Complete(GroupCompletion),
     /// Something is missing, first for the program at this position.
     Incomplete(usize, Missing),
@@ -40,7 +40,7 @@ pub(in crate::cluster) enum GroupResult {
 
 impl GroupResult {
     /// Returns whether a program publishes, or asks about subscribers. That may involve any node.
-    pub(in crate::cluster) fn needs_subscribers(&self) -> bool {
+    pub(crate) fn needs_subscribers(&self) -> bool {
         match self {
             Self::Complete(run) => !run.messages.is_empty(),
             Self::Incomplete(_, missing) => !missing.queries.is_empty(),
@@ -50,18 +50,18 @@ impl GroupResult {
 }
 
 /// The result of a valid run of a group.
-pub(in crate::cluster) struct GroupCompletion {
+pub(crate) struct GroupCompletion {
     /// The replies of the first programs. The others have not run.
-    pub(in crate::cluster) replies: Vec<OperationReply>,
-    pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
-    pub(in crate::cluster) messages: Vec<OwnedCommand>,
+    pub(crate) replies: Vec<OperationReply>,
+    pub(crate) writes: BTreeMap<Slot, SlotWrites>,
+    pub(crate) messages: Vec<OwnedCommand>,
     /// The positions of the programs that have messages.
-    pub(in crate::cluster) publishers: Vec<usize>,
+    pub(crate) publishers: Vec<usize>,
 }
 
 /// Returns whether a program may join a group. A blocking command may not, because it has to end
 /// with its client. The work of `LCS` and of `SORT` patterns does not follow from the keys' sizes.
-pub(in crate::cluster) fn fits_group(whole: Step<'_, '_>) -> bool {
+pub(crate) fn fits_group(whole: Step<'_, '_>) -> bool {
     whole.args.len() <= MEMBER_ARGS_MAX
         && args_len(whole.args) <= MEMBER_BYTES_MAX
         && !whole.row.flags.has(Flags::BLOCKING)
@@ -76,13 +76,13 @@ fn walk_work(program: &Program, source: &mut dyn Source) -> Option<usize> {
 }
 
 /// Returns whether a program has to run alone because of the size of its values.
-pub(in crate::cluster) fn is_heavy(program: &Program, source: &mut dyn Source) -> bool {
+pub(crate) fn is_heavy(program: &Program, source: &mut dyn Source) -> bool {
     walk_work(program, source) > Some(BRIEF_WORK)
 }
 
 impl Programs {
     /// Runs programs on one new draft. The caller must hold no shard lock.
-    pub(in crate::cluster) fn run_group(
+    pub(crate) fn run_group(
         &self,
         members: &[Arc<Program>],
         source: &mut dyn Source,

@@ -8,18 +8,17 @@
 //! The history also keeps other inputs that stay the same from one run to the next.
 
 use bytes::Bytes;
+use chickadee_base::resp::{Encoder, Reply};
+use chickadee_base::types::Db;
+use chickadee_command::key::scan::Scan;
+use chickadee_command::{CommandSpec, KeyspaceCommand};
+use chickadee_peer::pubsub::PubSubResult;
+use chickadee_store::{Cursor, Store};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::cluster::publisher::audience::{Audience, ChannelQuery};
-use crate::command::key::scan::Scan;
-use crate::command::{CommandSpec, KeyspaceCommand};
-use crate::limits::SCAN_COUNT_MAX;
-use crate::pubsub::PubSubResult;
-use crate::resp::{Encoder, Reply};
-use crate::store::{Cursor, Store};
-use crate::types::Db;
-
 use super::listing::KeyListing;
+use crate::limits::SCAN_COUNT_MAX;
+use crate::publisher::audience::{Audience, ChannelQuery};
 
 /// The bytes that are charged for a recorded command in addition to its reply.
 const RECORD_OVERHEAD: usize = 48;
@@ -28,14 +27,14 @@ const PAGE_GROWTH: u64 = 8;
 
 /// The commands that a script has committed, with their replies.
 #[derive(Clone, Default)]
-pub(in crate::cluster) struct History {
+pub(crate) struct History {
     records: Vec<Record>,
     bytes: usize,
     /// Whether each run of the script records its commands. This is off until the script needs a
     /// history, so other scripts avoid the cost.
     is_recording: bool,
     page: Option<ScanPage>,
-    pub(in crate::cluster) listing: KeyListing,
+    pub(crate) listing: KeyListing,
     audience: Audience,
     /// The first reading of `TIME`, for a script that may derive the names of keys from it.
     pinned_time: Option<u64>,
@@ -43,7 +42,7 @@ pub(in crate::cluster) struct History {
 
 /// One command of a history.
 #[derive(Clone)]
-pub(in crate::cluster) struct Record {
+pub(crate) struct Record {
     digest: u64,
     reply: Bytes,
 }
@@ -74,7 +73,7 @@ fn digest(args: &[&[u8]]) -> u64 {
 }
 
 /// Returns the arguments of a command if it is a valid `SCAN`.
-pub(in crate::cluster) fn as_scan<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<Scan<'a>> {
+pub(crate) fn as_scan<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<Scan<'a>> {
     match KeyspaceCommand::parse(row, args) {
         Ok(KeyspaceCommand::Scan(scan)) => Some(scan),
         _ => None,
@@ -82,7 +81,7 @@ pub(in crate::cluster) fn as_scan<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> O
 }
 
 impl Record {
-    pub(in crate::cluster) fn new(args: &[&[u8]], reply: Bytes) -> Self {
+    pub(crate) fn new(args: &[&[u8]], reply: Bytes) -> Self {
         Self { digest: digest(args), reply }
     }
 
@@ -101,7 +100,7 @@ impl History {
         self.audience.get(query).map(|result| &**result)
     }
 
-    pub(in crate::cluster) fn add_audience(&mut self, mut audience: Audience) {
+    pub(crate) fn add_audience(&mut self, mut audience: Audience) {
         self.bytes += audience.values().flat_map(|it| &it.names).map(Bytes::len).sum::<usize>();
         self.audience.append(&mut audience);
     }
@@ -110,7 +109,7 @@ impl History {
         self.pinned_time
     }
 
-    pub(in crate::cluster) const fn pin_time(&mut self, micros: Option<u64>) {
+    pub(crate) const fn pin_time(&mut self, micros: Option<u64>) {
         self.pinned_time = micros;
     }
 
@@ -130,24 +129,24 @@ impl History {
         self.is_recording
     }
 
-    pub(in crate::cluster) const fn start_recording(&mut self) {
+    pub(crate) const fn start_recording(&mut self) {
         self.is_recording = true;
     }
 
-    pub(in crate::cluster) fn push(&mut self, record: Record) {
+    pub(crate) fn push(&mut self, record: Record) {
         self.bytes += record.len();
         self.records.push(record);
     }
 
     /// Returns the `COUNT` with which the next page is fetched.
-    pub(in crate::cluster) fn page_count(&self, scan: &Scan<'_>) -> u64 {
+    pub(crate) fn page_count(&self, scan: &Scan<'_>) -> u64 {
         let grown = self.page.as_ref().map_or(0, |page| page.count.saturating_mul(PAGE_GROWTH));
         grown.min(SCAN_COUNT_MAX as u64).max(scan.count)
     }
 
     /// Stores `page`, the reply to a `SCAN` whose `COUNT` was [`Self::page_count`], and appends its
     /// first portion to `reply`. Returns `false` if `page` is an error.
-    pub(in crate::cluster) fn begin_page(
+    pub(crate) fn begin_page(
         &mut self,
         store: &Store,
         db: Db,

@@ -1,11 +1,11 @@
 //! `INFO` in a script: only the few fields that scripts check to choose their behaviour, such as
 //! the Redis version. They describe the node that runs the script.
 
-use crate::command::REDIS_VERSION;
-use crate::store::Store;
+use chickadee_command::REDIS_VERSION;
+use chickadee_store::Store;
 
 /// Returns the requested sections, or all if none is named.
-pub(in crate::cluster) fn info(store: &Store, requested: &[&[u8]]) -> String {
+pub(crate) fn info(store: &Store, requested: &[&[u8]]) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let sections = [
         (

@@ -6,17 +6,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::resp::Reply;
-use crate::types::{Db, Key};
+use chickadee_base::resp::Reply;
+use chickadee_base::types::{Db, Key};
 
 use super::draft::Draft;
 
 /// The size limit of a listing, in bytes.
-pub(in crate::cluster) const LISTING_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const LISTING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The names of all keys with one prefix.
 #[derive(Clone, Default)]
-pub(in crate::cluster) struct KeyListing {
+pub(crate) struct KeyListing {
     /// The database and the common prefix of the patterns so far.
     prefix: Option<Key>,
     /// The sorted names, if they were fetched since the last checkpoint.
@@ -34,7 +34,7 @@ fn literal_prefix(pattern: &[u8]) -> &[u8] {
 
 impl KeyListing {
     /// Notes a `KEYS` that needed a checkpoint. Returns the pattern of the listing to fetch.
-    pub(in crate::cluster) fn widen(&mut self, db: Db, pattern: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn widen(&mut self, db: Db, pattern: &[u8]) -> Option<Vec<u8>> {
         if self.backoff > 0 {
             self.backoff -= 1;
             return None;
@@ -47,7 +47,7 @@ impl KeyListing {
     }
 
     /// Stores the reply to the pattern that [`Self::widen`] has returned.
-    pub(in crate::cluster) fn store(&mut self, reply: &[u8]) {
+    pub(crate) fn store(&mut self, reply: &[u8]) {
         let Ok(Some((Reply::Array(found), _))) = Reply::decode(reply) else {
             self.prefix = None;
             self.failures += 1;
@@ -59,7 +59,7 @@ impl KeyListing {
     }
 
     /// Discards the names, which lack the writes that a checkpoint has committed.
-    pub(in crate::cluster) fn expire(&mut self) {
+    pub(crate) fn expire(&mut self) {
         self.names = None;
     }
 

@@ -32,14 +32,14 @@ mod undeclared;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::observers::Observers;
-use crate::cluster::registry::Registry;
-use crate::cluster::replication::Replication;
-
 use scripts::Scripts;
 use time::ScriptClock;
 use undeclared::UndeclaredKeys;
+
+use crate::context::NodeContext;
+use crate::observers::Observers;
+use crate::registry::Registry;
+use crate::replication::Replication;
 
 /// Runs programs on drafts, within the limits for scripts.
 pub(super) struct Programs {

@@ -4,8 +4,8 @@
 //! job and record it elsewhere. Redis also accepts a removal that finds nothing. Here, that would
 //! let producers use up the memory that the workers need.
 
-use crate::command::{CommandSpec, Property};
-use crate::peer::wire::transaction::Change;
+use chickadee_command::{CommandSpec, Property};
+use chickadee_peer::wire::transaction::Change;
 
 /// Whether the current command may use the store's overdraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use crate::types::blocks::BlockPatch;
-use crate::types::{Blocks, Splice};
+use chickadee_base::types::blocks::BlockPatch;
+use chickadee_base::types::{Blocks, Splice};
 
 /// The most pieces of a patch. Each access visits them, so a copy of the block is cheaper beyond.
 const PIECES_MAX: usize = 64;
@@ -124,9 +124,8 @@ impl BlockPatch for Patch {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{Blocks, BlocksMut, Layer, LayerMut, OwnBlocks, Splice};
     use proptest::prelude::*;
-
-    use crate::types::{Blocks, BlocksMut, Layer, LayerMut, OwnBlocks, Splice};
 
     use super::{BlockPatch, Patch};
 

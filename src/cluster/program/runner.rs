@@ -14,33 +14,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::program::Program;
-use crate::cluster::call::{args_len, hazard};
-use crate::cluster::fault_injection::inject_into;
-use crate::cluster::publisher::audience::{ChannelQuery, local_audience};
-use crate::command::glob::{self, GlobMatcher};
-use crate::command::key::scan::keys_reply;
-use crate::command::lookups::Lookups;
-use crate::command::number::parse_integer;
-use crate::command::pubsub::is_message;
-use crate::command::script_trace::ScriptTrace;
-use crate::command::table::parse;
-use crate::command::table::spec::Group;
-use crate::command::transaction::{Step, steps};
-use crate::command::{
-    self, ChannelCommand, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState, work,
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{Db, Instant, Key, Slot, WallMillis};
+use chickadee_command::glob::{self, GlobMatcher};
+use chickadee_command::key::scan::keys_reply;
+use chickadee_command::limits::SLOT_REPLY_MAX;
+use chickadee_command::lookups::Lookups;
+use chickadee_command::number::parse_integer;
+use chickadee_command::pubsub::is_message;
+use chickadee_command::script_trace::ScriptTrace;
+use chickadee_command::table::parse;
+use chickadee_command::table::spec::Group;
+use chickadee_command::transaction::{Step, steps};
+use chickadee_command::{
+    self as command, ChannelCommand, CommandSpec, Id, Keyspace, OwnedCommand, Runs, WatchedState,
+    work,
 };
-use crate::limits::{
-    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, REPLY_LIMIT_MIN, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
-    SLOT_REPLY_MAX,
-};
-use crate::peer::quarantine::thread::{Stage, begin_stage};
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::resp::{Encoder, Proto, errors};
-use crate::ring::slot_of;
-use crate::script::{self, Commands, Stop};
-use crate::types::{Db, Instant, Key, Slot, WallMillis};
+use chickadee_peer::quarantine::thread::{Stage, begin_stage};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use chickadee_script::{self as script, Commands, Stop};
 
 use super::base::BaseValue;
 use super::draft::{Draft, DraftOptions, Missing, SlotWrites, Source};
@@ -50,6 +44,11 @@ use super::overdraft::Overdraft;
 use super::scripts::{NEEDS_SOURCE, ScriptLimits, stop_error};
 use super::time::write_time;
 use super::{Programs, steps as program};
+use crate::call::program::Program;
+use crate::call::{args_len, hazard};
+use crate::fault_injection::inject_into;
+use crate::limits::{ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX};
+use crate::publisher::audience::{ChannelQuery, local_audience};
 
 /// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
 pub(super) const BRIEF_WORK: usize = 100_000;
@@ -70,7 +69,7 @@ const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs o
 
 /// How long a run may take.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) enum Pace {
+pub(crate) enum Pace {
     /// A script on a thread that serves clients.
     Brief,
     /// A script on one of the threads for long scripts.
@@ -81,7 +80,7 @@ pub(in crate::cluster) enum Pace {
 
 /// The keys that a program may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Scope {
+pub(crate) enum Scope {
     NoKeys,
     Slot(Slot),
     Cluster,
@@ -89,24 +88,24 @@ pub(in crate::cluster) enum Scope {
 
 /// The inputs of a run, apart from the program and the values.
 #[derive(Clone, Copy)]
-pub(in crate::cluster) struct RunOptions<'o> {
-    pub(in crate::cluster) now: WallMillis,
+pub(crate) struct RunOptions<'o> {
+    pub(crate) now: WallMillis,
     /// The random seed. It is the same for all runs of a program, so that they touch the same keys.
-    pub(in crate::cluster) random_seed: u64,
-    pub(in crate::cluster) pace: Pace,
-    pub(in crate::cluster) scope: Scope,
-    pub(in crate::cluster) context: &'o OperationContext,
+    pub(crate) random_seed: u64,
+    pub(crate) pace: Pace,
+    pub(crate) scope: Scope,
+    pub(crate) context: &'o OperationContext,
     /// Whether the run continues after a miss, to find further missing keys and blocks.
-    pub(in crate::cluster) speculates: bool,
-    pub(in crate::cluster) history: &'o History,
-    pub(in crate::cluster) proto: Proto,
+    pub(crate) speculates: bool,
+    pub(crate) history: &'o History,
+    pub(crate) proto: Proto,
     /// Bytes that the reply may have.
-    pub(in crate::cluster) reply_limit: usize,
+    pub(crate) reply_limit: usize,
 }
 
 impl<'o> RunOptions<'o> {
     /// Returns the options of a brief run over any keys.
-    pub(in crate::cluster) const fn of(
+    pub(crate) const fn of(
         program: &'o Program,
         history: &'o History,
         now: WallMillis,
@@ -130,7 +129,7 @@ impl<'o> RunOptions<'o> {
 }
 
 /// How a run has ended.
-pub(in crate::cluster) enum RunResult {
+pub(crate) enum RunResult {
     /// The run is valid, and may be committed.
     Complete(Completion),
     /// The program needs keys or blocks that the source lacks.
@@ -149,25 +148,25 @@ pub(in crate::cluster) enum RunResult {
 }
 
 /// The result of a valid run.
-pub(in crate::cluster) struct Completion {
-    pub(in crate::cluster) now: WallMillis,
-    pub(in crate::cluster) reply: Vec<u8>,
-    pub(in crate::cluster) details: ReplyDetails,
-    pub(in crate::cluster) reads: Vec<(Key, WatchedState)>,
-    pub(in crate::cluster) writes: BTreeMap<Slot, SlotWrites>,
+pub(crate) struct Completion {
+    pub(crate) now: WallMillis,
+    pub(crate) reply: Vec<u8>,
+    pub(crate) details: ReplyDetails,
+    pub(crate) reads: Vec<(Key, WatchedState)>,
+    pub(crate) writes: BTreeMap<Slot, SlotWrites>,
     /// The `PUBLISH` and `SPUBLISH` commands of scripts.
-    pub(in crate::cluster) messages: Vec<OwnedCommand>,
+    pub(crate) messages: Vec<OwnedCommand>,
     /// Set if the script continues after the commit. `reply` is then meaningless.
-    pub(in crate::cluster) checkpoint: Option<Checkpoint>,
+    pub(crate) checkpoint: Option<Checkpoint>,
 }
 
 /// The point at which a script commits before its end.
-pub(in crate::cluster) struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The commands since the previous checkpoint, with their replies.
-    pub(in crate::cluster) records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
     /// The command over the whole keyspace that comes next. `None` if the script commits because it
     /// already has a history and the draft has reached `ATOMIC_KEYS_MAX` keys.
-    pub(in crate::cluster) next: Option<Box<Program>>,
+    pub(crate) next: Option<Box<Program>>,
 }
 
 /// Executes the commands of a program on a draft.
@@ -225,7 +224,7 @@ enum Interruption {
 
 impl Programs {
     /// Returns a reading of `TIME` that no other script on the same keys gets.
-    pub(in crate::cluster) fn unique_time(&self, scope: Scope) -> u64 {
+    pub(crate) fn unique_time(&self, scope: Scope) -> u64 {
         let now = self.context.clock.wall_micros();
         if scope != Scope::Cluster {
             return self.script_clock.next(now, 0, 1);
@@ -251,7 +250,7 @@ impl Programs {
     }
 
     /// Runs a program on a new draft. The caller must hold no shard lock.
-    pub(in crate::cluster) fn run_program(
+    pub(crate) fn run_program(
         &self,
         whole: Step<'_, '_>,
         source: &mut dyn Source,
@@ -314,7 +313,7 @@ impl Programs {
 
     /// Runs commands on one value and discards the results. As a side effect, the blocks that the
     /// commands read are loaded into `base`. Stops after `BRIEF_TIME`.
-    pub(in crate::cluster) fn trace(
+    pub(crate) fn trace(
         &self,
         key: &Key,
         base: &Arc<BaseValue>,

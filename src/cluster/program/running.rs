@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::resp::{Encoder, Proto};
-use crate::runtime::tasks::lock;
-use crate::types::Instant;
+use chickadee_base::resp::{Encoder, Proto};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Instant;
 
 /// Maximum arguments of a call that are shown.
 const SHOWN_ARGS_MAX: usize = 32;
@@ -23,7 +23,7 @@ struct RunningCall {
 pub(super) struct RunningFunctions(Mutex<Vec<Arc<RunningCall>>>);
 
 /// A guard that keeps a function in the list of running functions until it is dropped.
-pub(in crate::cluster) struct RunningGuard<'r> {
+pub(crate) struct RunningGuard<'r> {
     functions: &'r RunningFunctions,
     call: Arc<RunningCall>,
 }

@@ -6,27 +6,25 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::resp::{Proto, errors};
+use chickadee_base::runtime::tasks::{Executor, lock};
+use chickadee_base::types::Instant;
+use chickadee_command::number::parse_integer;
+use chickadee_command::{CommandSpec, Flags, Id, Runs};
+use chickadee_script::{Sha, SourceCache, Stop};
 use tokio::sync::{Semaphore, SemaphorePermit};
-
-use crate::command::number::parse_integer;
-use crate::command::{CommandSpec, Flags, Id, Runs};
-use crate::limits::INLINE_SOURCE_MAX;
-use crate::resp::{Proto, errors};
-use crate::runtime::tasks::{Executor, lock};
-use crate::script::{Sha, SourceCache, Stop};
-use crate::types::Instant;
 
 use super::Programs;
 use super::running::{RunningFunctions, RunningGuard};
+use crate::limits::INLINE_SOURCE_MAX;
 
 /// The error for a script that timed out while it waited for other scripts.
-pub(in crate::cluster) const SCRIPTS_BUSY: &str =
+pub(crate) const SCRIPTS_BUSY: &str =
     "TRYAGAIN the script timed out while waiting for other scripts (script.time_limit)";
 /// The error of a primary that lacks the code for a hash. The coordinator then sends the code, so
 /// this text is part of the peer protocol.
-pub(in crate::cluster) const NEEDS_SOURCE: &str =
-    "NOSCRIPT the primary needs the source of this hash";
-pub(in crate::cluster) const NODE_STOPPING: &str = "this node is stopping";
+pub(crate) const NEEDS_SOURCE: &str = "NOSCRIPT the primary needs the source of this hash";
+pub(crate) const NODE_STOPPING: &str = "this node is stopping";
 
 /// An upper bound on the units of work, as the interpreter counts them, that any machine does in a
 /// microsecond.
@@ -37,15 +35,15 @@ const WORK_PER_MICROSECOND_MAX: u128 = 1_000;
 const SPARE_MEMORY_DIVISOR: usize = 4;
 
 /// Returns whether a call names this source by its hash at first.
-pub(in crate::cluster) const fn travels_by_hash(text: &[u8]) -> bool {
+pub(crate) const fn travels_by_hash(text: &[u8]) -> bool {
     text.len() > INLINE_SOURCE_MAX
 }
 
 /// A node's state for running scripts.
 #[derive(Debug)]
-pub(in crate::cluster) struct Scripts {
+pub(crate) struct Scripts {
     /// The thread for long scripts.
-    pub(in crate::cluster) thread: Executor,
+    pub(crate) thread: Executor,
     /// The thread for long scripts while the main one is busy, so that a single endless script does
     /// not block all others. A script that exceeds the lower memory limit of this thread runs again
     /// on the main script thread.
@@ -54,20 +52,20 @@ pub(in crate::cluster) struct Scripts {
     functions: RunningFunctions,
     /// The time limit of one script, in microseconds.
     time_limit: AtomicU64,
-    pub(in crate::cluster) texts: std::sync::Mutex<SourceCache>,
+    pub(crate) texts: std::sync::Mutex<SourceCache>,
     /// The source of the seeds of `math.random`.
     seeds: AtomicU64,
     /// Admits one script at a time to the script thread.
     turn: Semaphore,
     /// The number of scripts that wait for the script thread or run on it.
-    pub(in crate::cluster) waiting: AtomicUsize,
-    pub(in crate::cluster) running: AtomicUsize,
+    pub(crate) waiting: AtomicUsize,
+    pub(crate) running: AtomicUsize,
     /// Incremented to stop the running scripts.
     kills: AtomicU64,
 }
 
 impl Scripts {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         thread: Executor,
         spare_thread: Executor,
         time_limit: Duration,
@@ -89,21 +87,21 @@ impl Scripts {
     }
 
     /// Returns the time limit of one script.
-    pub(in crate::cluster) fn time_limit(&self) -> Duration {
+    pub(crate) fn time_limit(&self) -> Duration {
         Duration::from_micros(self.time_limit.load(Ordering::Relaxed))
     }
 
-    pub(in crate::cluster) fn set_time_limit(&self, limit: Duration) {
+    pub(crate) fn set_time_limit(&self, limit: Duration) {
         self.time_limit.store(micros(limit), Ordering::Relaxed);
     }
 
     /// Returns the seed for the random numbers of one script.
-    pub(in crate::cluster) fn next_seed(&self) -> u64 {
+    pub(crate) fn next_seed(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(&self.seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
     }
 
     /// Returns whether long scripts have a thread of their own. In a simulation they do not.
-    pub(in crate::cluster) const fn has_own_thread(&self) -> bool {
+    pub(crate) const fn has_own_thread(&self) -> bool {
         !matches!(self.thread, Executor::Caller)
     }
 
@@ -117,21 +115,17 @@ impl Scripts {
     }
 
     /// Encodes the description of a running function, for `FUNCTION STATS`.
-    pub(in crate::cluster) fn describe_function(
-        &self,
-        proto: Proto,
-        now: Instant,
-    ) -> Option<Vec<u8>> {
+    pub(crate) fn describe_function(&self, proto: Proto, now: Instant) -> Option<Vec<u8>> {
         self.functions.describe(proto, now)
     }
 
     /// Waits until a script thread is free. The spare thread counts only if `may_use_spare` is set.
-    pub(in crate::cluster) async fn wait_for_turn(&self, may_use_spare: bool) -> ThreadPermit<'_> {
+    pub(crate) async fn wait_for_turn(&self, may_use_spare: bool) -> ThreadPermit<'_> {
         if may_use_spare { self.wait_for_any_thread().await } else { self.wait_for_thread().await }
     }
 
     /// Waits until either script thread is free.
-    pub(in crate::cluster) async fn wait_for_any_thread(&self) -> ThreadPermit<'_> {
+    pub(crate) async fn wait_for_any_thread(&self) -> ThreadPermit<'_> {
         tokio::select! {
             biased;
             main = self.wait_for_thread() => main,
@@ -140,32 +134,32 @@ impl Scripts {
     }
 
     /// Waits until the main script thread is free.
-    pub(in crate::cluster) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
+    pub(crate) async fn wait_for_thread(&self) -> ThreadPermit<'_> {
         ThreadPermit { _permit: self.turn.acquire().await.ok(), is_spare: false }
     }
 }
 
 impl Scripts {
     /// Caches a source at this node.
-    pub(in crate::cluster) fn keep_text(&self, text: &[u8]) {
+    pub(crate) fn keep_text(&self, text: &[u8]) {
         let sha = Sha::of(text);
         lock(&self.texts).insert(sha, text);
     }
 
     /// Keeps a source until `SCRIPT FLUSH`. Returns `None` at the limit for such sources.
-    pub(in crate::cluster) fn pin_text(&self, text: &[u8]) -> Option<Sha> {
+    pub(crate) fn pin_text(&self, text: &[u8]) -> Option<Sha> {
         let sha = Sha::of(text);
         lock(&self.texts).load(sha, text).then_some(sha)
     }
 
     /// Returns a source from this node's cache.
-    pub(in crate::cluster) fn known_text(&self, sha: Sha) -> Option<Bytes> {
+    pub(crate) fn known_text(&self, sha: Sha) -> Option<Bytes> {
         lock(&self.texts).find(sha)
     }
 
     /// Stops the running *long* scripts: those that run on the script threads. Returns whether
     /// there were any.
-    pub(in crate::cluster) fn kill(&self) -> bool {
+    pub(crate) fn kill(&self) -> bool {
         let runs = self.running.load(Ordering::Acquire) > 0;
         if runs {
             self.kills.fetch_add(1, Ordering::Relaxed);
@@ -179,14 +173,14 @@ fn micros(span: Duration) -> u64 {
 }
 
 /// The right to use the main or the spare script thread for one run.
-pub(in crate::cluster) struct ThreadPermit<'s> {
+pub(crate) struct ThreadPermit<'s> {
     _permit: Option<SemaphorePermit<'s>>,
     is_spare: bool,
 }
 
 impl ThreadPermit<'_> {
     /// Runs a script on the thread of this permit. Returns `None` if the node is stopping.
-    pub(in crate::cluster) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         self,
         programs: &Arc<Programs>,
         script: impl FnOnce(&Programs) -> T + Send + 'static,
@@ -199,7 +193,7 @@ impl ThreadPermit<'_> {
     }
 
     /// Like [`Self::run`], for work that `SCRIPT KILL` does not stop.
-    pub(in crate::cluster) async fn run_unlisted<T: Send + 'static>(
+    pub(crate) async fn run_unlisted<T: Send + 'static>(
         self,
         programs: &Arc<Programs>,
         work: impl FnOnce(&Programs) -> T + Send + 'static,
@@ -210,19 +204,19 @@ impl ThreadPermit<'_> {
         thread.run("script", async move { work(&there) }).await
     }
 
-    pub(in crate::cluster) const fn is_spare(&self) -> bool {
+    pub(crate) const fn is_spare(&self) -> bool {
         self.is_spare
     }
 }
 
 /// The arguments of `EVAL`.
-pub(in crate::cluster) struct EvalArgs<'a> {
-    pub(in crate::cluster) keys: &'a [&'a [u8]],
-    pub(in crate::cluster) arguments: &'a [&'a [u8]],
+pub(crate) struct EvalArgs<'a> {
+    pub(crate) keys: &'a [&'a [u8]],
+    pub(crate) arguments: &'a [&'a [u8]],
 }
 
 impl<'a> EvalArgs<'a> {
-    pub(in crate::cluster) fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
+    pub(crate) fn of(args: &'a [&'a [u8]]) -> Result<Self, &'static str> {
         let [_, _, count, rest @ ..] = args else { return Err(errors::SYNTAX) };
         let count = parse_integer(count).map_err(|_| errors::NOT_AN_INTEGER)?;
         let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
@@ -235,14 +229,14 @@ impl<'a> EvalArgs<'a> {
 
 /// The conditions that stop a long script.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct ScriptLimits {
+pub(crate) struct ScriptLimits {
     /// The value of `Scripts::kills` when the script began. The script stops if that counter
     /// changes.
-    pub(in crate::cluster) kills: u64,
+    pub(crate) kills: u64,
     /// The script's deadline.
-    pub(in crate::cluster) deadline: Instant,
+    pub(crate) deadline: Instant,
     /// Whether the script runs on the spare thread.
-    pub(in crate::cluster) is_on_spare: bool,
+    pub(crate) is_on_spare: bool,
 }
 
 impl ScriptLimits {
@@ -252,15 +246,15 @@ impl ScriptLimits {
     }
 }
 
-pub(in crate::cluster) const fn is_by_hash(row: &CommandSpec) -> bool {
+pub(crate) const fn is_by_hash(row: &CommandSpec) -> bool {
     matches!(row.id, Id::EvalSha | Id::EvalShaRo)
 }
 
-pub(in crate::cluster) const fn is_read_only(row: &CommandSpec) -> bool {
+pub(crate) const fn is_read_only(row: &CommandSpec) -> bool {
     matches!(row.runs, Runs::Script) && row.flags.has(Flags::READONLY)
 }
 
-pub(in crate::cluster) const fn stop_error(stop: Stop) -> &'static str {
+pub(crate) const fn stop_error(stop: Stop) -> &'static str {
     match stop {
         Stop::Time => errors::SCRIPT_TOOK_TOO_LONG,
         Stop::Memory => errors::SCRIPT_TOO_LARGE,
@@ -270,10 +264,10 @@ pub(in crate::cluster) const fn stop_error(stop: Stop) -> &'static str {
 }
 
 /// A guard that increments a counter for as long as it lives.
-pub(in crate::cluster) struct CounterGuard<'c>(&'c AtomicUsize);
+pub(crate) struct CounterGuard<'c>(&'c AtomicUsize);
 
 impl<'c> CounterGuard<'c> {
-    pub(in crate::cluster) fn on(counter: &'c AtomicUsize) -> Self {
+    pub(crate) fn on(counter: &'c AtomicUsize) -> Self {
         counter.fetch_add(1, Ordering::Release);
         Self(counter)
     }
@@ -288,7 +282,7 @@ impl Drop for CounterGuard<'_> {
 impl Programs {
     /// Returns the limits of a script that starts now. Call it before the script counts as running,
     /// or a `SCRIPT KILL` in between would succeed without stopping it.
-    pub(in crate::cluster) fn script_limits(&self) -> ScriptLimits {
+    pub(crate) fn script_limits(&self) -> ScriptLimits {
         let kills = self.scripts.kills.load(Ordering::Relaxed);
         ScriptLimits {
             kills,
@@ -299,7 +293,7 @@ impl Programs {
 
     /// Checks whether a script may continue. `work` is the number of units of work that the
     /// interpreter has counted for it.
-    pub(in crate::cluster) fn check_script_limits(
+    pub(crate) fn check_script_limits(
         &self,
         work: usize,
         ScriptLimits { kills, deadline: until, .. }: ScriptLimits,
@@ -325,7 +319,7 @@ impl Programs {
 
     /// Caches the source that a coordinator has sent in place of its hash. The operation then has
     /// the row of `EVAL`, but still the name that the client gave.
-    pub(in crate::cluster) fn keep_resent_source(&self, row: &CommandSpec, args: &[&[u8]]) {
+    pub(crate) fn keep_resent_source(&self, row: &CommandSpec, args: &[&[u8]]) {
         if let (Id::Eval | Id::EvalRo, [name, text, ..]) = (row.id, args)
             && !name.eq_ignore_ascii_case(row.name.as_bytes())
             && travels_by_hash(text)
@@ -335,7 +329,7 @@ impl Programs {
     }
 
     /// Returns the number of script sources that this node caches, and their size in bytes.
-    pub(in crate::cluster) fn cached_scripts(&self) -> (usize, usize) {
+    pub(crate) fn cached_scripts(&self) -> (usize, usize) {
         lock(&self.scripts.texts).size()
     }
 }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::pubsub::is_message;
-use crate::command::table::parse;
-use crate::command::transaction::{Step, steps};
-use crate::command::{CommandSpec, Flags, Id, Property, Runs, WatchedState};
-use crate::peer::wire::operation::OperationContext;
-use crate::peer::wire::transaction::LockMode;
-use crate::resp::{Encoder, errors};
-use crate::script::{self, Call, Commands, Sha, Stop};
-use crate::types::{Blocks, Key};
+use chickadee_base::resp::{Encoder, errors};
+use chickadee_base::types::{Blocks, Key};
+use chickadee_command::pubsub::is_message;
+use chickadee_command::table::parse;
+use chickadee_command::transaction::{Step, steps};
+use chickadee_command::{CommandSpec, Flags, Id, Property, Runs, WatchedState};
+use chickadee_peer::wire::operation::OperationContext;
+use chickadee_peer::wire::transaction::LockMode;
+use chickadee_script::{self as script, Call, Commands, Sha, Stop};
 
 use super::draft::Source;
 use super::runner::Runner;
@@ -21,7 +21,7 @@ use super::scripts::{EvalArgs, is_by_hash, is_read_only};
 const STEP_WORK: usize = 200;
 
 /// Returns the keys that a program names, and the mode in which it locks them.
-pub(in crate::cluster) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
+pub(crate) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
     let mut keys = WantedKeys::new();
     let mut mode = LockMode::Shared;
     for step in steps(whole.row, whole.db, whole.args).filter(|step| !is_message(step.row)) {
@@ -53,7 +53,7 @@ fn is_walk(&Step { row, args, .. }: &Step<'_, '_>) -> bool {
 }
 
 /// Returns whether a program has a command that reads several values whole.
-pub(in crate::cluster) fn walks_values(whole: Step<'_, '_>) -> bool {
+pub(crate) fn walks_values(whole: Step<'_, '_>) -> bool {
     steps(whole.row, whole.db, whole.args).any(|step| is_walk(&step))
 }
 
@@ -165,16 +165,16 @@ fn run_script(
 
 /// The second argument of a script command, as its primary receives it.
 #[derive(Clone, Copy)]
-pub(in crate::cluster) struct ScriptSource<'a> {
+pub(crate) struct ScriptSource<'a> {
     /// The function to call, if `text` is a library.
-    pub(in crate::cluster) function: Option<&'a [u8]>,
+    pub(crate) function: Option<&'a [u8]>,
     /// The code, or its hash.
-    pub(in crate::cluster) text: &'a [u8],
-    pub(in crate::cluster) is_hash: bool,
+    pub(crate) text: &'a [u8],
+    pub(crate) is_hash: bool,
 }
 
 impl<'a> ScriptSource<'a> {
-    pub(in crate::cluster) fn of(row: &CommandSpec, args: &[&'a [u8]]) -> Self {
+    pub(crate) fn of(row: &CommandSpec, args: &[&'a [u8]]) -> Self {
         let whole = args.get(1).copied().unwrap_or_default();
         if !is_function_call(row) {
             return Self { function: None, text: whole, is_hash: is_by_hash(row) };
@@ -186,10 +186,10 @@ impl<'a> ScriptSource<'a> {
     }
 }
 
-pub(in crate::cluster) const fn is_function_call(row: &CommandSpec) -> bool {
+pub(crate) const fn is_function_call(row: &CommandSpec) -> bool {
     matches!(row.id, Id::FCall | Id::FCallRo)
 }
 
 /// The keys that a program (a command, a script or a `MULTI`) needs, and whether it needs their
 /// values.
-pub(in crate::cluster) type WantedKeys = BTreeMap<Key, bool>;
+pub(crate) type WantedKeys = BTreeMap<Key, bool>;

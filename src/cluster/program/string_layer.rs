@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::command::OwnedEntry;
-use crate::types::{Blocks, WallMillis};
+use chickadee_base::types::{Blocks, WallMillis};
+use chickadee_command::OwnedEntry;
 
 use super::base::{BaseValue, CHUNK};
 

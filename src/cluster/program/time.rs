@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::resp::Encoder;
+use chickadee_base::resp::Encoder;
 
 /// The lead over the clock, in microseconds, that shows that the clock was set back.
 const LEAD_MAX: u64 = 100_000;

@@ -8,11 +8,10 @@
 //! reads depend on another key names a substitute, through `Keyspace::expect_reads`.
 
 use bytes::Bytes;
-
-use crate::command::table::parse;
-use crate::command::transaction::{self, Step};
-use crate::command::{CommandSpec, Id, Property};
-use crate::types::Key;
+use chickadee_base::types::Key;
+use chickadee_command::table::parse;
+use chickadee_command::transaction::{self, Step};
+use chickadee_command::{CommandSpec, Id, Property};
 
 /// The limit on the traced commands of one key, in bytes.
 const TRACED_MAX: usize = 64 * 1024;

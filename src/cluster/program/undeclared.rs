@@ -7,15 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Db, Key};
+use chickadee_command::Runs;
+use chickadee_command::table::parse::keys;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::cluster::call::program::Program;
-use crate::command::Runs;
-use crate::command::table::parse::keys;
-use crate::runtime::tasks::lock;
-use crate::types::{Db, Key};
-
 use super::steps::WantedKeys;
+use crate::call::program::Program;
 
 /// The most scripts that are remembered.
 const SCRIPTS_MAX: usize = 512;
@@ -30,7 +29,7 @@ const USES_MAX: u32 = 256;
 
 /// The undeclared keys of recent scripts.
 #[derive(Default)]
-pub(in crate::cluster) struct UndeclaredKeys(Mutex<BTreeMap<u64, ScriptKeys>>);
+pub(crate) struct UndeclaredKeys(Mutex<BTreeMap<u64, ScriptKeys>>);
 
 #[derive(Default)]
 struct ScriptKeys {
@@ -77,7 +76,7 @@ fn identity(Program { command, .. }: &Program) -> Option<u64> {
 
 impl UndeclaredKeys {
     /// Adds the keys that a program will probably use.
-    pub(in crate::cluster) fn predict(&self, program: &Program, wanted: &mut WantedKeys) {
+    pub(crate) fn predict(&self, program: &Program, wanted: &mut WantedKeys) {
         let Some(identity) = identity(program) else { return };
         let mut scripts = lock(&self.0);
         let Some(script) = scripts.get_mut(&identity) else { return };
@@ -90,11 +89,7 @@ impl UndeclaredKeys {
     }
 
     /// Notes the keys that a run of a program has missed.
-    pub(in crate::cluster) fn note<'k>(
-        &self,
-        program: &Program,
-        missing: impl Iterator<Item = &'k Key>,
-    ) {
+    pub(crate) fn note<'k>(&self, program: &Program, missing: impl Iterator<Item = &'k Key>) {
         let mut missing =
             missing.take(KEYS_MAX).filter(|key| key.name().len() <= KEY_BYTES_MAX).peekable();
         let Some(identity) = missing.peek().and_then(|_| identity(program)) else { return };
@@ -119,10 +114,11 @@ impl UndeclaredKeys {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::resp::Proto;
+    use chickadee_command::{Id, OwnedCommand};
+    use chickadee_peer::wire::operation::OperationContext;
+
     use super::*;
-    use crate::command::{Id, OwnedCommand};
-    use crate::peer::wire::operation::OperationContext;
-    use crate::resp::Proto;
 
     fn finishing(job: &str) -> Program {
         let args = ["eval", "text", "2", "queue", job].map(str::as_bytes);

@@ -7,30 +7,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_command::pubsub::is_message;
+use chickadee_command::{ChannelCommand, CommandSpec, table};
+use chickadee_peer::pubsub::{Channels, PubSubResult};
+use chickadee_peer::wire::message::Request;
+use chickadee_peer::wire::raw::Raw;
 use futures_util::future::join_all;
-
-use crate::command::pubsub::is_message;
-use crate::command::{ChannelCommand, CommandSpec, table};
-use crate::limits::MESSAGES_IN_FLIGHT_MAX;
-use crate::peer::wire::message::Request;
-use crate::peer::wire::raw::Raw;
-use crate::pubsub::{Channels, PubSubResult};
 
 use super::Publisher;
 use super::commands::request;
+use crate::limits::MESSAGES_IN_FLIGHT_MAX;
 
 /// A pub/sub command without its message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cluster) struct ChannelQuery {
+pub(crate) struct ChannelQuery {
     command: u16,
     args: Vec<Bytes>,
 }
 
 /// The results of queries, summed over all nodes.
-pub(in crate::cluster) type Audience = BTreeMap<ChannelQuery, Arc<PubSubResult>>;
+pub(crate) type Audience = BTreeMap<ChannelQuery, Arc<PubSubResult>>;
 
 impl ChannelQuery {
-    pub(in crate::cluster) fn new(row: &CommandSpec, args: &[&[u8]]) -> Self {
+    pub(crate) fn new(row: &CommandSpec, args: &[&[u8]]) -> Self {
         let copy = |(position, arg): (usize, &&[u8])| {
             if is_message(row) && position != 1 {
                 Bytes::new()
@@ -43,7 +42,7 @@ impl ChannelQuery {
 }
 
 /// Returns this node's part of a command's result, without publishing anything.
-pub(in crate::cluster) fn local_audience(
+pub(crate) fn local_audience(
     channels: &Channels,
     command: &ChannelCommand<'_, '_>,
 ) -> PubSubResult {
@@ -55,7 +54,7 @@ pub(in crate::cluster) fn local_audience(
 
 impl Publisher {
     /// Asks all nodes that the queries concern. An invalid query has no result.
-    pub(in crate::cluster) async fn audience(
+    pub(crate) async fn audience(
         self: &Arc<Self>,
         mut queries: BTreeSet<ChannelQuery>,
     ) -> Audience {

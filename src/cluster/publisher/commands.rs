@@ -7,25 +7,24 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::cluster::call::class::keeps_order;
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, StartResult, args_len, error_reply};
-use crate::cluster::context::transfer_time;
-use crate::command::pubsub::check_name;
-use crate::command::{ChannelCommand, OwnedCommand};
-use crate::limits::{CHANNEL_NAMES_BYTES, MESSAGE_BATCH_BYTES, MESSAGES_IN_FLIGHT_MAX};
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::raw::{Args, Raw};
-use crate::peer::{Call, ServerAnswer};
-use crate::pubsub::{Channels, PubSubResult};
-use crate::resp::{Encoder, errors};
-use crate::types::NodeId;
-use crate::types::channel::ChannelKind;
+use chickadee_base::resp::{Encoder, errors};
+use chickadee_base::types::NodeId;
+use chickadee_base::types::channel::ChannelKind;
+use chickadee_command::pubsub::check_name;
+use chickadee_command::{ChannelCommand, OwnedCommand};
+use chickadee_peer::pubsub::{Channels, PubSubResult};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::raw::{Args, Raw};
+use chickadee_peer::{Call, ServerAnswer};
 
 use super::Publisher;
 use super::local::LocalDelivery;
 use super::sender::SentMessage;
+use crate::call::class::keeps_order;
+use crate::call::plan::Port;
+use crate::call::{CommandCall, StartResult, args_len, error_reply};
+use crate::context::transfer_time;
+use crate::limits::{CHANNEL_NAMES_BYTES, MESSAGE_BATCH_BYTES, MESSAGES_IN_FLIGHT_MAX};
 
 /// Returns how many of these messages are sent at a time.
 fn batch_len(messages: &[OwnedCommand]) -> usize {
@@ -35,7 +34,7 @@ fn batch_len(messages: &[OwnedCommand]) -> usize {
 
 impl Publisher {
     /// Publishes messages in their order, and waits until the responsive peers have them.
-    pub(in crate::cluster) async fn publish_all(self: &Arc<Self>, messages: &[OwnedCommand]) {
+    pub(crate) async fn publish_all(self: &Arc<Self>, messages: &[OwnedCommand]) {
         let is_small = |message: &OwnedCommand| keeps_order(message.args.iter().map(|it| &**it));
         let runs = messages.chunk_by(|first, second| is_small(first) && is_small(second));
         let batches: Vec<_> = runs.flat_map(|run| run.chunks(batch_len(run))).collect();
@@ -105,7 +104,7 @@ impl Publisher {
     }
 
     /// Delivers a peer's message.
-    pub(in crate::cluster) fn serve_message(
+    pub(crate) fn serve_message(
         self: &Arc<Self>,
         kind: ChannelKind,
         channel: &[u8],
@@ -124,7 +123,7 @@ impl Publisher {
     }
 
     /// Starts a pub/sub command, on this node and on the peers that it concerns.
-    pub(in crate::cluster) fn start_on_all_nodes(
+    pub(crate) fn start_on_all_nodes(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
@@ -223,7 +222,7 @@ impl Publisher {
 }
 
 /// Answers a peer's query about subscribers.
-pub(in crate::cluster) fn serve_channels(channels: &Channels, request: &Request<'_>) -> Bytes {
+pub(crate) fn serve_channels(channels: &Channels, request: &Request<'_>) -> Bytes {
     let command = &match request {
         Request::ChannelNames { kind, pattern } => {
             ChannelCommand::Names { kind: *kind, pattern: pattern.map(|it| it.0) }

@@ -6,15 +6,14 @@
 
 use std::sync::Arc;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::channel::ChannelKind;
+use chickadee_peer::pubsub::Mailbox;
 use futures_util::future::join_all;
 
-use crate::limits::{MESSAGE_TIMEOUT, SMALL_MESSAGE_MAX, SUBSCRIBER_WAIT};
-use crate::pubsub::Mailbox;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::BoxFuture;
-use crate::types::channel::ChannelKind;
-
 use super::Publisher;
+use crate::limits::{MESSAGE_TIMEOUT, SMALL_MESSAGE_MAX, SUBSCRIBER_WAIT};
 
 /// The number of a message's receivers at this node.
 pub(super) enum LocalDelivery {

@@ -13,15 +13,15 @@ pub(super) mod summaries;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::roles::Roles;
-
 use outbox::MessageOutbox;
 use sender::{AnswerTimes, Destinations};
 use summaries::Summaries;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::roles::Roles;
 
 /// Carries messages and subscriptions between this node and the others.
 pub(super) struct Publisher {

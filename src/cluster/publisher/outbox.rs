@@ -9,23 +9,22 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, BoxFuture, lock};
+use chickadee_base::types::Slot;
+use chickadee_command::OwnedCommand;
+use chickadee_peer::wire::message::ApplyOutcome;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use crate::cluster::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
-use crate::cluster::transient_memory::MemoryPermit;
-use crate::command::OwnedCommand;
-use crate::limits::OUTBOX_MAX;
-use crate::peer::wire::message::ApplyOutcome;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, BoxFuture, lock};
-use crate::types::Slot;
-
 use super::Publisher;
+use crate::limits::OUTBOX_MAX;
+use crate::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
+use crate::transient_memory::MemoryPermit;
 
 /// The undelivered messages of a node.
 #[derive(Default)]
-pub(in crate::cluster) struct MessageOutbox {
+pub(crate) struct MessageOutbox {
     state: Mutex<State>,
     /// The number of the last commit whose messages are delivered.
     delivered: watch::Sender<u64>,
@@ -47,12 +46,12 @@ struct State {
 impl Publisher {
     /// Returns whether a program with messages must wait before it commits. The wait of the replies
     /// is limited, so it does not bound the outbox while a peer is slow.
-    pub(in crate::cluster) fn is_outbox_full(&self) -> bool {
+    pub(crate) fn is_outbox_full(&self) -> bool {
         lock(&self.outbox.state).unsent_bytes >= OUTBOX_MAX
     }
 
     /// Adds the messages of a commit. Call [`Self::send_outbox`] after releasing the shard lock.
-    pub(in crate::cluster) fn enqueue(
+    pub(crate) fn enqueue(
         &self,
         slot: Slot,
         messages: Vec<OwnedCommand>,
@@ -69,7 +68,7 @@ impl Publisher {
     }
 
     /// Starts to send the outbox. Returns `write`, extended by the delivery of the slot's messages.
-    pub(in crate::cluster) fn send_outbox(
+    pub(crate) fn send_outbox(
         self: &Arc<Self>,
         slot: Slot,
         write: Option<PendingWrite>,
@@ -100,7 +99,7 @@ impl Publisher {
 
     /// Returns a future that waits for the undelivered messages of some slots, if there are any.
     /// The wait is limited, so that a slow subscriber's node cannot make a write fail.
-    pub(in crate::cluster) fn delivery(
+    pub(crate) fn delivery(
         &self,
         is_included: impl Fn(Slot) -> bool,
     ) -> Option<BoxFuture<'static, ()>> {

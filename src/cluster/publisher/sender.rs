@@ -9,20 +9,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::types::{Instant, NodeId, Phase};
+use chickadee_peer::wire::message::Response;
+use chickadee_peer::{Answer, Call, CallClass};
 use futures_util::FutureExt;
 use tokio::sync::{oneshot, watch};
 
-use crate::cluster::context::transfer_time;
-use crate::cluster::view::View;
-use crate::limits::{BUSY_PEER_WAIT, MESSAGE_TIMEOUT, SILENT_PEER_WAIT};
-use crate::peer::wire::message::Response;
-use crate::peer::{Answer, Call, CallClass};
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, lock};
-use crate::types::{Instant, NodeId, Phase};
-
 use super::Publisher;
 use super::spool::{Spool, SpooledMessage};
+use crate::context::transfer_time;
+use crate::limits::{BUSY_PEER_WAIT, MESSAGE_TIMEOUT, SILENT_PEER_WAIT};
+use crate::view::View;
 
 /// The interval at which the state of a late peer is examined.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The peers to which this node sends messages.
 #[derive(Default)]
-pub(in crate::cluster) struct Destinations(Mutex<BTreeMap<NodeId, Destination>>);
+pub(crate) struct Destinations(Mutex<BTreeMap<NodeId, Destination>>);
 
 #[derive(Default)]
 struct Destination {
@@ -45,7 +45,7 @@ struct Destination {
 /// The time at which each peer last answered a message of one thread. Threads do not share it,
 /// because only one thread of the peer may be stuck.
 #[derive(Default)]
-pub(in crate::cluster) struct AnswerTimes(Mutex<BTreeMap<NodeId, Instant>>);
+pub(crate) struct AnswerTimes(Mutex<BTreeMap<NodeId, Instant>>);
 
 /// A message on its way to one peer.
 pub(super) enum SentMessage {
@@ -257,7 +257,7 @@ impl Publisher {
             if now >= destination.next_warning {
                 destination.next_warning = now + WARNING_INTERVAL;
                 let node = self.context.name(node);
-                tracing::warn!(%node, "pub/sub messages dropped: a node does not answer");
+                log::warn!(%node, "pub/sub messages dropped: a node does not answer");
             }
         });
     }

@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use chickadee_base::types::Instant;
 use tokio::sync::oneshot;
 
 use crate::limits::{
     MESSAGE_TIMEOUT, MESSAGES_IN_FLIGHT_MAX, SILENT_PEER_WAIT, SMALL_MESSAGE_MAX, SPOOL_MAX,
 };
-use crate::types::Instant;
 
 /// The memory of a spooled message beyond its request, in bytes.
 const MESSAGE_OVERHEAD: usize = 128;

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::NodeId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::SYNCS_MAX;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::lock;
-use crate::types::NodeId;
 
 /// The most consecutive failures that cause no delay of the next sync.
 const FAILURES_WITHOUT_DELAY: u32 = 2;

@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::link::group::{Group, is_large};
-use crate::cluster::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
-use crate::cluster::link::{Link, OutgoingGroup};
-use crate::cluster::replication::chunk_waiters::WaitingWrite;
-use crate::limits::CHUNK_BYTES;
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::store::KeyPlace;
-use crate::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
+use chickadee_base::types::{BlocksRef, BodyRef, PartRef, RecordRef, Slot, put_block};
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
+use chickadee_store::KeyPlace;
 
 use super::CopyTransfer;
+use crate::limits::CHUNK_BYTES;
+use crate::link::group::{Group, is_large};
+use crate::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
+use crate::link::{Link, OutgoingGroup};
+use crate::replication::chunk_waiters::WaitingWrite;
 
 /// The purpose of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::cluster) enum TransferPurpose {
+pub(crate) enum TransferPurpose {
     /// A sync, which is limited to `peer.sync_rate`.
     Sync,
     /// A repair, which is not rate-limited because writes may wait for it.
@@ -67,7 +67,7 @@ impl CopyTransfer {
 
     /// Sends the large collections that a replica must receive before it can acknowledge a waiting
     /// write. Never returns.
-    pub(in crate::cluster) async fn finish_writes(&self) {
+    pub(crate) async fn finish_writes(&self) {
         loop {
             let WaitingWrite { link, slot, term, keys, has_ledger, acks } =
                 self.replication.chunk_waiters.next_write().await;
@@ -162,7 +162,7 @@ impl CopyTransfer {
     }
 
     /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.
-    pub(in crate::cluster) async fn pace(&self, bytes: usize) {
+    pub(crate) async fn pace(&self, bytes: usize) {
         let bytes = bytes as u64;
         let rate = self.recovery.sync_rate.load(Ordering::Relaxed);
         self.context.metrics.cluster.sync_bytes_sent.increment(bytes);

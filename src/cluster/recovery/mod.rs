@@ -20,16 +20,16 @@ mod sync;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::primary::Evictor;
-use crate::cluster::replication::{Replication, Replicator};
-use crate::cluster::roles::Roles;
-use crate::types::ByteSize;
-
 use admission::SyncAdmission;
+use chickadee_base::types::ByteSize;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::primary::Evictor;
+use crate::replication::{Replication, Replicator};
+use crate::roles::Roles;
 
 /// The limits of this node's syncs, and the local side of syncs and snapshots.
 pub(super) struct Recovery {

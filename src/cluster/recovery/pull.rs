@@ -11,15 +11,14 @@
 //! each entry is on two copies, so its write may have been acknowledged to a client and must not be
 //! lost.
 
+use chickadee_base::types::{NodeId, Slot, SlotSet};
+use chickadee_peer::CallError;
 use futures_util::{StreamExt, stream};
-
-use crate::cluster::replication::apply::drop_hash;
-use crate::cluster::replication::receipts::note_discontinuity;
-use crate::peer::CallError;
-use crate::types::{NodeId, Slot, SlotSet};
 
 use super::CopyTransfer;
 use super::repair::{differ, list_all};
+use crate::replication::apply::drop_hash;
+use crate::replication::receipts::note_discontinuity;
 
 /// The number of concurrent pulls from one member, which bounds the `Fetch` answers in memory.
 const PULLS_IN_FLIGHT: usize = 16;
@@ -30,7 +29,7 @@ impl CopyTransfer {
     /// others failed.
     ///
     /// `lone` has the slots of which no other node has a copy equal to this node's.
-    pub(in crate::cluster) async fn pull_slots(
+    pub(crate) async fn pull_slots(
         &self,
         node: NodeId,
         slots: &[Slot],

@@ -21,34 +21,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::metrics::{Metrics, level};
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::tasks::Stop;
+use chickadee_base::types::{
+    Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot,
+};
+use chickadee_base::{hlc, log};
+use chickadee_peer::CallError;
+use chickadee_peer::wire::message::{ListedEntry, Request, Response};
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
+use chickadee_peer::wire::snapshot::{Reader, put_record};
+use chickadee_store::{LEDGER_HASH, MergeOutcome, Shard, Store};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
-use crate::cluster::link::group::{Group, is_large};
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::link::{Link, OutgoingGroup};
-use crate::cluster::locks::renames::preserve_sources;
-use crate::cluster::observers::event_log::Marker;
-use crate::cluster::replication::compression::fetched_records;
-use crate::cluster::replication::receipts::note_discontinuity;
-use crate::cluster::roles::watermarks;
-use crate::cluster::view::View;
-use crate::hlc;
-use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::metrics::{Metrics, level};
-use crate::peer::CallError;
-use crate::peer::wire::message::{ListedEntry, Request, Response};
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::peer::wire::snapshot::{Reader, put_record};
-use crate::runtime::beat;
-use crate::runtime::clock::SharedClock;
-use crate::runtime::tasks::Stop;
-use crate::store::{LEDGER_HASH, MergeOutcome, Shard, Store};
-use crate::types::{Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot};
-
 use super::CopyTransfer;
 use super::chunked::TransferPurpose;
+use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
+use crate::link::group::{Group, is_large};
+use crate::link::peer_health::Liveness;
+use crate::link::{Link, OutgoingGroup};
+use crate::locks::renames::preserve_sources;
+use crate::observers::event_log::Marker;
+use crate::replication::compression::fetched_records;
+use crate::replication::receipts::note_discontinuity;
+use crate::roles::watermarks;
+use crate::view::View;
 
 /// The interval between checks for dirty slots.
 const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,7 +57,7 @@ const DIRTY_INTERVAL: Duration = Duration::from_secs(1);
 /// entries are compared only in dirty slots.
 const ARRIVED_MILLIS: u64 = 1_000;
 /// The number of slots in one `Digests` call.
-pub(in crate::cluster) const DIGESTS_AT_ONCE: usize = 1_024;
+pub(crate) const DIGESTS_AT_ONCE: usize = 1_024;
 /// The number of slots that are repaired concurrently. Each needs several sequential calls.
 const REPAIRS_AT_ONCE: usize = 16;
 /// The number of records in one `Fetch` call.
@@ -64,13 +65,13 @@ const FETCH_AT_ONCE: usize = 64;
 
 /// The differences between a replica and the primary.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Difference {
+pub(crate) struct Difference {
     /// Hashes that are missing or older on the replica.
     send: Vec<u64>,
     /// Hashes that are older on the primary, or that it lacks and may never have had.
-    pub(in crate::cluster) fetch: Vec<u64>,
+    pub(crate) fetch: Vec<u64>,
     /// Entries that the primary has removed. The replica drops them.
-    pub(in crate::cluster) absent: Vec<(u64, Version)>,
+    pub(crate) absent: Vec<(u64, Version)>,
 }
 
 impl Difference {
@@ -89,7 +90,7 @@ impl Difference {
 
 /// Runs repairs until the task group stops. Also sends the large collections that a replica needs
 /// before it can acknowledge a waiting write.
-pub(in crate::cluster) async fn run(transfer: Arc<CopyTransfer>, stop: Stop) {
+pub(crate) async fn run(transfer: Arc<CopyTransfer>, stop: Stop) {
     tokio::select! {
         biased;
         () = run_rounds(&transfer, stop) => {}
@@ -144,7 +145,7 @@ impl CopyTransfer {
                 Ok(more) => divergent = divergent.map(|so_far| so_far + more),
                 Err(error) => {
                     divergent = None;
-                    tracing::debug!(%node, %error, "repair was cut off");
+                    log::debug!(%node, %error, "repair was cut off");
                 }
             }
         }
@@ -154,7 +155,7 @@ impl CopyTransfer {
     /// Repairs those of `slots` of which this node is the primary and which `node` last reported as
     /// in sync. Such a slot can still be dirty, because `node` may not know that it missed a write.
     /// Returns the number of slots that differed.
-    pub(in crate::cluster) async fn repair_with(
+    pub(crate) async fn repair_with(
         &self,
         node: NodeId,
         slots: &SlotSet,
@@ -481,7 +482,7 @@ impl CopyTransfer {
 
 /// Compares the primary's list with a replica's. A hash is skipped if the replica's entry is newer
 /// than `up_to`, or if only the primary has an entry and that is newer than `up_to`.
-pub(in crate::cluster) fn differ(
+pub(crate) fn differ(
     ours: &[ListedEntry],
     theirs: &[ListedEntry],
     watermark: u64,
@@ -520,11 +521,11 @@ fn record_round(clock: &SharedClock, metrics: &Metrics, divergent: Option<usize>
 /// Returns the highest clock whose writes should have left the replication queues by now.
 fn arrived_clock(clock: &SharedClock) -> u64 {
     let wall = clock.wall();
-    hlc::reading_at(crate::types::WallMillis(wall.0.saturating_sub(ARRIVED_MILLIS)))
+    hlc::reading_at(chickadee_base::types::WallMillis(wall.0.saturating_sub(ARRIVED_MILLIS)))
 }
 
 /// Returns the digests and terms of those of `slots` that are in sync here.
-pub(in crate::cluster) fn digests(store: &Store, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
+pub(crate) fn digests(store: &Store, slots: &SlotSet) -> Vec<(Slot, u64, Term)> {
     let digest = |slot| {
         let mut shard = store.lock(slot);
         let header = shard.header_mut(slot);
@@ -535,14 +536,14 @@ pub(in crate::cluster) fn digests(store: &Store, slots: &SlotSet) -> Vec<(Slot, 
 }
 
 /// Answers a `List` request.
-pub(in crate::cluster) fn answer_list(store: &Store, slot: Slot, from: u64) -> Response<'static> {
+pub(crate) fn answer_list(store: &Store, slot: Slot, from: u64) -> Response<'static> {
     let (listed, next) = list(store, slot, from);
     let forgotten = store.lock(slot).header(slot).forgotten;
     Response::Listed(listed, next, floors(store, slot), forgotten)
 }
 
 /// Returns a slot's floors: the versions at or below which no entry exists.
-pub(in crate::cluster) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, Version)> {
+pub(crate) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, Version)> {
     store.lock(slot).header(slot).floors().collect()
 }
 
@@ -560,7 +561,7 @@ pub(super) fn list_all(store: &Store, slot: Slot, replica: NodeId) -> (Vec<Liste
 }
 
 /// Encodes the records with these hashes, until they fill a sync message.
-pub(in crate::cluster) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64]) -> Vec<u8> {
+pub(crate) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64]) -> Vec<u8> {
     let mut out = Vec::new();
     for hash in hashes.iter().take(WALK_STEP) {
         if out.len() >= SYNC_MESSAGE_BYTES {

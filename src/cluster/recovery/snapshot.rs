@@ -9,13 +9,12 @@
 //! and with term and origin 0. For a release that does not know it, any real ledger replaces it.
 
 use bytes::BufMut;
-
-use crate::hlc;
-use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
-use crate::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, ledger_key};
+use chickadee_base::hlc;
+use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, ledger_key};
+use chickadee_peer::wire::snapshot::{DecodeError, Reader, put_record};
 
 use super::Recovery;
+use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 
 /// While a snapshot is loaded, the store may exceed its soft limit (at which eviction begins) by
 /// the memory budget divided by this number. Beyond that, loading stops.
@@ -58,7 +57,7 @@ impl Recovery {
     ///
     /// Appends nothing to `body` for an empty slot, or for a copy that is neither in sync nor kept
     /// over a restart: the remains of an interrupted sync must not be mistaken for a recent copy.
-    pub(in crate::cluster) fn snapshot_piece(
+    pub(crate) fn snapshot_piece(
         &self,
         slot: Slot,
         from: u64,
@@ -106,7 +105,7 @@ impl Recovery {
     /// # Errors
     ///
     /// Fails if the piece is corrupt. The records before the corruption stay loaded.
-    pub(in crate::cluster) fn load_piece(&self, piece: &[u8]) -> Result<Loaded, DecodeError> {
+    pub(crate) fn load_piece(&self, piece: &[u8]) -> Result<Loaded, DecodeError> {
         let wall = self.context.clock.wall();
         let mut reader = Reader::new(piece);
         let slot = Slot::new(reader.u16()?).ok_or(DecodeError::Range)?;
@@ -148,7 +147,7 @@ impl Recovery {
     /// Returns whether the store has capacity for more of a snapshot. The snapshot of a full node
     /// may need slightly more memory when it is loaded, so the store may exceed its soft limit a
     /// little. Always true if eviction is disabled.
-    pub(in crate::cluster) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         !self.context.store.evicts()
             || self.context.store.excess() <= self.context.store.limit() / SNAPSHOT_EXCESS_DIVISOR
     }
@@ -156,11 +155,11 @@ impl Recovery {
 
 #[cfg(test)]
 mod tests {
-    use crate::cluster::tests::{node, table};
-    use crate::store::SlotCopy;
-    use crate::types::{Phase, Term};
+    use chickadee_base::types::{Phase, Term};
+    use chickadee_store::SlotCopy;
 
     use super::*;
+    use crate::tests::{node, table};
 
     #[test]
     fn the_eviction_watermark_survives_a_restart() {

@@ -12,26 +12,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::resp::errors;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{Stop, lock};
+use chickadee_base::types::{Generation, NodeId, Phase};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::registry::{RegistryAnswer, RegistryEntry};
 use futures_util::future::{join, join_all};
-
-use crate::cluster::context::NodeContext;
-use crate::cluster::ownership::Ownership;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::roles::Roles;
-use crate::limits::{RECONCILE_INTERVAL, REGISTRY_INTERVAL};
-use crate::membership::service::MemberInfo;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::registry::{RegistryAnswer, RegistryEntry};
-use crate::resp::errors;
-use crate::runtime::beat;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{Stop, lock};
-use crate::types::{Generation, NodeId, Phase};
 
 use super::Registry;
 use super::libraries::Libraries;
 use super::table::Changes;
+use crate::context::NodeContext;
+use crate::limits::{RECONCILE_INTERVAL, REGISTRY_INTERVAL};
+use crate::ownership::Ownership;
+use crate::peer_calls::PeerCalls;
+use crate::roles::Roles;
 
 /// The last successful exchange with a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,19 +41,19 @@ struct Agreement {
 }
 
 /// Keeps the registry equal to those of the other members.
-pub(in crate::cluster) struct RegistryExchange {
-    pub(in crate::cluster) context: Arc<NodeContext>,
-    pub(in crate::cluster) roles: Arc<Roles>,
-    pub(in crate::cluster) calls: Arc<PeerCalls>,
-    pub(in crate::cluster) ownership: Arc<Ownership>,
-    pub(in crate::cluster) registry: Arc<Registry>,
+pub(crate) struct RegistryExchange {
+    pub(crate) context: Arc<NodeContext>,
+    pub(crate) roles: Arc<Roles>,
+    pub(crate) calls: Arc<PeerCalls>,
+    pub(crate) ownership: Arc<Ownership>,
+    pub(crate) registry: Arc<Registry>,
 }
 
 impl RegistryExchange {
     /// Applies changes at this node, and sends them to all live members. The future waits until
     /// they are in effect at each member that answers. It returns whether at least one node has the
     /// current function libraries on disk, also if only settings changed.
-    pub(in crate::cluster) fn change_registry(
+    pub(crate) fn change_registry(
         self: &Arc<Self>,
         changes: Changes,
     ) -> impl Future<Output = bool> + Send + use<> {
@@ -66,7 +66,7 @@ impl RegistryExchange {
 
     /// Makes the changes that `plan` derives from the current libraries, and waits until they are
     /// in effect at each member that answers. The error is the text of the reply.
-    pub(in crate::cluster) async fn change_libraries(
+    pub(crate) async fn change_libraries(
         self: &Arc<Self>,
         plan: impl FnOnce(&Libraries) -> Result<Changes, String>,
     ) -> Result<(), String> {
@@ -83,13 +83,13 @@ impl RegistryExchange {
 
     /// Waits until this node has *caught up*: since its start, it has completed an exchange with
     /// another member, or has found that it has no peers. The error is the text of the reply.
-    pub(in crate::cluster) async fn wait_for_registry(&self) -> Result<(), &'static str> {
+    pub(crate) async fn wait_for_registry(&self) -> Result<(), &'static str> {
         let caught_up = within(self.context.options.op_timeout, self.registry.caught_up.opened());
         caught_up.await.ok_or("TRYAGAIN this node has not received the function libraries yet")
     }
 
     /// Exchanges entries with all live members now.
-    pub(in crate::cluster) async fn refresh_registry(&self) {
+    pub(crate) async fn refresh_registry(&self) {
         let exchanges: Vec<_> =
             self.context.view().peers().map(|node| self.exchange(node)).collect();
         join_all(exchanges).await;
@@ -113,7 +113,7 @@ impl RegistryExchange {
             for (node, answer) in answers {
                 let Some(answer) = answer else {
                     let node = registry_exchange.context.name(node);
-                    tracing::warn!(node, "registry change not confirmed by member; will retry");
+                    log::warn!(node, "registry change not confirmed by member; will retry");
                     continue;
                 };
                 registry_exchange.registry.merge(&answer.entries.unwrap_or_default());
@@ -125,7 +125,7 @@ impl RegistryExchange {
 
     /// Answers a peer's exchange, once the peer's entries are in effect here or half of `budget`
     /// has passed.
-    pub(in crate::cluster) fn serve_registry(
+    pub(crate) fn serve_registry(
         self: &Arc<Self>,
         entries: &[RegistryEntry],
         digest: u64,
@@ -145,7 +145,7 @@ impl RegistryExchange {
     }
 
     /// Exchanges entries with the members whose copy may differ, until the node stops.
-    pub(in crate::cluster) async fn run_registry_exchange(self: Arc<Self>, mut stop: Stop) {
+    pub(crate) async fn run_registry_exchange(self: Arc<Self>, mut stop: Stop) {
         let mut views = self.roles.view_changes();
         let mut agreements = BTreeMap::new();
         let exchanging = async {
@@ -196,7 +196,7 @@ impl RegistryExchange {
     }
 
     /// Makes this node's copy and a member's equal. Returns the digest on which they agreed.
-    pub(in crate::cluster) async fn exchange(&self, node: NodeId) -> Option<u64> {
+    pub(crate) async fn exchange(&self, node: NodeId) -> Option<u64> {
         let registry = &self.registry;
         let digest = registry.digest();
         let Some(theirs) = self.call_registry(node, Vec::new(), digest).await?.entries else {

@@ -7,42 +7,37 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-
-use crate::command::function::FunctionInfo;
-use crate::limits::LIBRARIES_BYTES_MAX;
-use crate::peer::wire::registry::{RegistryEntry, Subject};
-use crate::script::Sha;
+use chickadee_base::log;
+use chickadee_command::function::FunctionInfo;
+use chickadee_peer::wire::registry::{RegistryEntry, Subject};
+use chickadee_script::Sha;
 
 use super::table::Changes;
+use crate::limits::LIBRARIES_BYTES_MAX;
 
 /// The bytes that each library counts towards `LIBRARIES_BYTES_MAX`, in addition to its name, code
 /// and functions.
 const LIBRARY_OVERHEAD: usize = 1_024;
 
 /// The error when the libraries would exceed [`LIBRARIES_BYTES_MAX`].
-pub(in crate::cluster) const LIBRARIES_TOO_LARGE: &str =
-    "OOM all function libraries together may have 16 MiB";
+pub(crate) const LIBRARIES_TOO_LARGE: &str = "OOM all function libraries together may have 16 MiB";
 
 /// A function library.
 #[derive(Debug)]
-pub(in crate::cluster) struct FunctionLibrary {
-    pub(in crate::cluster) name: String,
-    pub(in crate::cluster) functions: Vec<FunctionInfo>,
-    pub(in crate::cluster) code: Bytes,
+pub(crate) struct FunctionLibrary {
+    pub(crate) name: String,
+    pub(crate) functions: Vec<FunctionInfo>,
+    pub(crate) code: Bytes,
     sha: OnceLock<Sha>,
 }
 
 impl FunctionLibrary {
-    pub(in crate::cluster) const fn new(
-        name: String,
-        functions: Vec<FunctionInfo>,
-        code: Bytes,
-    ) -> Self {
+    pub(crate) const fn new(name: String, functions: Vec<FunctionInfo>, code: Bytes) -> Self {
         Self { name, functions, code, sha: OnceLock::new() }
     }
 
     /// Returns the hash of the code.
-    pub(in crate::cluster) fn sha(&self) -> Sha {
+    pub(crate) fn sha(&self) -> Sha {
         *self.sha.get_or_init(|| Sha::of(&self.code))
     }
 
@@ -57,7 +52,7 @@ impl FunctionLibrary {
     }
 
     /// Returns the bytes that count towards [`LIBRARIES_BYTES_MAX`].
-    pub(in crate::cluster) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let of_function = |it: &FunctionInfo| {
             size_of::<FunctionInfo>() + it.name.len() + it.description.as_ref().map_or(0, Vec::len)
         };
@@ -68,7 +63,7 @@ impl FunctionLibrary {
 
 /// What happens to the existing libraries when others are installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum InstallPolicy {
+pub(crate) enum InstallPolicy {
     /// A library of the same name is an error.
     Append,
     /// Like `Append`, but a library with the same name and the same code is no error.
@@ -81,7 +76,7 @@ pub(in crate::cluster) enum InstallPolicy {
 
 /// An immutable index of all libraries.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Libraries {
+pub(crate) struct Libraries {
     by_name: BTreeMap<String, Arc<FunctionLibrary>>,
     /// The library of each function, by the function's name in lower case. If libraries that were
     /// loaded concurrently at different nodes register the same function name, the library whose
@@ -100,7 +95,7 @@ impl Libraries {
                 continue;
             };
             let Some(library) = FunctionLibrary::decode(name, value).map(Arc::new) else {
-                tracing::error!(name, "function library cannot be decoded");
+                log::error!(name, "function library cannot be decoded");
                 continue;
             };
             for (position, function) in library.functions.iter().enumerate() {
@@ -113,21 +108,18 @@ impl Libraries {
     }
 
     /// Returns all libraries, ordered by name.
-    pub(in crate::cluster) fn iter(&self) -> impl Iterator<Item = &FunctionLibrary> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &FunctionLibrary> + Clone {
         self.by_name.values().map(|library| &**library)
     }
 
     /// Returns a function and its library. The case of the name does not matter.
-    pub(in crate::cluster) fn find(
-        &self,
-        name: &[u8],
-    ) -> Option<(&FunctionInfo, &FunctionLibrary)> {
+    pub(crate) fn find(&self, name: &[u8]) -> Option<(&FunctionInfo, &FunctionLibrary)> {
         let (library, position) = self.by_function.get(&name.to_ascii_lowercase())?;
         Some((library.functions.get(*position)?, &**library))
     }
 
     /// Checks that `policy` allows a library with this name and code.
-    pub(in crate::cluster) fn check_name(
+    pub(crate) fn check_name(
         &self,
         name: &str,
         code: &[u8],
@@ -142,7 +134,7 @@ impl Libraries {
     }
 
     /// Returns the changes that install all of `new`, or the error reply.
-    pub(in crate::cluster) fn plan_install(
+    pub(crate) fn plan_install(
         &self,
         new: &[FunctionLibrary],
         policy: InstallPolicy,
@@ -173,11 +165,7 @@ impl Libraries {
 
     /// Returns the change that deletes a library, or the error reply. With `may_repeat`, a library
     /// that was already deleted is no error.
-    pub(in crate::cluster) fn plan_delete(
-        &self,
-        name: &str,
-        may_repeat: bool,
-    ) -> Result<Changes, String> {
+    pub(crate) fn plan_delete(&self, name: &str, may_repeat: bool) -> Result<Changes, String> {
         if self.by_name.contains_key(name) || may_repeat && self.deleted.contains(name) {
             Ok(Changes::from([(Subject::Library(name.to_owned()), None)]))
         } else {
@@ -192,9 +180,10 @@ fn already_exists(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::NodeId;
+    use chickadee_peer::wire::registry::EntryVersion;
+
     use super::*;
-    use crate::peer::wire::registry::EntryVersion;
-    use crate::types::NodeId;
 
     fn library(name: &str, function: &str, code: &[u8]) -> FunctionLibrary {
         let description = Some(b"d".to_vec());

@@ -21,22 +21,21 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use tokio::sync::watch;
-
-use crate::peer::wire::registry::{MasterAssignment, RegistryEntry, Subject};
-use crate::runtime::tasks::{Latch, lock};
-use crate::types::{NodeId, WallMillis};
-
+use chickadee_base::runtime::tasks::{Latch, lock};
+use chickadee_base::types::{NodeId, WallMillis};
+use chickadee_peer::wire::registry::{MasterAssignment, RegistryEntry, Subject};
 use libraries::Libraries;
-use table::RegistryTable;
-
 pub(crate) use table::Changes;
+use table::RegistryTable;
+use tokio::sync::watch;
 
 /// For each kind of subject, a counter that grows whenever subjects of that kind change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Revisions {
-    pub(crate) settings: u64,
-    pub(crate) libraries: u64,
+pub struct Revisions {
+    /// The revision of the values of `CONFIG SET`.
+    pub settings: u64,
+    /// The revision of the function libraries.
+    pub libraries: u64,
 }
 
 /// The revisions that the node has applied, or has tried to write to disk.
@@ -49,7 +48,7 @@ struct Effects {
 
 /// This node's copy of the registry.
 #[derive(Debug, Default)]
-pub(crate) struct Registry {
+pub struct Registry {
     table: Mutex<RegistryTable>,
     /// An index of the libraries in `table`. It is replaced under the lock of `table`.
     libraries: ArcSwap<Libraries>,
@@ -114,7 +113,7 @@ impl Registry {
     }
 
     /// Returns the entries of the settings by name, including tombstones.
-    pub(crate) fn settings(&self) -> BTreeMap<String, RegistryEntry> {
+    pub fn settings(&self) -> BTreeMap<String, RegistryEntry> {
         let named = |entry: &RegistryEntry| match &entry.subject {
             Subject::Setting(name) => Some((name.clone(), entry.clone())),
             Subject::Library(_) | Subject::Master(_) | Subject::SlotMaps => None,
@@ -123,12 +122,12 @@ impl Registry {
     }
 
     /// Returns the value of a subject.
-    pub(crate) fn value(&self, subject: &Subject) -> Option<Bytes> {
+    pub fn value(&self, subject: &Subject) -> Option<Bytes> {
         lock(&self.table).get(subject)?.value.clone()
     }
 
     /// Returns the master of each group of Sentinel clients that has one.
-    pub(crate) fn masters(&self) -> BTreeMap<u16, MasterAssignment> {
+    pub fn masters(&self) -> BTreeMap<u16, MasterAssignment> {
         let assignment = |entry: &RegistryEntry| {
             let Subject::Master(group) = entry.subject else { return None };
             Some((group, MasterAssignment::decode(entry.value.as_ref()?)?))
@@ -141,26 +140,26 @@ impl Registry {
     }
 
     /// Returns the entries of the libraries, including tombstones.
-    pub(crate) fn library_entries(&self) -> Vec<RegistryEntry> {
+    pub fn library_entries(&self) -> Vec<RegistryEntry> {
         let is_library = |entry: &&RegistryEntry| matches!(entry.subject, Subject::Library(_));
         lock(&self.table).entries().filter(is_library).cloned().collect()
     }
 
     /// Adopts the entries from this node's disk, and records the libraries as saved. Call this at
     /// startup, before any entries arrive from other nodes.
-    pub(crate) fn restore(&self, entries: &[RegistryEntry]) {
+    pub fn restore(&self, entries: &[RegistryEntry]) {
         self.merge(entries);
         let revision = self.revisions.borrow().libraries;
         self.note_saved(revision, true);
     }
 
     /// Returns the revision of the libraries that this node last read from disk or tried to write.
-    pub(crate) fn saved_revision(&self) -> u64 {
+    pub fn saved_revision(&self) -> u64 {
         self.effects.borrow().revisions.libraries
     }
 
     /// Records the result of writing the libraries of `revision` to disk.
-    pub(crate) fn note_saved(&self, revision: u64, is_saved: bool) {
+    pub fn note_saved(&self, revision: u64, is_saved: bool) {
         self.effects.send_modify(|effects| {
             effects.revisions.libraries = revision;
             effects.save_failed = !is_saved;
@@ -168,18 +167,18 @@ impl Registry {
     }
 
     /// Returns a receiver that is notified of every change.
-    pub(crate) fn revisions(&self) -> watch::Receiver<Revisions> {
+    pub fn revisions(&self) -> watch::Receiver<Revisions> {
         self.revisions.subscribe()
     }
 
     /// Records that the settings of `revision` are in effect.
-    pub(crate) fn note_applied(&self, revision: u64) {
+    pub fn note_applied(&self, revision: u64) {
         self.effects.send_modify(|effects| effects.revisions.settings = revision);
     }
 
     /// Returns whether this node has the entries of its cluster. The node does not report itself
     /// ready until it has them.
-    pub(crate) fn has_caught_up(&self) -> bool {
+    pub fn has_caught_up(&self) -> bool {
         self.caught_up.is_open()
     }
 

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use chickadee_base::types::{NodeId, WallMillis};
+use chickadee_peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::limits::REGISTRY_TOMBSTONES_MAX;
-use crate::peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
-use crate::types::{NodeId, WallMillis};
 
 /// New values by subject. `None` removes a value.
 pub(crate) type Changes = BTreeMap<Subject, Option<Bytes>>;
@@ -105,8 +105,9 @@ impl RegistryTable {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn library(number: usize) -> Subject {
         Subject::Library(format!("library{number}"))

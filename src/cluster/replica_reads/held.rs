@@ -9,11 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::fault_injection::Rule;
-use crate::peer::wire::reads::ReportedRead;
-use crate::runtime::tasks::lock;
-use crate::types::{NodeId, Slot, SlotSet};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{NodeId, Slot, SlotSet};
+use chickadee_peer::wire::reads::ReportedRead;
+
+use crate::context::NodeContext;
+use crate::fault_injection::Rule;
 
 /// The most reads that await their report. Eviction does not learn of further ones.
 const UNREPORTED_MAX: usize = 64 * 1024;
@@ -40,7 +41,7 @@ struct SlotLease {
 }
 
 /// The read leases of this node.
-pub(in crate::cluster) struct HeldLeases {
+pub(crate) struct HeldLeases {
     context: Arc<NodeContext>,
 
     /// Allocated with the first read of a replica slot.
@@ -60,7 +61,7 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl HeldLeases {
-    pub(in crate::cluster) fn new(context: &Arc<NodeContext>) -> Self {
+    pub(crate) fn new(context: &Arc<NodeContext>) -> Self {
         Self {
             context: Arc::clone(context),
             slots: OnceLock::new(),
@@ -79,7 +80,7 @@ impl HeldLeases {
 
     /// Returns whether this node has ever had a lease on a slot. Needs no clock.
     #[inline]
-    pub(in crate::cluster) fn had_lease(&self, slot: Slot) -> bool {
+    pub(crate) fn had_lease(&self, slot: Slot) -> bool {
         self.slots.get().is_some_and(|all| all[slot.index()].end.load(Relaxed) != 0)
     }
 
@@ -98,7 +99,7 @@ impl HeldLeases {
 
     /// Returns whether the lease and the copy of a slot allow a read now.
     #[cfg(feature = "simulation")]
-    pub(in crate::cluster) fn permits_reads(&self, slot: Slot) -> bool {
+    pub(crate) fn permits_reads(&self, slot: Slot) -> bool {
         let shard = self.context.store.lock(slot);
         let copy = &shard.header(slot).copy;
         self.terms(slot).is_some_and(|terms| copy.follows(terms.primary) && !copy.is_suspended())

@@ -13,15 +13,15 @@ mod tests;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::primary::Primary;
-use crate::cluster::replication::Replication;
-use crate::cluster::roles::Roles;
-use crate::cluster::usage::Usage;
-
 use held::HeldLeases;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::peer_calls::PeerCalls;
+use crate::primary::Primary;
+use crate::replication::Replication;
+use crate::roles::Roles;
+use crate::usage::Usage;
 
 /// Serves reads from this node's replicas.
 pub(super) struct ReplicaReader {

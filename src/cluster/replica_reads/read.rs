@@ -3,27 +3,25 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use chickadee_base::config::ReadPolicy;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Slot;
+use chickadee_command::table::parse::{keys, only_key};
+use chickadee_command::{CommandSpec, Flags, Property, Runs};
+use chickadee_peer::usage::{NAME_MAX, fingerprint};
+use chickadee_peer::wire::reads::{ReadSample, ReportedRead};
+use chickadee_store::{Shard, USES_MAX};
 use smallvec::SmallVec;
-
-use crate::cluster::call::args_len;
-use crate::cluster::call::hazard;
-use crate::cluster::call::operation::{Operation, ReplyTo};
-use crate::cluster::locks::snapshot_read::ledger_age;
-use crate::cluster::primary::keyspace::SlotKeyspace;
-use crate::cluster::roles::route::Target;
-use crate::cluster::view::View;
-use crate::command::table::parse::{keys, only_key};
-use crate::command::{CommandSpec, Flags, Property, Runs};
-use crate::config::ReadPolicy;
-use crate::peer::wire::reads::{ReadSample, ReportedRead};
-use crate::runtime::tasks::lock;
-use crate::store::{Shard, USES_MAX};
-use crate::types::Slot;
-use crate::usage::{NAME_MAX, fingerprint};
 
 use super::ReplicaReader;
 use super::held::LeaseTerms;
 use super::renewal::CLOCK_ERROR_MAX_MILLIS;
+use crate::call::operation::{Operation, ReplyTo};
+use crate::call::{args_len, hazard};
+use crate::locks::snapshot_read::ledger_age;
+use crate::primary::keyspace::SlotKeyspace;
+use crate::roles::route::Target;
+use crate::view::View;
 
 /// A key that a replica is about to read.
 struct InspectedKey<'k> {
@@ -54,11 +52,7 @@ impl ReplicaReader {
 
     /// Returns a replica in this node's zone, if no other copy is as near. The choice depends only
     /// on the placement, because a second replica could be behind the first.
-    pub(in crate::cluster) fn replica_in_zone(
-        &self,
-        row: &CommandSpec,
-        slot: Slot,
-    ) -> Option<Target> {
+    pub(crate) fn replica_in_zone(&self, row: &CommandSpec, slot: Slot) -> Option<Target> {
         let view = self.context.view.load();
         let placement = &view.placement;
         let zone_of = |index: u16| placement.members().get(usize::from(index)).map(|it| it.zone);
@@ -79,7 +73,7 @@ impl ReplicaReader {
     /// Runs a read on this node's replica, and appends the reply. Returns `false` if another node
     /// has to answer.
     #[inline]
-    pub(in crate::cluster) fn try_read(
+    pub(crate) fn try_read(
         self: &Arc<Self>,
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,

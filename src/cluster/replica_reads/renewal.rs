@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::limits::READ_LEASE;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReportedRead};
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, lock};
-use crate::types::{NodeId, SlotSet};
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::types::{NodeId, SlotSet};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::reads::{LeaseRequest, ReadLease, ReportedRead};
 
 use super::ReplicaReader;
 use super::held::LeaseTerms;
+use crate::limits::READ_LEASE;
 
 /// The interval between renewals. A lease outlasts the loss of one.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -87,7 +88,7 @@ impl ReplicaReader {
                 for chunk in reads.chunks(READS_AT_ONCE) {
                     let request = Request::Reads(chunk.to_vec()).encode();
                     if let Err(error) = peers.call(primary, request, READ_LEASE).await {
-                        return tracing::debug!(node = %primary, %error, "reads were not reported");
+                        return log::debug!(node = %primary, %error, "reads were not reported");
                     }
                 }
             };
@@ -103,7 +104,7 @@ impl ReplicaReader {
     }
 
     /// Answers a replica's request for a lease.
-    pub(in crate::cluster) fn serve_lease(
+    pub(crate) fn serve_lease(
         self: &Arc<Self>,
         replica: NodeId,
         request: LeaseRequest,

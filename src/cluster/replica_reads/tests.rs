@@ -4,24 +4,24 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::config::Acks;
+use chickadee_base::resp::Proto;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Db, NodeId, Phase, Slot, SlotSet, Term};
+use chickadee_command::table::parse::resolve;
+use chickadee_peer::membership::service::MemberTable;
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::wire::message::{Request, SlotReport};
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::SlotCopy;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::cluster::observers::event_handover::FinalExpiries;
-use crate::cluster::tests::{FixedMembers, clock, node_with, table_of};
-use crate::cluster::{ClusterHandle, CommandCall, CommandOrder, PeerService, ReadScope};
-use crate::command::table::parse::resolve;
-use crate::config::Acks;
 use crate::limits::READ_LEASE;
-use crate::membership::service::MemberTable;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::message::{Request, SlotReport};
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::Proto;
-use crate::ring::slot_of;
-use crate::runtime::clock::within;
-use crate::store::SlotCopy;
-use crate::types::{Db, NodeId, Phase, Slot, SlotSet, Term};
+use crate::observers::event_handover::FinalExpiries;
+use crate::tests::{FixedMembers, clock, node_with, table_of};
+use crate::{ClusterHandle, CommandCall, CommandOrder, PeerService, ReadScope};
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 1;

@@ -3,28 +3,28 @@
 
 use std::collections::BTreeMap;
 
-use smallvec::SmallVec;
-
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::group::is_large;
-use crate::cluster::locks::renames::preserve_sources;
-use crate::limits::READ_AHEAD_MAX;
-use crate::metrics::Metrics;
-use crate::peer::wire::message::{ApplyOutcome, Response};
-use crate::peer::wire::replication::{self, Group, Item, ReplicationOp};
-use crate::store::{
-    Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, SlotCopy, Store,
-};
-use crate::types::{
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::log;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::types::{
     ChangeRef, NodeId, RecordRef, RenameRef, Slot, Version, WallMillis, ledger_slot,
 };
+use chickadee_peer::wire::message::{ApplyOutcome, Response};
+use chickadee_peer::wire::replication::{self, Group, Item, ReplicationOp};
+use chickadee_store::{
+    Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, SlotCopy, Store,
+};
+use smallvec::SmallVec;
 
 use super::Replication;
 use super::receipts::note_discontinuity;
+use crate::fault_injection::Rule;
+use crate::link::group::is_large;
+use crate::locks::renames::preserve_sources;
 
 /// The way by which a group has arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::cluster) enum Delivery {
+pub(crate) enum Delivery {
     /// In a request, whose response tells the primary each outcome.
     Request,
     /// In a shipment. The primary may have resent it meanwhile, and learns no outcomes. So only the
@@ -52,12 +52,12 @@ impl Replication {
     /// Applies a batch from the primary `from`, group by group. An empty list of outcomes in the
     /// response means that all items were applied to in-sync copies. No part of a corrupt batch is
     /// acknowledged.
-    pub(in crate::cluster) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
+    pub(crate) fn apply_batch(&self, from: NodeId, batch: &[u8]) -> Response<'static> {
         self.apply_groups(from, batch, Delivery::Request)
     }
 
     /// Applies the batch of a shipment. Returns whether in-sync copies have applied all of it.
-    pub(in crate::cluster) fn apply_shipment(&self, from: NodeId, batch: &[u8]) -> bool {
+    pub(crate) fn apply_shipment(&self, from: NodeId, batch: &[u8]) -> bool {
         matches!(self.apply_groups(from, batch, Delivery::Shipment), Response::Replicated(outcomes) if outcomes.is_empty())
     }
 
@@ -82,7 +82,7 @@ impl Replication {
                 let group = match group {
                     Ok(group) => group,
                     Err(error) => {
-                        tracing::warn!(node = %from, %error, "replication batch is damaged");
+                        log::warn!(node = %from, %error, "replication batch is damaged");
                         return Response::Unsupported;
                     }
                 };
@@ -119,7 +119,7 @@ impl Replication {
     /// Applies a group from the primary `from`, unless a higher term is known, and reports each
     /// item's outcome. The whole group is applied under one lock, so no reader sees half of an
     /// operation.
-    pub(in crate::cluster) fn apply(
+    pub(crate) fn apply(
         &self,
         from: NodeId,
         wall: WallMillis,
@@ -348,7 +348,7 @@ impl Replication {
 
     /// Drops entries of replica slots while the node is far over its budget, except those to which
     /// `items` apply a partial change or a rename. The caller must hold no shard lock.
-    pub(in crate::cluster) fn shed_replicas(&self, items: &[Item<'_>]) {
+    pub(crate) fn shed_replicas(&self, items: &[Item<'_>]) {
         if !self.context.store.evicts() || !self.context.store.is_far_over() {
             return;
         }
@@ -496,7 +496,7 @@ fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
 
 /// Removes the entry with this key hash, unless it is newer than `version`. No tombstone remains,
 /// so the eviction watermark must keep a third copy from bringing the entry back.
-pub(in crate::cluster) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
+pub(crate) fn drop_hash(shard: &mut Shard, slot: Slot, hash: u64, version: Version) {
     let mut found = None;
     shard.each_of_hash(slot, hash, |entry| found = Some(entry.record().key.to_vec()));
     let Some(key) = &found else { return };

@@ -5,41 +5,40 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Slot, Term};
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use tokio::sync::Notify;
-
-use crate::cluster::link::Link;
-use crate::cluster::link::quorum::AckCounter;
-use crate::limits::CHUNK_WAITERS_MAX;
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::runtime::tasks::lock;
-use crate::types::{Slot, Term};
 
 use super::Replication;
 use super::apply::is_ledger;
+use crate::limits::CHUNK_WAITERS_MAX;
+use crate::link::Link;
+use crate::link::quorum::AckCounter;
 
 /// The queue of waiting writes.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct ChunkWaiters {
+pub(crate) struct ChunkWaiters {
     writes: Mutex<VecDeque<WaitingWrite>>,
     added: Notify,
 }
 
 /// A write that waits for the transfer of large values to one replica.
 #[derive(Debug)]
-pub(in crate::cluster) struct WaitingWrite {
-    pub(in crate::cluster) link: Arc<Link>,
-    pub(in crate::cluster) slot: Slot,
-    pub(in crate::cluster) term: Term,
+pub(crate) struct WaitingWrite {
+    pub(crate) link: Arc<Link>,
+    pub(crate) slot: Slot,
+    pub(crate) term: Term,
     /// The stored keys of the values that it changed.
-    pub(in crate::cluster) keys: Vec<Vec<u8>>,
+    pub(crate) keys: Vec<Vec<u8>>,
     /// Whether it changed the slot's ledger.
-    pub(in crate::cluster) has_ledger: bool,
-    pub(in crate::cluster) acks: Arc<AckCounter>,
+    pub(crate) has_ledger: bool,
+    pub(crate) acks: Arc<AckCounter>,
 }
 
 impl ChunkWaiters {
     /// Waits until the queue is not empty, and removes and returns its oldest write.
-    pub(in crate::cluster) async fn next_write(&self) -> WaitingWrite {
+    pub(crate) async fn next_write(&self) -> WaitingWrite {
         loop {
             let first = lock(&self.writes).pop_front();
             if let Some(write) = first {

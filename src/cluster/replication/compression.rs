@@ -8,17 +8,17 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
-
-use crate::cluster::view::View;
-use crate::config::{Compression, GossipProfile};
-use crate::limits::COMPRESSED_PAYLOAD_MIN;
-use crate::peer::CallError;
-use crate::peer::wire::compressed::{COMPRESSED_ITEMS, compress, decompress};
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::raw::Raw;
-use crate::types::NodeId;
+use chickadee_base::config::{Compression, GossipProfile};
+use chickadee_base::log;
+use chickadee_base::types::NodeId;
+use chickadee_peer::CallError;
+use chickadee_peer::limits::COMPRESSED_PAYLOAD_MIN;
+use chickadee_peer::wire::compressed::{COMPRESSED_ITEMS, compress, decompress};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::raw::Raw;
 
 use super::Replication;
+use crate::view::View;
 
 /// The peers for which this node compresses. A *link* is here the network path to one peer.
 #[derive(Clone, Copy)]
@@ -35,9 +35,9 @@ pub(super) struct CompressionPolicy(AtomicU8);
 impl CompressionPolicy {
     fn set(&self, setting: Compression, profile: GossipProfile) {
         let links = match (setting, profile) {
-            (Compression::Off, _) => CompressedLinks::None,
             (Compression::Auto, GossipProfile::Lan) => CompressedLinks::BetweenZones,
             (Compression::Auto, GossipProfile::Wan) | (Compression::Lz4, _) => CompressedLinks::All,
+            _ => CompressedLinks::None,
         };
         self.0.store(links as u8, Ordering::Relaxed);
     }
@@ -55,18 +55,18 @@ impl CompressionPolicy {
 
 impl Replication {
     /// Applies `peer.compression`.
-    pub(in crate::cluster) fn set_compression(&self, setting: Compression, profile: GossipProfile) {
+    pub(crate) fn set_compression(&self, setting: Compression, profile: GossipProfile) {
         self.compression.set(setting, profile);
     }
 
     /// Returns a compressed request for a batch of replication items, if one should be sent.
-    pub(in crate::cluster) fn compressed_batch(&self, peer: NodeId, items: &[u8]) -> Option<Bytes> {
+    pub(crate) fn compressed_batch(&self, peer: NodeId, items: &[u8]) -> Option<Bytes> {
         let compressed = self.compress_for(peer, items)?;
         Some(Request::ReplicateCompressed(Raw(&compressed)).encode())
     }
 
     /// Returns the answer to `Fetch` with these records.
-    pub(in crate::cluster) fn fetch_answer(&self, peer: NodeId, records: &[u8]) -> Bytes {
+    pub(crate) fn fetch_answer(&self, peer: NodeId, records: &[u8]) -> Bytes {
         match self.compress_for(peer, records) {
             Some(compressed) => Response::FetchedCompressed(Raw(&compressed)).encode(),
             None => Response::Fetched(Raw(records)).encode(),
@@ -74,7 +74,7 @@ impl Replication {
     }
 
     /// Returns the message of a sync with these items.
-    pub(in crate::cluster) fn sync_message(&self, peer: NodeId, items: Vec<u8>) -> Bytes {
+    pub(crate) fn sync_message(&self, peer: NodeId, items: Vec<u8>) -> Bytes {
         match self.compress_for(peer, &items) {
             Some(compressed) => [&[COMPRESSED_ITEMS], compressed.as_slice()].concat().into(),
             None => items.into(),
@@ -95,18 +95,15 @@ impl Replication {
 }
 
 /// Decompresses a peer's payload, and logs the cause of a failure.
-pub(in crate::cluster) fn decompress_from(
-    peer: NodeId,
-    compressed: &[u8],
-) -> Result<Bytes, CallError> {
+pub(crate) fn decompress_from(peer: NodeId, compressed: &[u8]) -> Result<Bytes, CallError> {
     decompress(compressed).map(Bytes::from).map_err(|error| {
-        tracing::warn!(node = %peer, %error, "message of a peer was rejected");
+        log::warn!(node = %peer, %error, "message of a peer was rejected");
         CallError::not_understood()
     })
 }
 
 /// Returns the items in a message of a sync.
-pub(in crate::cluster) fn sync_items(peer: NodeId, message: Bytes) -> Result<Bytes, CallError> {
+pub(crate) fn sync_items(peer: NodeId, message: Bytes) -> Result<Bytes, CallError> {
     if let Some(compressed) = message.strip_prefix(&[COMPRESSED_ITEMS]) {
         return decompress_from(peer, compressed);
     }
@@ -114,10 +111,7 @@ pub(in crate::cluster) fn sync_items(peer: NodeId, message: Bytes) -> Result<Byt
 }
 
 /// Returns the records in an answer to `Fetch`.
-pub(in crate::cluster) fn fetched_records(
-    peer: NodeId,
-    answer: &Bytes,
-) -> Result<Bytes, CallError> {
+pub(crate) fn fetched_records(peer: NodeId, answer: &Bytes) -> Result<Bytes, CallError> {
     match Response::decode(answer) {
         Some(Response::Fetched(Raw(records))) => Ok(answer.slice_ref(records)),
         Some(Response::FetchedCompressed(Raw(compressed))) => decompress_from(peer, compressed),
@@ -129,10 +123,11 @@ pub(in crate::cluster) fn fetched_records(
 mod tests {
     use std::sync::Arc;
 
+    use chickadee_base::types::Phase;
+
     use super::*;
-    use crate::cluster::state::ClusterState;
-    use crate::cluster::tests::{node, table_of};
-    use crate::types::Phase;
+    use crate::state::ClusterState;
+    use crate::tests::{node, table_of};
 
     const PEER: NodeId = NodeId(1);
 

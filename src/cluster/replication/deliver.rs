@@ -8,20 +8,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::cluster::link::group::{Group, is_large};
-use crate::cluster::link::quorum::UnappliedGroup;
-use crate::cluster::link::{Link, Message, OutgoingGroup, ToDrive};
-use crate::limits::REPLICATION_TIMEOUT;
-use crate::peer::wire::message::{ApplyOutcome, Response};
-use crate::peer::wire::replication::{self, Item, ReplicationOp};
-use crate::peer::{CallClass, CallError};
-use crate::runtime::tasks::{self, BoxFuture, lock};
-use crate::store::{EntryRef, Shard};
-use crate::types::{ChangeRef, NodeId, PartRef, Phase, RecordRef, Slot};
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::{self, BoxFuture, lock};
+use chickadee_base::types::{ChangeRef, NodeId, PartRef, Phase, RecordRef, Slot};
+use chickadee_peer::wire::message::{ApplyOutcome, Response};
+use chickadee_peer::wire::replication::{self, Item, ReplicationOp};
+use chickadee_peer::{CallClass, CallError};
+use chickadee_store::{EntryRef, Shard};
 
 use super::followers::forget_follower;
 use super::queue::queue_for;
 use super::{Replication, Replicator};
+use crate::limits::REPLICATION_TIMEOUT;
+use crate::link::group::{Group, is_large};
+use crate::link::quorum::UnappliedGroup;
+use crate::link::{Link, Message, OutgoingGroup, ToDrive};
 
 /// The maximum delay before a message is resent.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
@@ -29,23 +30,14 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
 impl Replicator {
     /// Sends a group (the encoded changes of one operation on one slot) to one replica. Called
     /// under the slot's shard lock.
-    pub(in crate::cluster) fn replicate_to(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
-        outgoing: OutgoingGroup<'_>,
-    ) {
+    pub(crate) fn replicate_to(self: &Arc<Self>, link: &Arc<Link>, outgoing: OutgoingGroup<'_>) {
         let mut to_drive = ToDrive::new();
         queue_for(link, outgoing, &mut to_drive);
         self.drive(to_drive);
     }
 
     /// Sends a group to all replicas and followers of a slot. Called under the slot's shard lock.
-    pub(in crate::cluster) fn replicate_to_all(
-        self: &Arc<Self>,
-        shard: &Shard,
-        slot: Slot,
-        group: &Group,
-    ) {
+    pub(crate) fn replicate_to_all(self: &Arc<Self>, shard: &Shard, slot: Slot, group: &Group) {
         let mut to_drive = ToDrive::new();
         self.replication.queue(&self.context.view(), shard, slot, group, &mut to_drive);
         self.drive(to_drive);
@@ -53,7 +45,7 @@ impl Replicator {
 
     /// Starts a task for each of these queues. Its first message includes the writes that this
     /// thread executes before the task runs.
-    pub(in crate::cluster) fn drive(self: &Arc<Self>, queues: ToDrive) {
+    pub(crate) fn drive(self: &Arc<Self>, queues: ToDrive) {
         for (link, queue) in queues {
             if let Some((_, held)) = lock(&self.held).as_mut().filter(|it| it.0 == link.node) {
                 held.push((link, queue));
@@ -65,7 +57,7 @@ impl Replicator {
 
     /// Collects the queues to `peer` instead of sending them. [`Self::release_queues`] must follow
     /// before the thread runs another task.
-    pub(in crate::cluster) fn hold_queues(self: &Arc<Self>, peer: NodeId) {
+    pub(crate) fn hold_queues(self: &Arc<Self>, peer: NodeId) {
         self.replication.links.links().get(&peer).inspect(|link| link.begin_message());
         let previous = lock(&self.held).replace((peer, ToDrive::new()));
         // Turns overlap only on a runtime with several threads.
@@ -73,17 +65,17 @@ impl Replicator {
     }
 
     /// Returns the held queues, which the caller must send.
-    pub(in crate::cluster) fn release_queues(&self, peer: NodeId) -> ToDrive {
+    pub(crate) fn release_queues(&self, peer: NodeId) -> ToDrive {
         lock(&self.held).take_if(|it| it.0 == peer).map(|(_, queues)| queues).unwrap_or_default()
     }
 
     /// Sends a message that was taken from its queue, and then the rest of that queue.
-    pub(in crate::cluster) fn resume(self: &Arc<Self>, link: Arc<Link>, message: Message) {
+    pub(crate) fn resume(self: &Arc<Self>, link: Arc<Link>, message: Message) {
         tasks::spawn("replicate", self.send(link, message.queue, Some(message)));
     }
 
     /// Ends a message that an in-sync replica has applied from a shipment.
-    pub(in crate::cluster) fn confirm(self: &Arc<Self>, link: Arc<Link>, message: &Message) {
+    pub(crate) fn confirm(self: &Arc<Self>, link: Arc<Link>, message: &Message) {
         link.health.record_answer();
         link.waits.record_shipment();
         let (items, _) = link.end(message, Some(&[]));
@@ -144,7 +136,7 @@ impl Replicator {
                     return;
                 }
                 Ok(_) => {
-                    tracing::warn!(node = %link.node, "peer did not understand a replication batch");
+                    log::warn!(node = %link.node, "peer did not understand a replication batch");
                     break;
                 }
                 Err(CallError::Lost | CallError::Unreachable(_)) if is_paused() => {
@@ -284,7 +276,7 @@ impl Replication {
                     // The gap is expected if this node has recorded a missed write or a repair
                     // since it first sent the message, or if a repair ends in this message.
                     if link.dirty_slots().changes() == missed && !is_repaired(item.slot, at) {
-                        tracing::warn!(%node, slot = %item.slot, "a replica missed a write");
+                        log::warn!(%node, slot = %item.slot, "a replica missed a write");
                         metrics.replicated_gaps.increment(1);
                         self.gaps.fetch_add(1, Ordering::Relaxed);
                     }
@@ -303,12 +295,13 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{BodyRef, NodeId, Phase, Term, Version};
+    use chickadee_peer::wire::replication::{join, put_item, put_number};
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::state::ClusterState;
-    use crate::cluster::tests::{node, table};
-    use crate::peer::wire::replication::{join, put_item, put_number};
-    use crate::store::SlotCopy;
-    use crate::types::{BodyRef, NodeId, Phase, Term, Version};
+    use crate::state::ClusterState;
+    use crate::tests::{node, table};
 
     const TERM: Term = Term { counter: 1, node: 1 };
 
@@ -399,7 +392,7 @@ mod tests {
     #[test]
     fn a_late_duplicate_revives_no_key_whose_tombstone_is_gone() {
         let replica = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
-        let slot = crate::ring::slot_of(b"a");
+        let slot = chickadee_base::ring::slot_of(b"a");
         let store = &replica.context.store;
         store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         let has_key_after = |body, number: u32| {

@@ -8,24 +8,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::group::Group;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::link::{OutgoingGroup, ToDrive};
-use crate::cluster::roles::reports::PeerReport;
-use crate::cluster::view::View;
-use crate::peer::wire::replication::ReplicationOp;
-use crate::store::Store;
-use crate::types::{NodeId, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Slot, SlotSet};
+use chickadee_peer::wire::replication::ReplicationOp;
+use chickadee_store::Store;
 
 use super::Replication;
 use super::queue::queue_for;
+use crate::fault_injection::Rule;
+use crate::link::group::Group;
+use crate::link::peer_health::Liveness;
+use crate::link::{OutgoingGroup, ToDrive};
+use crate::roles::reports::PeerReport;
+use crate::view::View;
 
 impl Replication {
     /// For the slots of which this node is the primary, adds the former replicas as followers, and
     /// dismisses those that are no longer needed. Returns whether more followers can be dismissed
     /// as soon as queued writes or repairs complete.
-    pub(in crate::cluster) fn update_former_replicas(
+    pub(crate) fn update_former_replicas(
         &self,
         view: &View,
         peers: &BTreeMap<NodeId, PeerReport>,
@@ -59,7 +59,7 @@ impl Replication {
 
     /// Removes the followers that have joined the replica set, and so get the writes as replicas,
     /// and those that are gone.
-    pub(in crate::cluster) fn forget_done_followers(&self) {
+    pub(crate) fn forget_done_followers(&self) {
         // Hold the view lock, so that no new view is published meanwhile. Otherwise a replica could
         // become a follower under the new view, and be removed here because the older view still
         // has it in the replica set.
@@ -132,7 +132,7 @@ impl Replication {
 /// Makes the replicas in the `last` placement followers of the slots that they lose in the `next`
 /// one. Skips replicas that are gone, and slots of which this node is not the primary. Must be
 /// called before any write can see `next`.
-pub(in crate::cluster) fn keep_former_replicas(store: &Store, last: &View, next: &View) {
+pub(crate) fn keep_former_replicas(store: &Store, last: &View, next: &View) {
     store.each_header(|slot, header| {
         for link in last.links(slot).filter(|link| !next.placement.holds(link.node, slot)) {
             if header.copy.is_primary() && !link.health.is_gone() {
@@ -143,16 +143,13 @@ pub(in crate::cluster) fn keep_former_replicas(store: &Store, last: &View, next:
 }
 
 /// Removes a follower that reported that it does not hold the slot.
-pub(in crate::cluster) fn forget_follower(store: &Store, node: NodeId, slot: Slot) {
+pub(crate) fn forget_follower(store: &Store, node: NodeId, slot: Slot) {
     let mut shard = store.lock(slot);
     shard.header_mut(slot).followers.retain(|follower| *follower != node);
 }
 
 /// Removes the followers that match `should_remove`, from all slots.
-pub(in crate::cluster) fn forget_followers(
-    store: &Store,
-    should_remove: impl Fn(NodeId, Slot) -> bool,
-) {
+pub(crate) fn forget_followers(store: &Store, should_remove: impl Fn(NodeId, Slot) -> bool) {
     store.each_header(|slot, header| {
         header.followers.retain(|node| !should_remove(*node, slot));
     });

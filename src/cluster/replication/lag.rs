@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::link::Link;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::roles::reports::PeerReport;
-use crate::cluster::view::View;
-use crate::types::{MemberState, NodeId, Phase, Slot, SlotSet};
+use chickadee_base::types::{MemberState, NodeId, Phase, Slot, SlotSet};
 
 use super::Replication;
+use crate::link::Link;
+use crate::link::peer_health::Liveness;
+use crate::roles::reports::PeerReport;
+use crate::view::View;
 
 impl Replication {
     /// Returns those of this node's primary slots in which a replica lacks writes. Replicas that
     /// are gone do not count, and neither does missing data that is already in flight.
-    pub(in crate::cluster) fn lagging(&self, view: &View) -> SlotSet {
+    pub(crate) fn lagging(&self, view: &View) -> SlotSet {
         let mut lagging = SlotSet::new();
         let primary = self.roles.own_report().primary;
         for link in self.links.by_node.load().values().filter(|link| !link.health.is_gone()) {
@@ -33,7 +33,7 @@ impl Replication {
     /// For each slot whose primary is this node, marks the slot as dirty for each replica that
     /// reports its copy as doubtful, so that the copy is repaired. A replica that was fenced may
     /// have missed writes, or follow an older term.
-    pub(in crate::cluster) fn mark_doubtful_dirty(&self, peers: &BTreeMap<NodeId, PeerReport>) {
+    pub(crate) fn mark_doubtful_dirty(&self, peers: &BTreeMap<NodeId, PeerReport>) {
         let primary = self.roles.own_report().primary;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh && peer.is_reliable()) {
             let mut doubtful = peer.report.doubtful.intersection(&primary);
@@ -49,7 +49,7 @@ impl Replication {
     /// is running here. A peer is up to date if it has missed none of this node's writes, and
     /// reports all its assigned slots as in sync. A dead member makes the result `false` even after
     /// its removal from the ring, because it may return with old data.
-    pub(in crate::cluster) fn is_fully_replicated(&self) -> bool {
+    pub(crate) fn is_fully_replicated(&self) -> bool {
         let view = self.context.view.load();
         let links = self.links.by_node.load();
         view.table.members.iter().all(|member| match member.state {
@@ -65,7 +65,7 @@ impl Replication {
 
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica
     /// has missed a write, or does not answer.
-    pub(in crate::cluster) async fn has_all_arrived(&self) -> bool {
+    pub(crate) async fn has_all_arrived(&self) -> bool {
         for link in self.links.by_node.load_full().values() {
             let losses = link.losses();
             let drops = link.drops();
@@ -99,7 +99,7 @@ impl Replication {
 
     /// Returns the number of replicas that have a write when it is acknowledged: the number that
     /// `acks` requires, capped by the number of responsive peers.
-    pub(in crate::cluster) fn other_copies(&self) -> usize {
+    pub(crate) fn other_copies(&self) -> usize {
         let view = self.context.view.load();
         let others = view.peers().filter(|node| self.links.is_answering(&view, *node));
         let needed = self.context.options.acks.needed(view.table.facts.replicas).saturating_sub(1);
@@ -118,9 +118,10 @@ impl Replication {
 mod tests {
     use std::sync::Arc;
 
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::tests::{node, table};
-    use crate::store::SlotCopy;
+    use crate::tests::{node, table};
 
     #[test]
     fn a_slot_lags_until_its_replica_is_repaired() {

@@ -9,18 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::{sleep_until, within};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, NodeId, Phase, Slot, SlotSet};
 use futures_util::future::join_all;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::Link;
-use crate::cluster::link::quorum::{AckCounter, PendingWrite};
-use crate::cluster::view::View;
-use crate::limits::{READ_LEASE, READ_LEASE_MARGIN};
-use crate::runtime::clock::{sleep_until, within};
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, NodeId, Phase, Slot, SlotSet};
-
 use super::Replication;
+use crate::fault_injection::Rule;
+use crate::limits::{READ_LEASE, READ_LEASE_MARGIN};
+use crate::link::Link;
+use crate::link::quorum::{AckCounter, PendingWrite};
+use crate::view::View;
 
 /// The leases that this node has granted.
 #[derive(Default)]
@@ -40,7 +39,7 @@ struct LeasedSlot {
 
 impl Replication {
     /// Grants a read lease to the peer of `link`, and returns its slots.
-    pub(in crate::cluster) async fn grant_lease(&self, link: &Link) -> SlotSet {
+    pub(crate) async fn grant_lease(&self, link: &Link) -> SlotSet {
         let view = self.context.view();
         let drops = link.drops();
         let mut slots = self.leasable_slots(&view, link);
@@ -118,7 +117,7 @@ impl Replication {
     }
 
     /// Returns whether a replica may read a slot under a lease from this node.
-    pub(in crate::cluster) fn is_leased(&self, slot: Slot) -> bool {
+    pub(crate) fn is_leased(&self, slot: Slot) -> bool {
         self.leased_slot(slot).is_some_and(|it| self.pending_end(&it.end).is_some())
     }
 
@@ -139,11 +138,7 @@ impl Replication {
     /// Returns the wait before a reply or a message that shows a slot's data may be sent. `own` is
     /// the write that it reports, whose verdict includes the leases and the earlier writes.
     #[inline]
-    pub(in crate::cluster) fn release(
-        &self,
-        slot: Slot,
-        own: Option<PendingWrite>,
-    ) -> Option<PendingWrite> {
+    pub(crate) fn release(&self, slot: Slot, own: Option<PendingWrite>) -> Option<PendingWrite> {
         own.or_else(|| self.held_write(slot))
     }
 
@@ -164,7 +159,7 @@ impl Replication {
     }
 
     /// Waits until no replica can read a value that this node has replaced so far.
-    pub(in crate::cluster) async fn await_lease_holders(&self) {
+    pub(crate) async fn await_lease_holders(&self) {
         let clock = &*self.context.clock;
         let mut holders = lock(&self.leases.holders).clone();
         holders.retain(|_, end| clock.now() < *end);

@@ -31,18 +31,17 @@ pub(super) mod receipts;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::link::ToDrive;
-use crate::types::NodeId;
-
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::roles::Roles;
-
+use chickadee_base::types::NodeId;
 use chunk_waiters::ChunkWaiters;
 use compression::CompressionPolicy;
 use leases::GrantedLeases;
+
+use crate::context::NodeContext;
+use crate::link::ToDrive;
+use crate::links::Links;
+use crate::observers::Observers;
+use crate::peer_calls::PeerCalls;
+use crate::roles::Roles;
 
 /// Queues the writes of this node's slots, and applies those of other primaries.
 pub(super) struct Replication {

@@ -3,24 +3,24 @@
 
 use std::sync::Arc;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::group::Group;
-use crate::cluster::link::quorum::{AckCounter, PendingWrite};
-use crate::cluster::link::{Link, OutgoingGroup, ToDrive};
-use crate::cluster::view::View;
-use crate::config::AcksShortfall;
-use crate::limits::BUSY_WAIT_MAX;
-use crate::peer::wire::replication;
-use crate::resp::errors;
-use crate::store::Shard;
-use crate::types::Slot;
+use chickadee_base::config::AcksShortfall;
+use chickadee_base::resp::errors;
+use chickadee_base::types::Slot;
+use chickadee_peer::limits::BUSY_WAIT_MAX;
+use chickadee_peer::wire::replication;
+use chickadee_store::Shard;
 
 use super::Replication;
+use crate::fault_injection::Rule;
+use crate::link::group::Group;
+use crate::link::quorum::{AckCounter, PendingWrite};
+use crate::link::{Link, OutgoingGroup, ToDrive};
+use crate::view::View;
 
 impl Replication {
     /// Returns the error that refuses a write before execution, if too few copies are available and
     /// `cluster.acks_shortfall` forbids writing with fewer, or if it cannot be carried over.
-    pub(in crate::cluster) fn refusal(&self, slot: Slot) -> Option<&'static str> {
+    pub(crate) fn refusal(&self, slot: Slot) -> Option<&'static str> {
         if self.roles.provisional.refuses_writes(&self.context.store) {
             return Some(errors::NEEDS_MAJORITY);
         }
@@ -40,7 +40,7 @@ impl Replication {
 
     /// Queues a write's changes for every replica and follower of the slot. Returns the pending
     /// write if the client must wait for acknowledgements.
-    pub(in crate::cluster) fn queue_write(
+    pub(crate) fn queue_write(
         &self,
         view: &View,
         shard: &Shard,
@@ -95,7 +95,7 @@ impl Replication {
     /// Returns the wait of a write that changed nothing, such as a refused `SET NX`. Its reply may
     /// rest on a write that a replica lacks, and is then acknowledged as an empty group behind that
     /// write. Called under the slot's shard lock.
-    pub(in crate::cluster) fn confirm_unchanged(
+    pub(crate) fn confirm_unchanged(
         &self,
         shard: &Shard,
         slot: Slot,
@@ -110,7 +110,7 @@ impl Replication {
 
     /// Queues a group for the slot's replicas and followers, without waiting for their answers.
     /// Called under the slot's shard lock.
-    pub(in crate::cluster) fn queue(
+    pub(crate) fn queue(
         &self,
         view: &View,
         shard: &Shard,
@@ -147,15 +147,16 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::NodeId;
+    use chickadee_base::types::Phase::{self, Active, Leaving, Paused};
+    use chickadee_peer::memory::MemoryNetwork;
+    use chickadee_peer::wire::message::ApplyOutcome;
+    use chickadee_store::SlotCopy;
+
     use super::*;
-    use crate::cluster::link::quorum::{Verdict, acknowledgements};
-    use crate::cluster::state::ClusterState;
-    use crate::cluster::tests::{cache_beside, node, table};
-    use crate::peer::memory::MemoryNetwork;
-    use crate::peer::wire::message::ApplyOutcome;
-    use crate::store::SlotCopy;
-    use crate::types::NodeId;
-    use crate::types::Phase::{self, Active, Leaving, Paused};
+    use crate::link::quorum::{Verdict, acknowledgements};
+    use crate::state::ClusterState;
+    use crate::tests::{cache_beside, node, table};
 
     /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`.
     fn write_with_replica_in(phase: Phase) -> (Arc<ClusterState>, PendingWrite) {

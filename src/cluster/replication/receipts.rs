@@ -1,22 +1,22 @@
 //! Stores and replicates receipts, and records when a copy may have writes without their receipts.
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::ToDrive;
-use crate::cluster::link::group::Group;
-use crate::cluster::link::quorum::PendingWrite;
-use crate::cluster::view::View;
-use crate::config::AcksShortfall;
+use chickadee_base::config::AcksShortfall;
+use chickadee_base::metrics::level;
+use chickadee_base::types::{Receipt, Slot};
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
+use chickadee_store::Shard;
+
+use super::Replication;
+use crate::context::NodeContext;
+use crate::fault_injection::Rule;
 use crate::limits::{
     RECEIPT_LOG_MAX, RECEIPT_REPLY_MAX, RECEIPTS_DIVISOR, REPLICATION_BATCH_MAX,
     REPLICATION_QUEUE_MAX,
 };
-use crate::metrics::level;
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::store::Shard;
-use crate::types::{Receipt, Slot};
-
-use super::Replication;
+use crate::link::ToDrive;
+use crate::link::group::Group;
+use crate::link::quorum::PendingWrite;
+use crate::view::View;
 
 /// The size up to which a reply is kept however long the replication queues are.
 const SMALL_REPLY_MAX: usize = 256;
@@ -24,7 +24,7 @@ const SMALL_REPLY_MAX: usize = 256;
 /// Records that a copy has just changed other than by the next write of its primary. It cannot tell
 /// any more whether a write that was sent before now has run.
 #[cold]
-pub(in crate::cluster) fn note_discontinuity(context: &NodeContext, shard: &mut Shard, slot: Slot) {
+pub(crate) fn note_discontinuity(context: &NodeContext, shard: &mut Shard, slot: Slot) {
     if !Rule::ReceiptsAreComplete.is_broken() {
         shard.receipts.note_discontinuity(Some(slot), context.clock.now());
     }
@@ -34,7 +34,7 @@ impl Replication {
     /// Stores the receipt of an operation that this node has run, and returns the item for the
     /// replicas. The reply is left out if it is too large, or could overflow a queue.
     #[inline]
-    pub(in crate::cluster) fn issue_receipt<'r>(
+    pub(crate) fn issue_receipt<'r>(
         &self,
         view: &View,
         shard: &mut Shard,
@@ -54,7 +54,7 @@ impl Replication {
     /// Issues and replicates the receipt of an operation that wrote nothing. Returns the
     /// acknowledgements to wait for, which also cover the slot's earlier writes.
     #[cold]
-    pub(in crate::cluster) fn queue_receipt(
+    pub(crate) fn queue_receipt(
         &self,
         shard: &mut Shard,
         slot: Slot,
@@ -83,7 +83,7 @@ impl Replication {
     }
 
     /// Frees the receipts that are no longer needed, and updates their gauge.
-    pub(in crate::cluster) fn expire_receipts(&self) {
+    pub(crate) fn expire_receipts(&self) {
         let store = &self.context.store;
         let compact = |bytes_max| -> usize {
             let of_shard = |index| {

@@ -4,10 +4,9 @@
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 
+use chickadee_base::runtime::tasks::lock;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch;
-
-use crate::runtime::tasks::lock;
 
 use super::Roles;
 use super::active_syncs::ActiveSyncs;
@@ -18,42 +17,42 @@ use super::warm_restart::WarmRestart;
 
 impl Roles {
     /// Returns the table of the last known primary of each slot.
-    pub(in crate::cluster) const fn hints(&self) -> &Hints {
+    pub(crate) const fn hints(&self) -> &Hints {
         &self.hints
     }
 
     /// Returns the slot reports of this node and of its peers.
-    pub(in crate::cluster) const fn reports(&self) -> &SlotReports {
+    pub(crate) const fn reports(&self) -> &SlotReports {
         &self.reports
     }
 
     /// Asks the reconciler for a round soon.
-    pub(in crate::cluster) fn request_round(&self) {
+    pub(crate) fn request_round(&self) {
         self.round_request.notify_one();
     }
 
     /// Waits until a round is requested.
-    pub(in crate::cluster) fn round_requested(&self) -> Notified<'_> {
+    pub(crate) fn round_requested(&self) -> Notified<'_> {
         self.round_request.notified()
     }
 
     /// Returns a receiver that is notified whenever a round ends.
-    pub(in crate::cluster) fn completed_rounds(&self) -> watch::Receiver<u64> {
+    pub(crate) fn completed_rounds(&self) -> watch::Receiver<u64> {
         self.rounds.subscribe()
     }
 
     /// Returns a receiver that is notified whenever a view is published.
-    pub(in crate::cluster) fn view_changes(&self) -> watch::Receiver<u64> {
+    pub(crate) fn view_changes(&self) -> watch::Receiver<u64> {
         self.views.subscribe()
     }
 
     /// Prevents other threads from publishing a view while the guard lives.
-    pub(in crate::cluster) fn lock_view(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_view(&self) -> MutexGuard<'_, ()> {
         lock(&self.publishing)
     }
 
     /// Returns the number of slots that this node took over while they had no primary.
-    pub(in crate::cluster) fn slots_taken_over(&self) -> usize {
+    pub(crate) fn slots_taken_over(&self) -> usize {
         self.taken_over.load(Ordering::Relaxed)
     }
 
@@ -63,56 +62,56 @@ impl Roles {
     }
 
     /// Counts slots that started empty because no copy was left.
-    pub(in crate::cluster) fn count_lost(&self, slots: usize) {
+    pub(crate) fn count_lost(&self, slots: usize) {
         self.lost.fetch_add(slots, Ordering::Relaxed);
     }
 
     /// Counts slots that this node took over while they had no primary.
-    pub(in crate::cluster) fn count_taken_over(&self, slots: usize) {
+    pub(crate) fn count_taken_over(&self, slots: usize) {
         self.taken_over.fetch_add(slots, Ordering::Relaxed);
     }
 
     /// Returns the number of roles lost to higher terms since the last call.
-    pub(in crate::cluster) fn take_lost_roles(&self) -> usize {
+    pub(crate) fn take_lost_roles(&self) -> usize {
         self.deposed.swap(0, Ordering::Relaxed)
     }
 
     /// Notifies the receivers of [`Self::completed_rounds`].
-    pub(in crate::cluster) fn count_round(&self) {
+    pub(crate) fn count_round(&self) {
         self.rounds.send_modify(|count| *count += 1);
     }
 
     /// Notifies the receivers of [`Self::view_changes`].
-    pub(in crate::cluster) fn count_view(&self) {
+    pub(crate) fn count_view(&self) {
         self.views.send_modify(|count| *count += 1);
     }
 
     /// Returns the number of views that were published.
-    pub(in crate::cluster) fn published_views(&self) -> u64 {
+    pub(crate) fn published_views(&self) -> u64 {
         *self.views.borrow()
     }
 
-    pub(in crate::cluster) const fn fence(&self) -> &Fence {
+    pub(crate) const fn fence(&self) -> &Fence {
         &self.fence
     }
 
     /// Returns the slots that are being synced to this node.
-    pub(in crate::cluster) const fn syncs(&self) -> &ActiveSyncs {
+    pub(crate) const fn syncs(&self) -> &ActiveSyncs {
         &self.syncs
     }
 
     /// Returns the state of the copies that this node kept over a restart.
-    pub(in crate::cluster) const fn warm_restart(&self) -> &WarmRestart {
+    pub(crate) const fn warm_restart(&self) -> &WarmRestart {
         &self.warm_restart
     }
 
     /// Counts a slot whose sync to this node has completed.
-    pub(in crate::cluster) fn count_synced_slot(&self) {
+    pub(crate) fn count_synced_slot(&self) {
         self.synced.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns how many syncs of a slot to this node have completed since the node started.
-    pub(in crate::cluster) fn slots_synced(&self) -> usize {
+    pub(crate) fn slots_synced(&self) -> usize {
         self.synced.load(Ordering::Relaxed)
     }
 }

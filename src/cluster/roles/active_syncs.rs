@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::runtime::tasks::lock;
-use crate::types::{Slot, SlotSet};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Slot, SlotSet};
 
 /// The number of syncs that may try to keep this node's existing copy of a slot, by proving it
 /// equal to the source's copy. After that, the whole slot is sent.
-pub(in crate::cluster) const TRIES_MAX: u8 = 2;
+pub(crate) const TRIES_MAX: u8 = 2;
 
 /// The slots that are being synced to this node, each by one sync.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct ActiveSyncs {
+pub(crate) struct ActiveSyncs {
     slots: Mutex<SlotSet>,
     /// For each slot, the number of syncs that have tried to prove this node's existing copy equal
     /// to the source's.
@@ -21,23 +21,23 @@ pub(in crate::cluster) struct ActiveSyncs {
 
 impl ActiveSyncs {
     /// Returns the slots that are being synced.
-    pub(in crate::cluster) fn in_progress(&self) -> SlotSet {
+    pub(crate) fn in_progress(&self) -> SlotSet {
         lock(&self.slots).clone()
     }
 
     /// Returns whether a slot is being synced.
-    pub(in crate::cluster) fn is_in_progress(&self, slot: Slot) -> bool {
+    pub(crate) fn is_in_progress(&self, slot: Slot) -> bool {
         lock(&self.slots).contains(slot)
     }
 
     /// Registers and returns those of `slots` that are not being synced already.
-    pub(in crate::cluster) fn begin(&self, slots: &SlotSet) -> SlotSet {
+    pub(crate) fn begin(&self, slots: &SlotSet) -> SlotSet {
         let mut in_progress = lock(&self.slots);
         slots.iter().filter(|slot| in_progress.insert(*slot)).collect()
     }
 
     /// Ends the sync of a slot. If the sync failed, a later round requests the slot again.
-    pub(in crate::cluster) fn end(&self, slot: Slot, is_synced: bool) {
+    pub(crate) fn end(&self, slot: Slot, is_synced: bool) {
         if is_synced {
             lock(&self.tries).remove(&slot);
         }
@@ -46,7 +46,7 @@ impl ActiveSyncs {
 
     /// Counts a sync that tries to prove this node's copy of a slot equal to the source's. Returns
     /// `false` if `TRIES_MAX` syncs have tried since the slot's last successful sync.
-    pub(in crate::cluster) fn may_try(&self, slot: Slot) -> bool {
+    pub(crate) fn may_try(&self, slot: Slot) -> bool {
         let mut tries = lock(&self.tries);
         let tried = tries.entry(slot).or_default();
         let may = *tried < TRIES_MAX;

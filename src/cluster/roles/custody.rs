@@ -11,17 +11,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::view::View;
-use crate::types::{FigureId, NodeId, SlotSet};
+use chickadee_base::log;
+use chickadee_base::types::{FigureId, NodeId, SlotSet};
 
 use super::Roles;
+use crate::view::View;
 
 /// The memory that one byte of a sync message may need, including tables and headers.
 const MEMORY_PER_BYTE: u64 = 3;
 
 /// The id of the placement under which this node had no memory left for custody; 0 for none.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct CustodyDeclined(AtomicU64);
+pub(crate) struct CustodyDeclined(AtomicU64);
 
 impl CustodyDeclined {
     /// Forgets that custody was declined. Otherwise it would still count as declined if the same
@@ -33,14 +34,14 @@ impl CustodyDeclined {
 
 impl Roles {
     /// Accepts the slots of stopping nodes again, after the placement has changed.
-    pub(in crate::cluster) fn accept_custody(&self) {
+    pub(crate) fn accept_custody(&self) {
         self.custody_declined.reset();
     }
 
     /// Declines custody if a sync message of `bytes` might not fit into memory. The slots for which
     /// this node is the custodian are then removed from `syncing`, and their partial copies are
     /// dropped.
-    pub(in crate::cluster) fn guard_custody(&self, bytes: usize, syncing: &mut SlotSet) {
+    pub(crate) fn guard_custody(&self, bytes: usize, syncing: &mut SlotSet) {
         let view = self.context.view();
         let needed = (bytes as u64).saturating_mul(MEMORY_PER_BYTE);
         if !view.placement.has_custodians() || self.context.store.has_free(needed) {
@@ -51,7 +52,7 @@ impl Roles {
             return;
         }
         self.custody_declined.0.store(view.placement.id().get(), Ordering::Relaxed);
-        tracing::warn!(
+        log::warn!(
             slots = declined.len(),
             "slots of a stopping node were declined: they do not fit into memory.limit"
         );
@@ -63,7 +64,7 @@ impl Roles {
     }
 
     /// Returns whether a node has declined custody under the view's placement.
-    pub(in crate::cluster) fn declines_custody(&self, view: &View, node: NodeId) -> bool {
+    pub(crate) fn declines_custody(&self, view: &View, node: NodeId) -> bool {
         let declined = if node == view.me {
             Some(self.custody_declined_under())
         } else {

@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::MinorityPolicy;
-use crate::membership::service::{MemberInfo, MemberTable};
-use crate::peer::wire::split::Severity;
-use crate::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum};
+use chickadee_base::config::MinorityPolicy;
+use chickadee_base::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum};
+use chickadee_peer::membership::service::{MemberInfo, MemberTable};
+use chickadee_peer::wire::split::Severity;
 
 /// The age from which a majority prevails over every absent member. The parts of a cluster find
 /// each other within this time after a split.
@@ -21,25 +21,25 @@ const MAJORITY_ESTABLISHED: Duration = Duration::from_secs(20);
 
 /// The members' reactions to one round.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cluster) struct Attendance {
+pub(crate) struct Attendance {
     /// The members that answered, with the generations at which their processes started.
-    pub(in crate::cluster) present: BTreeMap<NodeId, Generation>,
+    pub(crate) present: BTreeMap<NodeId, Generation>,
     /// The members that answered no ping.
-    pub(in crate::cluster) silent: BTreeSet<NodeId>,
+    pub(crate) silent: BTreeSet<NodeId>,
     /// The members that are dead or unknown here, but alive for a member that answered.
-    pub(in crate::cluster) alive_elsewhere: BTreeSet<NodeId>,
+    pub(crate) alive_elsewhere: BTreeSet<NodeId>,
     /// Whether a member refused to report, because it has excluded this node.
-    pub(in crate::cluster) is_refused: bool,
+    pub(crate) is_refused: bool,
     /// Whether all active members that answered are in a minority; `None` if there is none.
-    pub(in crate::cluster) peers_lack_majority: Option<bool>,
+    pub(crate) peers_lack_majority: Option<bool>,
 }
 
 /// A count of the voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Tally {
-    pub(in crate::cluster) quorum: Quorum,
-    pub(in crate::cluster) voters: usize,
-    pub(in crate::cluster) silent: BTreeSet<NodeId>,
+pub(crate) struct Tally {
+    pub(crate) quorum: Quorum,
+    pub(crate) voters: usize,
+    pub(crate) silent: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ enum Voter {
 /// The voters as one node knows them. Call `count` for each round, and `adopt` with a result that
 /// takes effect.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Electorate {
+pub(crate) struct Electorate {
     voters: BTreeMap<NodeId, Voter>,
     last: Tally,
     has_had_majority: bool,
@@ -66,17 +66,17 @@ pub(in crate::cluster) struct Electorate {
 }
 
 impl Electorate {
-    pub(in crate::cluster) const fn last(&self) -> &Tally {
+    pub(crate) const fn last(&self) -> &Tally {
         &self.last
     }
 
     /// Returns for how long this node has had its majority, or has lacked it.
-    pub(in crate::cluster) fn age(&self, now: Instant) -> Duration {
+    pub(crate) fn age(&self, now: Instant) -> Duration {
         now.saturating_since(self.since.unwrap_or(now))
     }
 
     /// Counts a round. Returns `None` if the result depends on voters that are merely late.
-    pub(in crate::cluster) fn count(
+    pub(crate) fn count(
         &mut self,
         table: &MemberTable,
         attendance: &Attendance,
@@ -121,7 +121,7 @@ impl Electorate {
     }
 
     /// Makes a count the current one.
-    pub(in crate::cluster) fn adopt(
+    pub(crate) fn adopt(
         &mut self,
         table: &MemberTable,
         attendance: &Attendance,
@@ -147,12 +147,7 @@ impl Electorate {
     }
 
     /// Returns the severity with which this node excludes a member under `quorum`.
-    pub(in crate::cluster) fn severity(
-        &self,
-        member: &MemberInfo,
-        quorum: Quorum,
-        now: Instant,
-    ) -> Severity {
+    pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum, now: Instant) -> Severity {
         let is_established =
             self.last.quorum == Quorum::Majority && self.age(now) >= MAJORITY_ESTABLISHED;
         if quorum != Quorum::Majority
@@ -204,7 +199,7 @@ impl Electorate {
 }
 
 /// Returns whether a member is a voter. A stopping node counts itself, because it still has roles.
-pub(in crate::cluster) fn votes(table: &MemberTable, member: &MemberInfo) -> bool {
+pub(crate) fn votes(table: &MemberTable, member: &MemberInfo) -> bool {
     match member.identity.phase {
         Phase::Active | Phase::Returning => member.state != MemberState::Left,
         Phase::Paused | Phase::Leaving => member.identity.node == table.me,
@@ -218,9 +213,8 @@ fn is_written_off(member: &MemberInfo) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::cluster::tests::table_of;
-
     use super::*;
+    use crate::tests::table_of;
 
     /// Node 0 and its knowledge.
     struct Observer {

@@ -14,15 +14,15 @@
 
 use std::time::Duration;
 
-use crate::limits::FAILOVER_TIMEOUT;
-use crate::runtime::clock::within;
-use crate::types::{NodeId, Slot};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{NodeId, Slot};
 
 use super::Roles;
+use crate::limits::FAILOVER_TIMEOUT;
 
 impl Roles {
     /// Waits until this node is the slot's primary or clearly will not be, for at most `timeout`.
-    pub(in crate::cluster) async fn failover(&self, slot: Slot, timeout: Duration) {
+    pub(crate) async fn failover(&self, slot: Slot, timeout: Duration) {
         let mut rounds = self.completed_rounds();
         let Some(primary) = self.primary_of(slot).filter(|node| *node != self.context.options.me)
         else {

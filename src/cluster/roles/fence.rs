@@ -17,16 +17,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, Slot};
+use chickadee_peer::limits::TICK_LATE;
 use tokio::sync::Notify;
-
-use crate::cluster::fault_injection::Rule;
-use crate::limits::{TICK_LATE, TICK_LATE_AMONG_PEERS};
-use crate::runtime::beat;
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, Slot};
 
 use super::Roles;
 use super::timer_lag::TimerLag;
+use crate::fault_injection::Rule;
+use crate::limits::TICK_LATE_AMONG_PEERS;
 
 /// The average interval between ticks.
 const TICK: Duration = Duration::from_millis(100);
@@ -54,7 +55,7 @@ impl fmt::Display for FenceReason {
 
 /// The fence state of this node, and its stall detection.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Fence {
+pub(crate) struct Fence {
     state: Mutex<FenceState>,
     /// The time of the last tick, in milliseconds of the monotonic clock.
     last_tick: AtomicU64,
@@ -88,17 +89,17 @@ fn span(span: Duration) -> u64 {
 
 impl Fence {
     /// Creates the state of an unfenced node whose first tick is `now`.
-    pub(in crate::cluster) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { last_tick: AtomicU64::new(millis(now)), ..Self::default() }
     }
 
     /// Returns the number of fences so far.
-    pub(in crate::cluster) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         lock(&self.state).count
     }
 
     /// Returns why the node is fenced, if it is.
-    pub(in crate::cluster) fn reason(&self) -> Option<FenceReason> {
+    pub(crate) fn reason(&self) -> Option<FenceReason> {
         lock(&self.state).reason
     }
 
@@ -118,13 +119,13 @@ impl Fence {
 
     /// Returns the sequence number of the latest fence, or `None` while roles are still being
     /// dropped.
-    pub(in crate::cluster) fn dropped(&self) -> Option<u64> {
+    pub(crate) fn dropped(&self) -> Option<u64> {
         let state = lock(&self.state);
         (state.dropping == 0).then_some(state.count)
     }
 
     /// Lifts fence number `count`. Returns `false` if there was another fence since.
-    pub(in crate::cluster) fn lift(&self, count: u64) -> bool {
+    pub(crate) fn lift(&self, count: u64) -> bool {
         let mut state = lock(&self.state);
         debug_assert!(count <= state.count, "the number of fences only grows");
         let is_last = state.count == count;
@@ -137,7 +138,7 @@ impl Fence {
 
 impl Roles {
     /// Returns why this node is fenced, or `None` if it is not.
-    pub(in crate::cluster) fn fenced(&self) -> Option<FenceReason> {
+    pub(crate) fn fenced(&self) -> Option<FenceReason> {
         self.fence.reason()
     }
 
@@ -146,7 +147,7 @@ impl Roles {
     ///
     /// Returns the number of stalls that lasted `client.op_timeout` or longer. Clients may have
     /// abandoned the requests that they sent before the latest such stall.
-    pub(in crate::cluster) fn wake(&self, now: Instant) -> u64 {
+    pub(crate) fn wake(&self, now: Instant) -> u64 {
         let now = millis(now);
         let late = now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst));
         if late > span(TICK_LATE_AMONG_PEERS) {
@@ -156,7 +157,7 @@ impl Roles {
     }
 
     /// Like [`Self::wake`], without checking for a new stall.
-    pub(in crate::cluster) fn stalls(&self) -> u64 {
+    pub(crate) fn stalls(&self) -> u64 {
         self.fence.stalls.load(Ordering::SeqCst)
     }
 
@@ -183,12 +184,12 @@ impl Roles {
     }
 
     /// Waits for a stall that lasted `client.op_timeout` or longer.
-    pub(in crate::cluster) async fn has_stood_still(&self) {
+    pub(crate) async fn has_stood_still(&self) {
         self.fence.stalled.notified().await;
     }
 
     /// Records a tick of the node's timer, after fencing the node if the tick is late.
-    pub(in crate::cluster) fn tick(&self, now: Instant) {
+    pub(crate) fn tick(&self, now: Instant) {
         let _stops_are_for_clients = self.wake(now);
         self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
         self.observers.waits.expire_wakeups();
@@ -196,7 +197,7 @@ impl Roles {
 
     /// Fences the node: drops all its primary roles. The fence is lifted once the other members
     /// have reported their terms; lifting it does not itself restore any role.
-    pub(in crate::cluster) fn fence_off(&self, why: FenceReason) {
+    pub(crate) fn fence_off(&self, why: FenceReason) {
         if Rule::Fence.is_broken() {
             return;
         }
@@ -218,13 +219,13 @@ impl Roles {
         self.observers.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
         self.context.metrics.cluster.fences.increment(1);
         self.reports.changed();
-        tracing::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
+        log::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
         self.request_round();
     }
 }
 
 /// Records ticks until the task group stops.
-pub(in crate::cluster) async fn run(roles: Arc<Roles>, mut stop: crate::runtime::tasks::Stop) {
+pub(crate) async fn run(roles: Arc<Roles>, mut stop: chickadee_base::runtime::tasks::Stop) {
     let mut lateness = TimerLag::new(TICK, roles.context.clock.now());
     loop {
         let now = roles.context.clock.now();
@@ -241,7 +242,7 @@ pub(in crate::cluster) async fn run(roles: Arc<Roles>, mut stop: crate::runtime:
 
 impl Roles {
     /// Returns the number of times that this node was fenced.
-    pub(in crate::cluster) fn fence_count(&self) -> u64 {
+    pub(crate) fn fence_count(&self) -> u64 {
         self.fence.count()
     }
 }

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::view::View;
-use crate::runtime::tasks::lock;
-use crate::types::{FigureId, Figures, Instant, NodeId, WallMillis};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{FigureId, Figures, Instant, NodeId, WallMillis};
 
 use super::Roles;
 use super::warm_restart::SnapshotLag;
+use crate::view::View;
 
 /// The latest figures of each member, including this node.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct MemberFigures {
-    pub(in crate::cluster) by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
+pub(crate) struct MemberFigures {
+    pub(crate) by_node: Mutex<BTreeMap<NodeId, ReportedFigures>>,
     /// The number of times that this node's figures changed. Changes that occur even on an idle
     /// node, such as the growing uptime, do not count.
     own_changes: AtomicU64,
@@ -27,12 +27,12 @@ impl MemberFigures {
     }
 
     /// Stores the figures that a member reported.
-    pub(in crate::cluster) fn record(&self, node: NodeId, figures: Figures, now: Instant) {
+    pub(crate) fn record(&self, node: NodeId, figures: Figures, now: Instant) {
         lock(&self.by_node).insert(node, ReportedFigures { figures, at: now });
     }
 
     /// Stores the figures of this node, `me`.
-    pub(in crate::cluster) fn record_own(&self, me: NodeId, figures: Figures, now: Instant) {
+    pub(crate) fn record_own(&self, me: NodeId, figures: Figures, now: Instant) {
         let mut by_node = lock(&self.by_node);
         if by_node.get(&me).is_none_or(|last| figures.has_news_since(&last.figures)) {
             self.own_changes.fetch_add(1, Ordering::Relaxed);
@@ -42,24 +42,24 @@ impl MemberFigures {
 
     /// Returns a counter that grows whenever this node's figures change in a way that requires
     /// sending them to its peers again. The growing uptime, for example, does not count.
-    pub(in crate::cluster) fn own_changes(&self) -> u64 {
+    pub(crate) fn own_changes(&self) -> u64 {
         self.own_changes.load(Ordering::Relaxed)
     }
 
     /// Returns the memory that a member last reported to use, or 0 if it has not reported.
-    pub(in crate::cluster) fn used_bytes(&self, node: NodeId) -> u64 {
+    pub(crate) fn used_bytes(&self, node: NodeId) -> u64 {
         lock(&self.by_node).get(&node).map_or(0, |reported| reported.figures.used_bytes)
     }
 
     /// Returns one of a member's optional figures, by its id.
-    pub(in crate::cluster) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
+    pub(crate) fn figure(&self, node: NodeId, id: FigureId) -> Option<u64> {
         lock(&self.by_node).get(&node)?.figures.get(id)
     }
 }
 
 impl MemberFigures {
     /// Returns the figures that this node reports to its peers.
-    pub(in crate::cluster) fn own_figures(&self, roles: &Roles) -> Figures {
+    pub(crate) fn own_figures(&self, roles: &Roles) -> Figures {
         let own = lock(&self.by_node).get(&roles.context.options.me).map(|own| own.figures.clone());
         let own = own.unwrap_or_default();
         let mut figures = Figures {
@@ -85,14 +85,14 @@ impl MemberFigures {
     }
 
     /// Drops the figures of nodes that are no longer in the member table.
-    pub(in crate::cluster) fn prune(&self, view: &View) {
+    pub(crate) fn prune(&self, view: &View) {
         lock(&self.by_node).retain(|node, _| view.table.get(*node).is_some());
     }
 }
 
 /// A member's figures, and the time of their arrival.
 #[derive(Clone, Debug)]
-pub(in crate::cluster) struct ReportedFigures {
-    pub(in crate::cluster) figures: Figures,
-    pub(in crate::cluster) at: Instant,
+pub(crate) struct ReportedFigures {
+    pub(crate) figures: Figures,
+    pub(crate) at: Instant,
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use arc_swap::ArcSwap;
-
-use crate::types::{NodeId, SLOTS, Slot, SlotSet};
+use chickadee_base::types::{NodeId, SLOTS, Slot, SlotSet};
 
 /// The last known primary of each slot and its term, readable with one atomic load.
 #[derive(Debug)]
-pub(in crate::cluster) struct Hints {
+pub(crate) struct Hints {
     /// For each slot, the upper 16 bits hold the primary's index in `nodes` plus 1, and the lower
     /// 16 bits hold the counter of its term. In both, 0 means unknown.
     slots: Box<[AtomicU32]>,
@@ -19,7 +18,7 @@ pub(in crate::cluster) struct Hints {
 
 impl Hints {
     /// Creates empty hints for the node `me`.
-    pub(in crate::cluster) fn new(me: NodeId) -> Self {
+    pub(crate) fn new(me: NodeId) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| AtomicU32::new(0)).collect(),
             nodes: ArcSwap::from_pointee(vec![me]),
@@ -27,7 +26,7 @@ impl Hints {
     }
 
     /// Returns the last known primary and the counter of its term, which is 0 if unknown.
-    pub(in crate::cluster) fn get(&self, slot: Slot) -> Option<(NodeId, u16)> {
+    pub(crate) fn get(&self, slot: Slot) -> Option<(NodeId, u16)> {
         let [high, low, term @ ..] = self.slots[slot.index()].load(Ordering::Relaxed).to_be_bytes();
         let index = u16::from_be_bytes([high, low]).checked_sub(1)?;
         let node = self.nodes.load().get(usize::from(index)).copied()?;
@@ -35,20 +34,17 @@ impl Hints {
     }
 
     /// Returns whether this node is the last known primary.
-    pub(in crate::cluster) fn is_own(&self, slot: Slot) -> bool {
+    pub(crate) fn is_own(&self, slot: Slot) -> bool {
         self.slots[slot.index()].load(Ordering::Relaxed) >> 16 == 1
     }
 
     /// Returns the last known primary.
-    pub(in crate::cluster) fn node(&self, slot: Slot) -> Option<NodeId> {
+    pub(crate) fn node(&self, slot: Slot) -> Option<NodeId> {
         self.get(slot).map(|(node, _)| node)
     }
 
     /// Groups `slots` by their last known primary. Also returns the slots without a hint.
-    pub(in crate::cluster) fn by_node(
-        &self,
-        slots: &SlotSet,
-    ) -> (BTreeMap<NodeId, SlotSet>, SlotSet) {
+    pub(crate) fn by_node(&self, slots: &SlotSet) -> (BTreeMap<NodeId, SlotSet>, SlotSet) {
         let nodes = self.nodes.load();
         let mut known = vec![None; nodes.len()];
         let mut unknown = SlotSet::new();
@@ -67,7 +63,7 @@ impl Hints {
     }
 
     /// Records `node` as the primary. `term` is the counter of its term, or 0 if unknown.
-    pub(in crate::cluster) fn set(&self, slot: Slot, node: NodeId, term: u16) {
+    pub(crate) fn set(&self, slot: Slot, node: NodeId, term: u16) {
         if let Some(index) = self.index_of(node) {
             let hint = u32::from(index) << 16 | u32::from(term);
             self.slots[slot.index()].store(hint, Ordering::Relaxed);
@@ -75,7 +71,7 @@ impl Hints {
     }
 
     /// Clears the hint of a slot if it names `node`.
-    pub(in crate::cluster) fn clear_if(&self, slot: Slot, node: NodeId) {
+    pub(crate) fn clear_if(&self, slot: Slot, node: NodeId) {
         if self.node(slot) == Some(node) {
             self.slots[slot.index()].store(0, Ordering::Relaxed);
         }

@@ -35,21 +35,20 @@ pub(super) mod watermarks;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
-use arc_swap::ArcSwap;
-use tokio::sync::{Notify, watch};
-
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::types::SlotSet;
-
 use active_syncs::ActiveSyncs;
+use arc_swap::ArcSwap;
+use chickadee_base::types::SlotSet;
 use custody::CustodyDeclined;
 use fence::Fence;
 use figures::MemberFigures;
 use hints::Hints;
 use reports::SlotReports;
+use tokio::sync::{Notify, watch};
 use warm_restart::WarmRestart;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::observers::Observers;
 
 /// This node's knowledge of the primary and the copies of each slot.
 pub(super) struct Roles {

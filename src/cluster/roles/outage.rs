@@ -1,14 +1,14 @@
 //! Tells when it is useless to wait for the primary of a slot.
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::view::View;
-use crate::types::{NodeId, Phase, Slot};
+use chickadee_base::types::{NodeId, Phase, Slot};
 
 use super::Roles;
+use crate::link::peer_health::Liveness;
+use crate::view::View;
 
 impl Roles {
     /// Returns whether only members that are down have a copy of a slot.
-    pub(in crate::cluster) fn has_no_live_copy(&self, slot: Slot) -> bool {
+    pub(crate) fn has_no_live_copy(&self, slot: Slot) -> bool {
         let view = self.context.view.load();
         let is_down = |node| node != view.me && self.is_down(&view, node);
         let has_own_copy = || {

@@ -5,20 +5,21 @@
 //! directly and through others. If the pings fail too, the member is *unreachable*. Once a quorum
 //! has excluded it, no write waits for it, and the next in-sync members take over its roles.
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::Link;
-use crate::cluster::view::View;
-use crate::peer::{Answer, CallError};
-use crate::types::{NodeId, Phase};
+use chickadee_base::log;
+use chickadee_base::types::{NodeId, Phase};
+use chickadee_peer::{Answer, CallError};
 
 use super::Roles;
+use crate::fault_injection::Rule;
+use crate::link::Link;
+use crate::view::View;
 
 impl Roles {
     /// Records whether a peer answered. `CallError::Refused`, such as a rejected connection, counts
     /// as neither an answer nor a missed call. Nor does a request that was not sent because it was
     /// too large or the lane was full. A failure to connect counts as a missed call. So does an
     /// incompatible release, because such a peer will never answer.
-    pub(in crate::cluster) fn note_answer(&self, node: NodeId, answer: &Answer) {
+    pub(crate) fn note_answer(&self, node: NodeId, answer: &Answer) {
         let links = self.links.links();
         let Some(link) = links.get(&node) else { return };
         match answer {
@@ -31,25 +32,25 @@ impl Roles {
             ) => {
                 self.note_unresponsive(link);
             }
-            Err(CallError::Busy | CallError::Refused(_) | CallError::TooLarge) => {}
+            Err(_) => {}
         }
     }
 
     /// Marks a peer as unresponsive, and requests a round to ping it.
-    pub(in crate::cluster) fn note_unresponsive(&self, link: &Link) {
+    pub(crate) fn note_unresponsive(&self, link: &Link) {
         if Rule::WitnessedAcks.is_broken() && link.health.is_waited_for() {
             link.set_unreachable();
             self.request_round();
         }
         if link.health.set_unresponsive() {
-            tracing::debug!(node = %self.context.name(link.node), "member does not answer");
+            log::debug!(node = %self.context.name(link.node), "member does not answer");
             self.request_round();
         }
     }
 
     /// Returns whether clients may be directed to a node: it last announced itself as active, and
     /// it answers.
-    pub(in crate::cluster) fn is_serving(&self, view: &View, node: NodeId) -> bool {
+    pub(crate) fn is_serving(&self, view: &View, node: NodeId) -> bool {
         view.phase_of(node) == Some(Phase::Active)
             && (node == self.context.options.me || self.links.is_answering(view, node))
     }

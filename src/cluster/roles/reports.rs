@@ -4,41 +4,41 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::view::View;
-use crate::peer::wire::message::SlotReport;
-use crate::runtime::tasks::lock;
-use crate::store::Store;
-use crate::types::{Generation, NodeId, SLOTS, Slot, SlotSet};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Generation, NodeId, SLOTS, Slot, SlotSet};
+use chickadee_peer::wire::message::SlotReport;
+use chickadee_store::Store;
 
 use super::Roles;
+use crate::view::View;
 
 /// A peer's last report.
 #[derive(Clone, Debug)]
-pub(in crate::cluster) struct PeerReport {
+pub(crate) struct PeerReport {
     /// The report itself.
-    pub(in crate::cluster) report: SlotReport,
+    pub(crate) report: SlotReport,
     /// Whether the peer has sent or confirmed the report since the last call of `begin_round`.
-    pub(in crate::cluster) fresh: bool,
+    pub(crate) fresh: bool,
     /// Whether the peer sees a live member that is dead or unknown here.
-    pub(in crate::cluster) sees_more_members: bool,
+    pub(crate) sees_more_members: bool,
 }
 
 impl PeerReport {
     /// Returns whether the report is reliable: the peer is not fenced.
-    pub(in crate::cluster) const fn is_reliable(&self) -> bool {
+    pub(crate) const fn is_reliable(&self) -> bool {
         !self.report.fenced
     }
 }
 
 /// Returns whether a peer that reported in this round sees a live member that is dead or unknown
 /// here.
-pub(in crate::cluster) fn any_sees_more_members(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
+pub(crate) fn any_sees_more_members(peers: &BTreeMap<NodeId, PeerReport>) -> bool {
     peers.values().any(|peer| peer.fresh && peer.sees_more_members)
 }
 
 /// The slot reports of this node and its peers.
 #[derive(Debug)]
-pub(in crate::cluster) struct SlotReports {
+pub(crate) struct SlotReports {
     generation: Generation,
     /// A counter that is incremented whenever a slot's primary role or in-sync state changes on
     /// this node.
@@ -52,7 +52,7 @@ pub(in crate::cluster) struct SlotReports {
 
 impl SlotReports {
     /// Creates an empty set of reports.
-    pub(in crate::cluster) fn new(generation: Generation) -> Self {
+    pub(crate) fn new(generation: Generation) -> Self {
         Self {
             generation,
             revision: AtomicU64::new(1),
@@ -63,23 +63,23 @@ impl SlotReports {
     }
 
     /// Raises the revision. Called when a role or an in-sync mark in a slot header changes.
-    pub(in crate::cluster) fn changed(&self) {
+    pub(crate) fn changed(&self) {
         self.revision.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Returns the current revision.
-    pub(in crate::cluster) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::SeqCst)
     }
 
     /// Returns a counter that grows whenever a peer sends a new report, or sees a live member that
     /// is dead or unknown here.
-    pub(in crate::cluster) fn peer_changes(&self) -> u64 {
+    pub(crate) fn peer_changes(&self) -> u64 {
         self.peer_changes.load(Ordering::SeqCst)
     }
 
     /// Returns whether `known` identifies this node's current report.
-    pub(in crate::cluster) fn is_current(&self, known: Option<(Generation, u64)>) -> bool {
+    pub(crate) fn is_current(&self, known: Option<(Generation, u64)>) -> bool {
         known == Some((self.generation, self.revision()))
     }
 
@@ -90,7 +90,7 @@ impl SlotReports {
     /// Empty copies are listed too, because a flush or an expiry may have emptied them: promoting
     /// another node's older copy would bring the keys back. A partly synced copy is not listed: it
     /// has no `as_of`, the clock up to which a restored copy has every write.
-    pub(in crate::cluster) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
+    pub(crate) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
         let mut cached = lock(&self.own);
         // Read the revision before the headers, so that the next call notices a change in between.
         let revision = self.revision();
@@ -115,19 +115,19 @@ impl SlotReports {
     }
 
     /// Returns the peers' last reports.
-    pub(in crate::cluster) fn peers(&self) -> BTreeMap<NodeId, PeerReport> {
+    pub(crate) fn peers(&self) -> BTreeMap<NodeId, PeerReport> {
         lock(&self.peers).clone()
     }
 
     /// Returns the generation and revision of a peer's last report.
-    pub(in crate::cluster) fn known(&self, node: NodeId) -> Option<(Generation, u64)> {
+    pub(crate) fn known(&self, node: NodeId) -> Option<(Generation, u64)> {
         let peers = lock(&self.peers);
         let known = &peers.get(&node)?.report;
         Some((known.generation, known.revision))
     }
 
     /// Starts a round: marks all reports as not fresh, and removes those of peers not in `present`.
-    pub(in crate::cluster) fn begin_round(&self, present: &[NodeId]) {
+    pub(crate) fn begin_round(&self, present: &[NodeId]) {
         let mut peers = lock(&self.peers);
         peers.retain(|node, _| present.contains(node));
         for known in peers.values_mut() {
@@ -137,7 +137,7 @@ impl SlotReports {
 
     /// Stores a peer's report. `None` means that the peer confirmed its previous one. `more` is
     /// [`PeerReport::sees_more_members`].
-    pub(in crate::cluster) fn record(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
+    pub(crate) fn record(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
         let mut peers = lock(&self.peers);
         if report.is_some() || more {
             self.peer_changes.fetch_add(1, Ordering::SeqCst);
@@ -153,25 +153,25 @@ impl SlotReports {
     /// Returns whether a peer's last report shows that the peer is not fenced, and is not
     /// recovering from a restart (`kept` is 0). This concerns one peer; it does not say that the
     /// cluster is settled.
-    pub(in crate::cluster) fn is_settled(&self, node: NodeId) -> bool {
+    pub(crate) fn is_settled(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
         peers.get(&node).is_some_and(|it| it.is_reliable() && it.report.kept == 0)
     }
 
     /// Returns the slots of which a peer last reported being the primary.
-    pub(in crate::cluster) fn last_primary(&self, node: NodeId) -> SlotSet {
+    pub(crate) fn last_primary(&self, node: NodeId) -> SlotSet {
         let peers = lock(&self.peers);
         peers.get(&node).map_or_else(SlotSet::new, |peer| peer.report.primary.clone())
     }
 
     /// Returns the slots that a peer last reported as in sync.
-    pub(in crate::cluster) fn last_in_sync(&self, node: NodeId) -> SlotSet {
+    pub(crate) fn last_in_sync(&self, node: NodeId) -> SlotSet {
         lock(&self.peers).get(&node).map_or_else(SlotSet::new, |peer| peer.report.in_sync.clone())
     }
 
     /// Returns whether at least one peer's report is fresh, and the fresh reports together leave
     /// some slot without a primary. This node's own roles are not considered.
-    pub(in crate::cluster) fn lack_a_primary(&self) -> bool {
+    pub(crate) fn lack_a_primary(&self) -> bool {
         let peers = lock(&self.peers);
         let mut served: Option<SlotSet> = None;
         for peer in peers.values().filter(|peer| peer.fresh) {
@@ -181,13 +181,13 @@ impl SlotReports {
     }
 
     /// Returns a peer that reports being the primary of a slot.
-    pub(in crate::cluster) fn primary_peer(&self, slot: Slot) -> Option<NodeId> {
+    pub(crate) fn primary_peer(&self, slot: Slot) -> Option<NodeId> {
         let peers = lock(&self.peers);
         peers.iter().find(|(_, peer)| peer.report.primary.contains(slot)).map(|(node, _)| *node)
     }
 
     /// Moves each slot that has a reported primary from `slots` to that peer's entry in `by_node`.
-    pub(in crate::cluster) fn split_by_primary(
+    pub(crate) fn split_by_primary(
         &self,
         slots: &mut SlotSet,
         by_node: &mut BTreeMap<NodeId, SlotSet>,
@@ -203,7 +203,7 @@ impl SlotReports {
 
     /// Returns whether a peer last reported all of `slots` as in sync, no copy as doubtful, and no
     /// fence.
-    pub(in crate::cluster) fn holds_all(&self, node: NodeId, slots: &SlotSet) -> bool {
+    pub(crate) fn holds_all(&self, node: NodeId, slots: &SlotSet) -> bool {
         lock(&self.peers).get(&node).filter(|peer| peer.is_reliable()).is_some_and(|peer| {
             peer.report.doubtful.is_empty() && slots.count_outside(&peer.report.in_sync) == 0
         })
@@ -217,14 +217,14 @@ impl SlotReports {
     }
 
     /// Returns whether a peer last reported a slot as in sync.
-    pub(in crate::cluster) fn is_in_sync(&self, node: NodeId, slot: Slot) -> bool {
+    pub(crate) fn is_in_sync(&self, node: NodeId, slot: Slot) -> bool {
         lock(&self.peers).get(&node).is_some_and(|known| known.report.in_sync.contains(slot))
     }
 }
 
 impl Roles {
     /// Returns this node's current slot report.
-    pub(in crate::cluster) fn own_report(&self) -> SlotReport {
+    pub(crate) fn own_report(&self) -> SlotReport {
         let mut own = self.reports.own(&self.context.store, self.warm_restart().until() != 0);
         own.placement = self.context.view.load().placement.id().get();
         own.fenced = self.fenced().is_some();
@@ -233,7 +233,7 @@ impl Roles {
     }
 
     /// Returns whether all other members of a slot's replica set last reported it as in sync.
-    pub(in crate::cluster) fn are_replicas_in_sync(&self, view: &View, slot: Slot) -> bool {
+    pub(crate) fn are_replicas_in_sync(&self, view: &View, slot: Slot) -> bool {
         let mut others = view.replica_set(slot).filter(|placed| placed.node != view.me);
         others.all(|placed| self.reports().is_in_sync(placed.node, slot))
     }
@@ -241,15 +241,16 @@ impl Roles {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{BodyRef, ByteSize, RecordRef, Version};
+    use chickadee_store::{Policy, SlotCopy, StoreOptions};
+
     use super::*;
-    use crate::store::{Policy, SlotCopy, StoreOptions};
-    use crate::types::{BodyRef, ByteSize, RecordRef, Version};
 
     /// A partly synced copy must not be mistaken for a copy restored after a restart, or it could
     /// be declared in sync.
     #[test]
     fn only_copies_kept_over_a_restart_are_reported_as_kept() {
-        let slot_of = crate::ring::slot_of;
+        let slot_of = chickadee_base::ring::slot_of;
         let limit = ByteSize(1 << 20);
         let policy = Policy::Refuse;
         let options =

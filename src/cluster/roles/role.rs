@@ -6,13 +6,13 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::view::View;
-use crate::peer::wire::message::PrimaryHint;
-use crate::store::Shard;
-use crate::types::{NodeId, Slot, Term};
+use chickadee_base::types::{NodeId, Slot, Term};
+use chickadee_peer::wire::message::PrimaryHint;
+use chickadee_store::Shard;
 
 use super::Roles;
+use crate::link::peer_health::Liveness;
+use crate::view::View;
 
 impl Roles {
     /// Returns the believed primary of a slot.
@@ -29,7 +29,7 @@ impl Roles {
     /// this node is no longer the primary, and its copy must be proved equal to the new primary's
     /// before it is in sync again. The exception is a primary under a hollow term: it keeps the
     /// role if the higher term's primary is gone or unknown.
-    pub(in crate::cluster) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
+    pub(crate) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
         {
             let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
@@ -67,7 +67,7 @@ impl Roles {
     /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
     /// the peer that last reported the role unless that peer is gone, else the first member of the
     /// replica set that is not gone.
-    pub(in crate::cluster) fn believed_primary(&self, view: &View, slot: Slot) -> Option<NodeId> {
+    pub(crate) fn believed_primary(&self, view: &View, slot: Slot) -> Option<NodeId> {
         if self.context.store.lock(slot).header(slot).copy.is_primary() {
             return Some(self.context.options.me);
         }
@@ -80,7 +80,7 @@ impl Roles {
 
     /// Records that a primary role was lost to a higher term. The next round logs the number of
     /// lost roles.
-    pub(in crate::cluster) fn record_lost_role(&self, slot: Slot) {
+    pub(crate) fn record_lost_role(&self, slot: Slot) {
         self.observers.waits.wake_for_lost_slots(slot..=slot);
         self.deposed.fetch_add(1, Ordering::Relaxed);
         self.reports.changed();
@@ -89,7 +89,7 @@ impl Roles {
 
     /// Drops this node's copy of the slot, unless this node is the slot's primary. Called under the
     /// slot's lock.
-    pub(in crate::cluster) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
+    pub(crate) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
         let header = shard.header_mut(slot);
         if header.copy.drop_copy() {
             header.followers.clear();
@@ -98,7 +98,7 @@ impl Roles {
         }
     }
 
-    pub(in crate::cluster) fn hint(&self, slot: Slot) -> Option<PrimaryHint> {
+    pub(crate) fn hint(&self, slot: Slot) -> Option<PrimaryHint> {
         let (node, term) = self.hints().get(slot)?;
         Some(PrimaryHint { node, term, peer: self.context.view.load().peer_address(node) })
     }

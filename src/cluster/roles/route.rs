@@ -1,35 +1,32 @@
 //! Routes a command to the node that this node believes to be the primary of its slot or, while
 //! that node is unresponsive, to the first responsive member of the replica set.
 
-use crate::cluster::call::CommandCall;
-use crate::cluster::call::ordering::Route;
-use crate::cluster::view::View;
-use crate::command::table::parse::keys;
-use crate::ring::slot_of;
-use crate::types::{NodeId, Phase, Slot, SlotSet};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet};
+use chickadee_command::table::parse::keys;
 
 use super::Roles;
+use crate::call::CommandCall;
+use crate::call::ordering::Route;
+use crate::view::View;
 
 /// The destination of one try at sending a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Target {
+pub(crate) struct Target {
     /// The node, or `None` if no known node could run the command.
-    pub(in crate::cluster) node: Option<NodeId>,
+    pub(crate) node: Option<NodeId>,
     /// The counter of the term under which that node is the primary; 0 if it is not known.
-    pub(in crate::cluster) term: u16,
+    pub(crate) term: u16,
     /// Whether the node is asked in place of an unresponsive primary. Such a request may make the
     /// asked node start a failover.
-    pub(in crate::cluster) failover: bool,
+    pub(crate) failover: bool,
 }
 
 impl Roles {
     /// Returns a command's slot and the node to which `route` would send it. Returns `None` if that
     /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
     /// exactly one slot.
-    pub(in crate::cluster) fn redirect_target(
-        &self,
-        call: &CommandCall<'_>,
-    ) -> Option<(Slot, NodeId)> {
+    pub(crate) fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
         let mut slots = keys(call.row, call.args).map(slot_of);
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
         let target = self.route(slot);
@@ -40,7 +37,7 @@ impl Roles {
     /// Returns the target for a slot: its last known primary, or the successor of a primary that is
     /// stopping. While the primary is unresponsive, returns the first responsive member of the
     /// replica set, for a failover.
-    pub(in crate::cluster) fn route(&self, slot: Slot) -> Target {
+    pub(crate) fn route(&self, slot: Slot) -> Target {
         let view = self.context.view.load();
         let primary = self.route_to_primary(&view, slot);
         let heir = primary
@@ -51,7 +48,7 @@ impl Roles {
     }
 
     /// Like [`Self::route`], but does not bypass a primary that is stopping.
-    pub(in crate::cluster) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
+    pub(crate) fn route_to_primary(&self, view: &View, slot: Slot) -> Target {
         let me = self.context.options.me;
         let (hint, term) = self.hints().get(slot).unzip();
         let node = hint.or_else(|| self.believed_primary(view, slot));
@@ -68,7 +65,7 @@ impl Roles {
 
     /// Redirects the hints that the reports of this round contradict. Only the copies of a slot are
     /// told its new primary, and a transaction starts again if it locks a key at the old one.
-    pub(in crate::cluster) fn correct_hints(&self) {
+    pub(crate) fn correct_hints(&self) {
         let mut peers = self.reports().peers();
         peers.retain(|_, peer| peer.fresh && peer.is_reliable());
         let mut foreign = SlotSet::full();
@@ -107,7 +104,7 @@ impl Roles {
 impl Target {
     /// Returns the node and term to which commands can be pipelined, if the target is a primary
     /// whose term is known.
-    pub(in crate::cluster) fn route(self) -> Option<Route> {
+    pub(crate) fn route(self) -> Option<Route> {
         let node = self.node.filter(|_| self.term != 0 && !self.failover)?;
         Some(Route { node, term: self.term })
     }
@@ -115,10 +112,10 @@ impl Target {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::cluster::tests::{node, table};
+    use chickadee_peer::wire::message::SlotReport;
 
-    use crate::peer::wire::message::SlotReport;
+    use super::*;
+    use crate::tests::{node, table};
 
     /// A node without a copy of the slot must stop sending writes to a stopping primary before that
     /// primary exits.

@@ -10,17 +10,20 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::roles::Roles;
-use crate::cluster::roles::electorate::{Attendance, Electorate, Tally};
-use crate::cluster::roles::fence::FenceReason;
-use crate::cluster::view::View;
-use crate::config::{Acks, MinorityPolicy};
-use crate::hlc;
-use crate::membership::service::MemberInfo;
-use crate::peer::wire::split::{ExclusionNotice, Severity};
-use crate::runtime::tasks::lock;
-use crate::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum, SlotSet, WallMillis};
+use chickadee_base::config::{Acks, MinorityPolicy};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{
+    Generation, Instant, MemberState, NodeId, Phase, Quorum, SlotSet, WallMillis,
+};
+use chickadee_base::{hlc, log};
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::split::{ExclusionNotice, Severity};
+
+use crate::fault_injection::Rule;
+use crate::roles::Roles;
+use crate::roles::electorate::{Attendance, Electorate, Tally};
+use crate::roles::fence::FenceReason;
+use crate::view::View;
 
 /// How long a node that has restarted alone expects its former members. Dead members are remembered
 /// as long.
@@ -61,10 +64,10 @@ struct StandingState {
 
 /// A split that this node has lost.
 #[derive(Clone, Debug)]
-pub(in crate::cluster) struct Defeat {
-    pub(in crate::cluster) severity: Severity,
+pub(crate) struct Defeat {
+    pub(crate) severity: Severity,
     /// The members that have lost it too.
-    pub(in crate::cluster) companions: BTreeSet<NodeId>,
+    pub(crate) companions: BTreeSet<NodeId>,
 }
 
 /// A time without a majority. It lasts until the fate of the other members is known.
@@ -76,37 +79,37 @@ struct Outage {
 
 /// The start of a round. A later fence or exclusion notice voids the round's count.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct VoteStart {
-    pub(in crate::cluster) at: Instant,
-    pub(in crate::cluster) fences: u64,
+pub(crate) struct VoteStart {
+    pub(crate) at: Instant,
+    pub(crate) fences: u64,
     notices: u64,
 }
 
 impl Roles {
-    pub(in crate::cluster) fn set_minority_policy(&self, policy: MinorityPolicy) {
+    pub(crate) fn set_minority_policy(&self, policy: MinorityPolicy) {
         lock(&self.standing.state).refuses = policy == MinorityPolicy::Refuse;
         self.request_round();
     }
 
-    pub(in crate::cluster) fn quorum(&self) -> Quorum {
+    pub(crate) fn quorum(&self) -> Quorum {
         lock(&self.standing.state).electorate.last().quorum
     }
 
     /// Returns the last count, and for how long this node has had or lacked a majority.
-    pub(in crate::cluster) fn tally(&self) -> (Tally, Duration) {
+    pub(crate) fn tally(&self) -> (Tally, Duration) {
         let electorate = &lock(&self.standing.state).electorate;
         (electorate.last().clone(), electorate.age(self.context.clock.now()))
     }
 
     /// Returns whether this node serves although most voters are dead.
     #[inline]
-    pub(in crate::cluster) fn is_survivor(&self) -> bool {
+    pub(crate) fn is_survivor(&self) -> bool {
         self.standing.is_survivor.load(Ordering::Relaxed)
     }
 
     /// Returns the former members while this node has unconfirmed copies, or has had no majority.
     /// The node file must keep them, because the node has to expect them after another restart too.
-    pub(in crate::cluster) fn members_to_remember(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn members_to_remember(&self) -> BTreeSet<NodeId> {
         let has_had_majority = lock(&self.standing.state).confirmed_at.is_some();
         if self.has_unproved_copies() || !has_had_majority {
             self.warm_restart.former_members().clone()
@@ -115,12 +118,12 @@ impl Roles {
         }
     }
 
-    pub(in crate::cluster) fn is_defeated(&self) -> bool {
+    pub(crate) fn is_defeated(&self) -> bool {
         self.standing.is_defeated.load(Ordering::SeqCst)
     }
 
     /// Returns whether a majority made the last exclusion, and has all acknowledged writes.
-    pub(in crate::cluster) fn is_outvoted(&self) -> bool {
+    pub(crate) fn is_outvoted(&self) -> bool {
         self.standing.is_outvoted.load(Ordering::Relaxed) && self.context.options.acks != Acks::One
     }
 
@@ -128,7 +131,7 @@ impl Roles {
         self.standing.recovered_slots.load(Ordering::Relaxed)
     }
 
-    pub(in crate::cluster) fn begin_vote(&self) -> VoteStart {
+    pub(crate) fn begin_vote(&self) -> VoteStart {
         let notices = lock(&self.standing.state).notices;
         VoteStart { at: self.context.clock.now(), fences: self.fence.count(), notices }
     }
@@ -138,7 +141,7 @@ impl Roles {
     }
 
     /// Counts a round. Returns `None` if it decides nothing.
-    pub(in crate::cluster) fn count_votes(
+    pub(crate) fn count_votes(
         &self,
         view: &View,
         attendance: &Attendance,
@@ -158,12 +161,12 @@ impl Roles {
     }
 
     /// Returns the severity with which this node excludes a member under `quorum`.
-    pub(in crate::cluster) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
+    pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
         lock(&self.standing.state).electorate.severity(member, quorum, self.context.clock.now())
     }
 
     /// Puts a count into effect. Returns whether this node has a quorum.
-    pub(in crate::cluster) fn adopt_tally(
+    pub(crate) fn adopt_tally(
         &self,
         view: &View,
         attendance: &Attendance,
@@ -177,7 +180,7 @@ impl Roles {
         let now = self.context.clock.now();
         let quorum = tally.quorum;
         if quorum != state.electorate.last().quorum {
-            tracing::info!(
+            log::info!(
                 ?quorum,
                 voters = tally.voters,
                 silent = tally.silent.len(),
@@ -216,7 +219,7 @@ impl Roles {
     }
 
     /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
-    pub(in crate::cluster) fn give_up_former_members(&self) -> bool {
+    pub(crate) fn give_up_former_members(&self) -> bool {
         let mut state = lock(&self.standing.state);
         let was_apart = self.has_restarted_apart(&self.context.view(), &state);
         state.has_given_up_former = true;
@@ -281,11 +284,7 @@ impl Roles {
 
     /// Handles the news that others have continued without this node. Returns `false` if it is
     /// obsolete.
-    pub(in crate::cluster) fn handle_exclusion(
-        &self,
-        sender: NodeId,
-        notice: &ExclusionNotice,
-    ) -> bool {
+    pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
         let now = self.context.clock.now();
         let state = &mut *lock(&self.standing.state);
         if state.confirmed_at.is_some_and(|at| now.saturating_since(at) < notice.age) {
@@ -348,7 +347,7 @@ impl Roles {
     /// Ends a defeat, if there is one, by giving up the copies that `select` returns. Returns
     /// `false` and does nothing if another exclusion has arrived since the last round with a
     /// quorum.
-    pub(in crate::cluster) fn end_defeat(&self, select: impl FnOnce(&Defeat) -> SlotSet) -> bool {
+    pub(crate) fn end_defeat(&self, select: impl FnOnce(&Defeat) -> SlotSet) -> bool {
         let mut state = lock(&self.standing.state);
         if state.is_notified {
             return false;
@@ -364,12 +363,12 @@ impl Roles {
             header.watermarks.clear();
         }
         self.standing.is_defeated.store(false, Ordering::SeqCst);
-        tracing::warn!("copies dropped: a majority has served without this node");
+        log::warn!("copies dropped: a majority has served without this node");
         true
     }
 
     /// Returns the members that may have writes which this node's doubtful copies lack.
-    pub(in crate::cluster) fn bypassed_by(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn bypassed_by(&self) -> BTreeSet<NodeId> {
         let mut state = lock(&self.standing.state);
         if !state.bypassed_by.is_empty() && self.own_report().doubtful.is_empty() {
             state.bypassed_by.clear();
@@ -378,7 +377,7 @@ impl Roles {
     }
 
     /// Records that the member `by`, which may be this node, continues without others.
-    pub(in crate::cluster) fn exclude(&self, absent: &BTreeMap<NodeId, Severity>, by: NodeId) {
+    pub(crate) fn exclude(&self, absent: &BTreeMap<NodeId, Severity>, by: NodeId) {
         for (node, severity) in absent {
             let Some(link) = self.links.link(*node) else { continue };
             if !link.health.exclusion.is_set() && by != self.context.options.me {
@@ -389,7 +388,7 @@ impl Roles {
     }
 
     /// Returns the notice for a member that is excluded, and requests a round to readmit it.
-    pub(in crate::cluster) fn refuse_excluded(&self, node: NodeId) -> Option<ExclusionNotice> {
+    pub(crate) fn refuse_excluded(&self, node: NodeId) -> Option<ExclusionNotice> {
         if !self.links.is_excluded(node) {
             return None;
         }

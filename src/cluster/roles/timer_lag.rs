@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use chickadee_base::types::Instant;
 
 /// The length of a window.
 const WINDOW: Duration = Duration::from_secs(15);

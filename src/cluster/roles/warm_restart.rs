@@ -8,18 +8,18 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::cluster::view::View;
-use crate::hlc;
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, NodeId, SLOTS, SlotSet};
+use chickadee_base::hlc;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, NodeId, SLOTS, SlotSet};
 
 use super::Roles;
+use crate::view::View;
 
 /// The clock that this node puts in its slot report while it loads its snapshot, so that no other
 /// node considers its own copies the newest.
-pub(in crate::cluster) const LOADING: u64 = u64::MAX;
+pub(crate) const LOADING: u64 = u64::MAX;
 /// The clock of copies that must count as older than every other copy.
-pub(crate) const UNKNOWN_CLOCK: u64 = 1;
+pub const UNKNOWN_CLOCK: u64 = 1;
 
 /// Whether the kept copies are from an *outdated* snapshot: one that is older than
 /// `tombstone_grace`, or whose time is ahead of this node's clock. It may contain keys that were
@@ -34,7 +34,7 @@ enum OutdatedState {
 
 /// The writes that a snapshot may lack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum SnapshotLag {
+pub enum SnapshotLag {
     /// None: its node was the last to stop.
     #[default]
     Complete,
@@ -46,7 +46,7 @@ pub(crate) enum SnapshotLag {
 
 /// The age of this node's unconfirmed copies, and the members that may have newer ones.
 #[derive(Debug)]
-pub(in crate::cluster) struct WarmRestart {
+pub(crate) struct WarmRestart {
     until: AtomicU64,
     /// The clock at which this node's run before the restart ended. It is reset to 0 once every
     /// slot has a primary.
@@ -72,7 +72,7 @@ pub(in crate::cluster) struct WarmRestart {
 
 impl WarmRestart {
     /// Creates the state of a starting node, before any snapshot is loaded.
-    pub(in crate::cluster) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
+    pub(crate) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
         Self {
             until: AtomicU64::new(0),
             last_run: AtomicU64::new(0),
@@ -90,7 +90,7 @@ impl WarmRestart {
 
     /// Returns whether a former member may be about to return. A cluster that was stopped entirely
     /// starts node by node, and the first node may have the oldest copies.
-    pub(in crate::cluster) fn awaits_others(&self, view: &View, now: Instant) -> bool {
+    pub(crate) fn awaits_others(&self, view: &View, now: Instant) -> bool {
         let mut unseen = lock(&self.unseen);
         if self.has_waited(view, now) {
             unseen.clear();
@@ -101,15 +101,15 @@ impl WarmRestart {
 
     /// Returns whether this node has run for `ring_grace`, the time that an absent member stays on
     /// the ring.
-    pub(in crate::cluster) fn has_waited(&self, view: &View, now: Instant) -> bool {
+    pub(crate) fn has_waited(&self, view: &View, now: Instant) -> bool {
         self.has_run_for(view.table.facts.ring_grace, now)
     }
 
-    pub(in crate::cluster) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
+    pub(crate) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
         now.saturating_since(self.started) >= span
     }
 
-    pub(in crate::cluster) const fn former_members(&self) -> &BTreeSet<NodeId> {
+    pub(crate) const fn former_members(&self) -> &BTreeSet<NodeId> {
         &self.former
     }
 
@@ -123,15 +123,15 @@ impl WarmRestart {
         }
     }
 
-    pub(in crate::cluster) fn note_restored(&self) {
+    pub(crate) fn note_restored(&self) {
         self.is_restored.store(true, Ordering::SeqCst);
     }
 
-    pub(in crate::cluster) fn note_lag(&self, lag: SnapshotLag) {
+    pub(crate) fn note_lag(&self, lag: SnapshotLag) {
         *lock(&self.lag) = lag;
     }
 
-    pub(in crate::cluster) fn note_provisional(&self) {
+    pub(crate) fn note_provisional(&self) {
         self.is_provisional.store(true, Ordering::SeqCst);
     }
 
@@ -140,7 +140,7 @@ impl WarmRestart {
         self.has_snapshot().then(|| *lock(&self.lag))
     }
 
-    pub(in crate::cluster) fn count_rolled_back(&self, slots: usize) {
+    pub(crate) fn count_rolled_back(&self, slots: usize) {
         self.rolled_back.fetch_add(slots as u64, Ordering::Relaxed);
     }
 
@@ -154,26 +154,26 @@ impl WarmRestart {
     }
 
     /// Returns whether this node is recovering from a restart with the copies of its snapshot.
-    pub(in crate::cluster) fn has_snapshot(&self) -> bool {
+    pub(crate) fn has_snapshot(&self) -> bool {
         self.is_restored.load(Ordering::SeqCst) && self.reported_clock() != 0
     }
 
     /// Returns whether the copies are from an outdated snapshot whose use has not been decided yet.
-    pub(in crate::cluster) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         *lock(&self.outdated) == OutdatedState::Pending
     }
 
     /// Returns whether the unconfirmed copies are from an outdated snapshot.
-    pub(in crate::cluster) fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         *lock(&self.outdated) != OutdatedState::No
     }
 
-    pub(in crate::cluster) fn accept_outdated(&self) {
+    pub(crate) fn accept_outdated(&self) {
         *lock(&self.outdated) = OutdatedState::Accepted;
     }
 
     /// Records that the copies of the outdated snapshot were dropped.
-    pub(in crate::cluster) fn reject_outdated(&self) {
+    pub(crate) fn reject_outdated(&self) {
         self.is_restored.store(false, Ordering::SeqCst);
         self.until.store(0, Ordering::SeqCst);
         *lock(&self.outdated) = OutdatedState::No;
@@ -182,14 +182,14 @@ impl WarmRestart {
     /// Returns the hybrid clock of the snapshot that the unconfirmed copies came from; 0 if there
     /// are no such copies. Returns `LOADING` during the load, and `UNKNOWN_CLOCK` if the copies
     /// must count as older than all others.
-    pub(in crate::cluster) fn until(&self) -> u64 {
+    pub(crate) fn until(&self) -> u64 {
         self.until.load(Ordering::SeqCst)
     }
 
     /// Records that this node's clock was ahead of the cluster's time and has been set back.
     /// Entries may have expired too early, so every other copy then counts as newer than this
     /// node's unconfirmed copies.
-    pub(in crate::cluster) fn note_clock_was_ahead(&self) {
+    pub(crate) fn note_clock_was_ahead(&self) {
         self.clock_was_ahead.store(true, Ordering::SeqCst);
         let is_clock = |until| (until != 0 && until != LOADING).then_some(UNKNOWN_CLOCK);
         // An error means that there is no snapshot clock to replace.
@@ -197,7 +197,7 @@ impl WarmRestart {
     }
 
     /// Returns whether a snapshot is being loaded.
-    pub(in crate::cluster) fn is_loading(&self) -> bool {
+    pub(crate) fn is_loading(&self) -> bool {
         self.until() == LOADING
     }
 }
@@ -205,7 +205,7 @@ impl WarmRestart {
 impl Roles {
     /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or its
     /// use is undecided.
-    pub(in crate::cluster) fn snapshot_clock(&self) -> Option<u64> {
+    pub(crate) fn snapshot_clock(&self) -> Option<u64> {
         match self.warm_restart.until() {
             _ if self.warm_restart.is_pending() => None,
             LOADING => None,
@@ -216,7 +216,7 @@ impl Roles {
     }
 
     /// Returns whether the store may have writes that were acknowledged without a majority.
-    pub(in crate::cluster) fn has_provisional_data(&self) -> bool {
+    pub(crate) fn has_provisional_data(&self) -> bool {
         self.provisional.is_open() || self.has_provisional_snapshot()
     }
 
@@ -226,7 +226,7 @@ impl Roles {
 
     /// Drops the copies of `slots` from a snapshot that was taken without a majority, before they
     /// are synced. Their versions and floors could beat those of the primary.
-    pub(in crate::cluster) fn drop_provisional_copies(&self, slots: &SlotSet) {
+    pub(crate) fn drop_provisional_copies(&self, slots: &SlotSet) {
         if !self.has_provisional_snapshot() {
             return;
         }
@@ -240,17 +240,17 @@ impl Roles {
     }
 
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
-    pub(in crate::cluster) fn note_restart(&self, last_write: u64) {
+    pub(crate) fn note_restart(&self, last_write: u64) {
         self.warm_restart.last_run.store(last_write.max(UNKNOWN_CLOCK + 1), Ordering::SeqCst);
     }
 
     /// Returns whether this node has copies from a snapshot that are not in sync yet.
-    pub(in crate::cluster) fn has_unproved_copies(&self) -> bool {
+    pub(crate) fn has_unproved_copies(&self) -> bool {
         self.warm_restart.until() != 0 || self.warm_restart.is_pending()
     }
 
     /// Counts the former members for which the decision on an outdated snapshot waits.
-    pub(in crate::cluster) fn awaited_members(&self) -> usize {
+    pub(crate) fn awaited_members(&self) -> usize {
         let view = self.context.view();
         let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
         if self.warm_restart.is_pending() {
@@ -262,7 +262,7 @@ impl Roles {
 
     /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
     /// before [`settle_outdated`](Self::settle_outdated).
-    pub(in crate::cluster) fn begin_loading_outdated(&self) {
+    pub(crate) fn begin_loading_outdated(&self) {
         *lock(&self.warm_restart.outdated) = OutdatedState::Pending;
         // If this node's clock was ahead and has been corrected, that happened before loading, so
         // no entry of the snapshot expired too early. Clear the flag, so that `loaded` reports the
@@ -272,13 +272,13 @@ impl Roles {
 
     /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
     /// [`loaded`](Self::loaded).
-    pub(in crate::cluster) fn begin_loading(&self) {
+    pub(crate) fn begin_loading(&self) {
         self.warm_restart.until.store(LOADING, Ordering::SeqCst);
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
     /// if there was none.
-    pub(in crate::cluster) fn loaded(&self, clock: u64) {
+    pub(crate) fn loaded(&self, clock: u64) {
         let was_ahead = self.warm_restart.clock_was_ahead.load(Ordering::SeqCst);
         let furthest = if was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 };
         if clock != 0 {
@@ -294,7 +294,7 @@ impl Roles {
 
     /// Records that this node has no unconfirmed copies left. Does nothing while the use of an
     /// outdated snapshot is still undecided.
-    pub(in crate::cluster) fn confirm_kept_copies(&self) {
+    pub(crate) fn confirm_kept_copies(&self) {
         if self.warm_restart.is_pending() {
             return;
         }
@@ -305,7 +305,7 @@ impl Roles {
     }
 
     /// Stops reporting the clock of the run before the restart, once every slot has a primary.
-    pub(in crate::cluster) fn forget_last_run(&self, own: &SlotSet) {
+    pub(crate) fn forget_last_run(&self, own: &SlotSet) {
         if self.warm_restart.last_run.load(Ordering::SeqCst) == 0 || self.warm_restart.is_loading()
         {
             return;

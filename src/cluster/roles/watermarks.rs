@@ -1,11 +1,11 @@
 //! Watermarks: for each replica of a slot the clock up to which it was proved equal to the primary.
 //! They live in the slot's header, under the shard lock.
 
-use crate::store::SlotHeader;
-use crate::types::NodeId;
+use chickadee_base::types::NodeId;
+use chickadee_store::SlotHeader;
 
 /// Returns the watermark of a replica; 0 if it was never proved equal.
-pub(in crate::cluster) fn get(header: &SlotHeader, replica: NodeId) -> u64 {
+pub(crate) fn get(header: &SlotHeader, replica: NodeId) -> u64 {
     among(&header.watermarks, replica)
 }
 
@@ -19,12 +19,12 @@ fn among(watermarks: &[(NodeId, u64)], replica: NodeId) -> u64 {
 ///
 /// This is the replica's watermark, or the eviction watermark if that is higher: this node may have
 /// removed tombstones that the replica never saw.
-pub(in crate::cluster) fn dropped_up_to(header: &SlotHeader, replica: NodeId) -> u64 {
+pub(crate) fn dropped_up_to(header: &SlotHeader, replica: NodeId) -> u64 {
     get(header, replica).max(header.forgotten)
 }
 
 /// Records that a sync or repair proved the replica equal up to `clock`.
-pub(in crate::cluster) fn raise(header: &mut SlotHeader, replica: NodeId, clock: u64) {
+pub(crate) fn raise(header: &mut SlotHeader, replica: NodeId, clock: u64) {
     if let Some((_, watermark)) = header.watermarks.iter_mut().find(|(node, _)| *node == replica) {
         *watermark = (*watermark).max(clock);
     } else {
@@ -36,7 +36,7 @@ pub(in crate::cluster) fn raise(header: &mut SlotHeader, replica: NodeId, clock:
 /// Merges the previous primary's watermarks. For each replica the lower one is kept, and a missing
 /// one counts as 0. But if this node has no watermarks at all, it adopts the inherited ones
 /// unchanged.
-pub(in crate::cluster) fn inherit(header: &mut SlotHeader, inherited: &[(NodeId, u64)]) {
+pub(crate) fn inherit(header: &mut SlotHeader, inherited: &[(NodeId, u64)]) {
     if header.watermarks.is_empty() {
         header.watermarks.extend_from_slice(inherited);
         return;
@@ -48,7 +48,7 @@ pub(in crate::cluster) fn inherit(header: &mut SlotHeader, inherited: &[(NodeId,
 }
 
 /// Returns the highest watermark. The primary's new versions must exceed it.
-pub(in crate::cluster) fn highest(header: &SlotHeader) -> u64 {
+pub(crate) fn highest(header: &SlotHeader) -> u64 {
     header.watermarks.iter().map(|(_, watermark)| *watermark).max().unwrap_or(0)
 }
 

@@ -3,26 +3,25 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-
-use crate::cluster::call::operation::Operation;
-use crate::cluster::call::owned_call::OwnedCall;
-use crate::cluster::call::plan::KeySpan;
-use crate::cluster::call::{CommandCall, error_reply, operation_of};
-use crate::cluster::program::history::History;
-use crate::cluster::program::runner::{Pace, RunResult, Scope};
-use crate::cluster::program::scripts::{EvalArgs, SCRIPTS_BUSY, is_by_hash};
-use crate::cluster::program::steps::is_function_call;
-use crate::command::{CommandSpec, Id, OwnedCommand};
-use crate::peer::wire::operation::{OperationContext, OperationReply, needs_many_slots};
-use crate::resp::{Proto, errors};
-use crate::ring::slot_of;
-use crate::script::Sha;
+use chickadee_base::resp::{Proto, errors};
+use chickadee_base::ring::slot_of;
+use chickadee_command::{CommandSpec, Id, OwnedCommand};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, needs_many_slots};
+use chickadee_script::Sha;
 
 use super::ScriptCatalog;
 use super::function_call::check_arguments;
+use crate::call::operation::Operation;
+use crate::call::owned_call::OwnedCall;
+use crate::call::plan::KeySpan;
+use crate::call::{CommandCall, error_reply, operation_of};
+use crate::program::history::History;
+use crate::program::runner::{Pace, RunResult, Scope};
+use crate::program::scripts::{EvalArgs, SCRIPTS_BUSY, is_by_hash};
+use crate::program::steps::is_function_call;
 
 /// The source of a script, as far as this node has it.
-pub(in crate::cluster) enum SourceLookup<'a> {
+pub(crate) enum SourceLookup<'a> {
     /// The command carries it.
     Inline(&'a [u8]),
     Cached(Bytes),
@@ -31,7 +30,7 @@ pub(in crate::cluster) enum SourceLookup<'a> {
 }
 
 /// The result of looking for the keys of a script.
-pub(in crate::cluster) enum ScriptProbe {
+pub(crate) enum ScriptProbe {
     /// The slots of the declared keys or, without any, of the first key that the script touched.
     Keys(KeySpan),
     /// The script has ended before it touched a key.
@@ -42,7 +41,7 @@ pub(in crate::cluster) enum ScriptProbe {
 
 impl ScriptCatalog {
     /// Looks for the source of a script at this node. The error is the text of the reply.
-    pub(in crate::cluster) fn known_source<'a>(
+    pub(crate) fn known_source<'a>(
         &self,
         call: &CommandCall<'a>,
     ) -> Result<SourceLookup<'a>, &'static str> {
@@ -66,7 +65,7 @@ impl ScriptCatalog {
     }
 
     /// Asks the other members for a source that is [`SourceLookup::Missing`].
-    pub(in crate::cluster) async fn find_source(
+    pub(crate) async fn find_source(
         &self,
         row: &CommandSpec,
         args: &[&[u8]],
@@ -81,7 +80,7 @@ impl ScriptCatalog {
 
     /// Returns the argument that names the source of a client's call to another node; `None` if
     /// the client has sent the source itself.
-    pub(in crate::cluster) fn hash_argument(&self, call: &CommandCall<'_>) -> Option<Bytes> {
+    pub(crate) fn hash_argument(&self, call: &CommandCall<'_>) -> Option<Bytes> {
         let named = call.args.get(1)?;
         if is_function_call(call.row) {
             return Some(self.known_function(named)?.with_hash());
@@ -96,7 +95,7 @@ impl ScriptCatalog {
     ///
     /// Returns the command to run with the resulting arguments, such as `EVAL` in place of
     /// `EVALSHA`.
-    pub(in crate::cluster) async fn expand_script(
+    pub(crate) async fn expand_script(
         &self,
         row: &'static CommandSpec,
         args: &mut [Bytes],
@@ -126,7 +125,7 @@ impl ScriptCatalog {
 
     /// Finds the keys of a script that carries its source. One that declares none runs here until
     /// it touches a key. Returns `None` if that takes too long for this thread.
-    pub(in crate::cluster) fn probe_briefly(
+    pub(crate) fn probe_briefly(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -143,7 +142,7 @@ impl ScriptCatalog {
     }
 
     /// Uses a script thread to run a script that declares no keys, until it touches a key.
-    pub(in crate::cluster) async fn probe_on_thread(&self, owned: &OwnedCall) -> ScriptProbe {
+    pub(crate) async fn probe_on_thread(&self, owned: &OwnedCall) -> ScriptProbe {
         let args = owned.command.borrowed_args();
         let call = owned.call(&args, &self.programs.context);
         let run = operation_of(&call, slot_of(b""));
@@ -176,7 +175,7 @@ impl ScriptCatalog {
 }
 
 /// Returns the variant of a script command that carries the source instead of the hash.
-pub(in crate::cluster) fn row_with_text(row: &CommandSpec) -> &'static CommandSpec {
+pub(crate) fn row_with_text(row: &CommandSpec) -> &'static CommandSpec {
     let id = match row.id {
         Id::EvalSha => Id::Eval,
         Id::EvalShaRo => Id::EvalRo,

@@ -6,12 +6,11 @@
 //! calls carry the hash of that code. So does a call of a long library within one slot.
 
 use bytes::Bytes;
-
-use crate::cluster::program::scripts::EvalArgs;
-use crate::command::number::parse_integer;
-use crate::script::Sha;
+use chickadee_command::number::parse_integer;
+use chickadee_script::Sha;
 
 use super::ScriptCatalog;
+use crate::program::scripts::EvalArgs;
 
 /// A function that the coordinator has found.
 pub(super) struct Callee {

@@ -8,28 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::owned_call::OwnedCall;
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, StartResult, error_reply};
-use crate::cluster::program::Programs;
-use crate::cluster::program::scripts::{NODE_STOPPING, SCRIPTS_BUSY};
-use crate::cluster::registry::libraries::{
-    FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, Libraries,
-};
-use crate::command::function::FunctionInfo;
-use crate::command::{CommandError, CommandSpec, Id, glob};
-use crate::limits::LIBRARIES_BYTES_MAX;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::operation::NO_CONTEXT;
-use crate::peer::wire::raw::Raw;
-use crate::rdb::{self, Fault, Payload};
-use crate::resp::{Encoder, Proto, errors};
-use crate::runtime::clock::within;
-use crate::script::{self, Commands, LoadError, Stop};
-use crate::types::Instant;
+use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::Instant;
+use chickadee_command::function::FunctionInfo;
+use chickadee_command::rdb::{self, Fault, Payload};
+use chickadee_command::{CommandError, CommandSpec, Id, glob};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::operation::NO_CONTEXT;
+use chickadee_peer::wire::raw::Raw;
+use chickadee_script::{self as script, Commands, LoadError, Stop};
 
 use super::ScriptCatalog;
+use crate::call::owned_call::OwnedCall;
+use crate::call::plan::Port;
+use crate::call::{CommandCall, StartResult, error_reply};
+use crate::limits::LIBRARIES_BYTES_MAX;
+use crate::program::Programs;
+use crate::program::scripts::{NODE_STOPPING, SCRIPTS_BUSY};
+use crate::registry::libraries::{FunctionLibrary, InstallPolicy, LIBRARIES_TOO_LARGE, Libraries};
 
 /// The time that the top-level code of a library may take, as in Redis.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,7 +64,7 @@ impl Commands for LoadLimits<'_> {
 
 impl ScriptCatalog {
     /// Starts a subcommand of `FUNCTION`.
-    pub(in crate::cluster) fn start_function_subcommand(
+    pub(crate) fn start_function_subcommand(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
     ) -> StartResult {

@@ -25,13 +25,13 @@ mod sources;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::executor::SlotExecutor;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::program::Programs;
-use crate::cluster::registry::Registry;
-use crate::cluster::registry::exchange::RegistryExchange;
-use crate::cluster::transaction::Transactor;
+use crate::context::NodeContext;
+use crate::executor::SlotExecutor;
+use crate::peer_calls::PeerCalls;
+use crate::program::Programs;
+use crate::registry::Registry;
+use crate::registry::exchange::RegistryExchange;
+use crate::transaction::Transactor;
 
 /// Finds, loads and removes the cluster's scripts and functions.
 pub(super) struct ScriptCatalog {

@@ -7,20 +7,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_command::Id;
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_script::{self as script, Sha};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 
-use crate::cluster::call::{CommandCall, StartResult, error_reply};
-use crate::cluster::program::scripts::NODE_STOPPING;
-use crate::command::Id;
-use crate::limits::REPORT_TIMEOUT;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::raw::Raw;
-use crate::resp::{Encoder, Proto, errors};
-use crate::runtime::tasks::lock;
-use crate::script::{self, Sha};
-
 use super::ScriptCatalog;
+use crate::call::{CommandCall, StartResult, error_reply};
+use crate::limits::REPORT_TIMEOUT;
+use crate::program::scripts::NODE_STOPPING;
 
 /// The number of hashes that one `SCRIPT EXISTS` looks up at a time. Each lookup may call every
 /// peer, and must leave capacity in the lanes for other clients.
@@ -31,7 +30,7 @@ const LOADED_FULL: &str =
 
 impl ScriptCatalog {
     /// Starts a subcommand of `SCRIPT`, or `FUNCTION KILL`.
-    pub(in crate::cluster) fn start_script_subcommand(
+    pub(crate) fn start_script_subcommand(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
@@ -145,7 +144,7 @@ impl ScriptCatalog {
     }
 
     /// Answers a peer's request about scripts.
-    pub(in crate::cluster) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
+    pub(crate) fn serve_scripts(&self, request: &Request<'_>) -> Bytes {
         let answer = match request {
             Request::KeepScript { text } => {
                 Response::Present(self.programs.scripts.pin_text(text.0).is_some())

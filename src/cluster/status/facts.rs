@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::link::waits::WaitSample;
-use crate::cluster::ownership::progress::Progress;
-use crate::ring::slot_of;
-use crate::types::{NodeId, Phase, Slot, SlotSet, Term};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, Term};
 
 use super::StatusReporter;
+use crate::link::peer_health::Liveness;
+use crate::link::waits::WaitSample;
+use crate::ownership::progress::Progress;
 
 /// Counts of the entries that were removed without a client command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub struct LocatedReplica {
 impl StatusReporter {
     /// Returns the number of slots in which this node has each role.
     #[expect(deprecated, reason = "fills the aliases")]
-    pub(in crate::cluster) fn slot_counts(&self) -> SlotCounts {
+    pub(crate) fn slot_counts(&self) -> SlotCounts {
         let view = self.context.view.load();
         let own = self.roles.own_report();
         let mut counts = SlotCounts { primary: own.primary.len(), ..SlotCounts::default() };
@@ -130,14 +130,14 @@ impl StatusReporter {
     }
 
     /// Returns the slots of which this node is the primary.
-    pub(in crate::cluster) fn primary_slots(&self) -> SlotSet {
+    pub(crate) fn primary_slots(&self) -> SlotSet {
         self.roles.own_report().primary
     }
 
     /// Counts the `slots` of which no peer reports being the primary. Returns how many of them
     /// another node may still take over, and how many no node can take over. If either count is not
     /// zero, requests a round to refresh the peers' reports.
-    pub(in crate::cluster) fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
+    pub(crate) fn unclaimed(&self, slots: &SlotSet) -> (usize, usize) {
         let mut unclaimed = slots.clone();
         for peer in self.roles.reports().peers().values() {
             unclaimed.subtract(&peer.report.primary);
@@ -166,7 +166,7 @@ impl StatusReporter {
 
     /// Counts this node's in-sync copies whose slots have no confirmed primary on another node.
     /// Only reports of the current round count: an older one may be from a node that has crashed.
-    pub(in crate::cluster) fn held_without_other_primary(&self) -> usize {
+    pub(crate) fn held_without_other_primary(&self) -> usize {
         let mut held = self.roles.own_report().in_sync;
         let peers = self.roles.reports().peers();
         for peer in peers.values().filter(|peer| peer.fresh && peer.is_reliable()) {
@@ -176,13 +176,13 @@ impl StatusReporter {
     }
 
     /// Returns the number of slots of which this node is the primary or has a copy in sync.
-    pub(in crate::cluster) fn own_held(&self) -> usize {
+    pub(crate) fn own_held(&self) -> usize {
         self.roles.own_report().in_sync.len()
     }
 
     /// Returns the counts of slots that moved to this node since it started.
     #[expect(deprecated, reason = "fills the aliases")]
-    pub(in crate::cluster) fn tallies(&self) -> MoveCounts {
+    pub(crate) fn tallies(&self) -> MoveCounts {
         let synced = self.roles.slots_synced();
         MoveCounts {
             taken_over: self.roles.slots_taken_over(),
@@ -193,7 +193,7 @@ impl StatusReporter {
     }
 
     /// Returns the counts of expired and evicted entries since the node started.
-    pub(in crate::cluster) fn counts(&self) -> GoneCounts {
+    pub(crate) fn counts(&self) -> GoneCounts {
         GoneCounts {
             expired: self.observers.removals.expired(),
             evicted: self.observers.removals.evicted(),
@@ -202,36 +202,33 @@ impl StatusReporter {
 
     /// Returns the progress of this node's syncs and role changes, as of the last round.
     #[expect(deprecated, reason = "fills the alias")]
-    pub(in crate::cluster) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         let progress = self.ownership.progress();
         Progress { complete: progress.in_sync, ..progress }
     }
 
     /// Returns the bytes of replication data that are queued for a peer or in flight to it.
-    pub(in crate::cluster) fn queued_bytes(&self, node: NodeId) -> usize {
+    pub(crate) fn queued_bytes(&self, node: NodeId) -> usize {
         self.links.link(node).map_or(0, |link| link.queued_bytes())
     }
 
     /// Returns the waits for each replica since the last call.
-    pub(in crate::cluster) fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
+    pub(crate) fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
         self.links.links().iter().map(|(node, link)| (*node, link.waits.end_interval())).collect()
     }
 
     /// Returns the mean wait for a replica in the last sample.
-    pub(in crate::cluster) fn replica_wait(&self, node: NodeId) -> Duration {
+    pub(crate) fn replica_wait(&self, node: NodeId) -> Duration {
         self.links.link(node).map_or(Duration::ZERO, |link| link.waits.last_mean())
     }
 
     /// Returns the number of slots in which a peer has missed writes that are not yet repaired.
-    pub(in crate::cluster) fn dirty_slots(&self, node: NodeId) -> usize {
+    pub(crate) fn dirty_slots(&self, node: NodeId) -> usize {
         self.links.link(node).map_or(0, |link| link.dirty_slots().all().len())
     }
 
     /// Returns the state of those `slots` that this node holds or should hold.
-    pub(in crate::cluster) fn slot_facts(
-        &self,
-        slots: impl Iterator<Item = Slot>,
-    ) -> Vec<SlotFacts> {
+    pub(crate) fn slot_facts(&self, slots: impl Iterator<Item = Slot>) -> Vec<SlotFacts> {
         let view = self.context.view.load();
         let facts = slots.map(|slot| {
             let shard = self.context.store.lock(slot);
@@ -252,7 +249,7 @@ impl StatusReporter {
 
     /// Returns a key's slot and its replica set, with the state that each member reports.
     #[expect(deprecated, reason = "fills the aliases")]
-    pub(in crate::cluster) fn locate_key(&self, name: &[u8]) -> (Slot, Vec<LocatedReplica>) {
+    pub(crate) fn locate_key(&self, name: &[u8]) -> (Slot, Vec<LocatedReplica>) {
         let slot = slot_of(name);
         let view = self.context.view.load();
         let own = self.roles.own_report();
@@ -280,7 +277,7 @@ impl StatusReporter {
     }
 
     /// Returns the highest hybrid logical clock value that this node has issued or observed.
-    pub(in crate::cluster) fn newest_stamp(&self) -> u64 {
+    pub(crate) fn newest_stamp(&self) -> u64 {
         let newest = |index| self.context.store.lock_shard(index).clock_mut().newest();
         (0..self.context.store.shards()).map(newest).max().unwrap_or(0)
     }

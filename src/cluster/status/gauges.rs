@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::view::View;
-use crate::metrics::{Metrics, level};
-use crate::pubsub::Channels;
-use crate::runtime::clock::SharedClock;
-use crate::store::Store;
+use chickadee_base::metrics::{Metrics, level};
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_peer::pubsub::Channels;
+use chickadee_store::Store;
 
 use super::StatusReporter;
+use crate::view::View;
 
 impl StatusReporter {
     /// Updates the metrics about this node's slots. This visits every slot, so it is skipped if
     /// neither the slot report nor the view has changed since the last update. `shown` holds the
     /// report's revision and the view of that update.
-    pub(in crate::cluster) fn update_slot_gauges(&self, shown: &mut Option<(u64, Arc<View>)>) {
+    pub(crate) fn update_slot_gauges(&self, shown: &mut Option<(u64, Arc<View>)>) {
         let revision = self.roles.reports().revision();
         let view = self.context.view();
         if let Some((last, of)) = shown
@@ -37,7 +37,7 @@ impl StatusReporter {
     }
 
     /// Updates the metrics that are derived from the store and its slot headers.
-    pub(in crate::cluster) fn show_gauges(&self) {
+    pub(crate) fn show_gauges(&self) {
         update_store_gauges(
             &self.context.store,
             &self.context.clock,
@@ -48,7 +48,7 @@ impl StatusReporter {
     }
 }
 
-pub(in crate::cluster) fn update_store_gauges(
+pub(crate) fn update_store_gauges(
     store: &Store,
     clock: &SharedClock,
     metrics: &Metrics,

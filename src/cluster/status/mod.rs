@@ -7,13 +7,13 @@ mod overview_input;
 
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::links::Links;
-use crate::cluster::observers::Observers;
-use crate::cluster::ownership::Ownership;
-use crate::cluster::roles::Roles;
-
 use overview_input::Holdings;
+
+use crate::context::NodeContext;
+use crate::links::Links;
+use crate::observers::Observers;
+use crate::ownership::Ownership;
+use crate::roles::Roles;
 
 /// Describes the slots, copies and members for the admin interface.
 pub(super) struct StatusReporter {

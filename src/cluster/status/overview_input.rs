@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::roles::figures::ReportedFigures;
-use crate::cluster::roles::reports::PeerReport;
-use crate::cluster::view::View;
-use crate::membership::service::MemberInfo;
-use crate::overview::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
-use crate::peer::wire::message::SlotReport;
-use crate::runtime::tasks::lock;
-use crate::types::{Db, Figures, NodeId, Quorum, SLOTS, Slot, SlotSet, Span};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Db, Figures, NodeId, Quorum, SLOTS, Slot, SlotSet, Span};
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::message::SlotReport;
 
 use super::StatusReporter;
+use crate::link::peer_health::Liveness;
+use crate::overview::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
+use crate::roles::figures::ReportedFigures;
+use crate::roles::reports::PeerReport;
+use crate::view::View;
 
 /// How long a node lacks its majority before it reports that, unless the silent voters are dead.
 const MINORITY_REPORTED_AFTER: Duration = Duration::from_secs(2);
@@ -112,12 +112,12 @@ fn saturating_u32(count: usize) -> u32 {
 
 impl StatusReporter {
     /// Stores this node's figures. Peers receive them in the next rounds.
-    pub(in crate::cluster) fn tell(&self, own: Figures) {
+    pub(crate) fn tell(&self, own: Figures) {
         self.roles.figures.record_own(self.context.options.me, own, self.context.clock.now());
     }
 
     /// Returns the minority that this node is in, if any.
-    pub(in crate::cluster) fn minority(&self) -> Option<Minority> {
+    pub(crate) fn minority(&self) -> Option<Minority> {
         let (tally, age) = self.roles.tally();
         let view = self.context.view();
         let is_lasting = age >= MINORITY_REPORTED_AFTER
@@ -131,7 +131,7 @@ impl StatusReporter {
     }
 
     /// Returns this node's current picture of the cluster.
-    pub(in crate::cluster) fn scene(&self) -> Scene {
+    pub(crate) fn scene(&self) -> Scene {
         let view = self.context.view();
         let Holdings { mut members, slots, reporting, .. } = self.holdings(&view);
         let now = self.context.clock.now();
@@ -167,7 +167,7 @@ impl StatusReporter {
     }
 
     /// Returns the activity of this node in its last completed span (five-second interval).
-    pub(in crate::cluster) fn last_span(&self) -> Span {
+    pub(crate) fn last_span(&self) -> Span {
         let by_node = lock(&self.roles.figures.by_node);
         by_node.get(&self.context.options.me).map(|own| own.figures.last).unwrap_or_default()
     }
@@ -195,7 +195,7 @@ impl StatusReporter {
     /// Returns the cluster-wide number of keys in each database, and how many of them have an
     /// expiry time. `own` are the counts of the keys that this node serves. The counts of other
     /// nodes are a few seconds old.
-    pub(in crate::cluster) fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
+    pub(crate) fn databases(&self, own: &[(Db, u64, u64)]) -> BTreeMap<Db, (u64, u64)> {
         let view = self.context.view.load();
         let by_node = lock(&self.roles.figures.by_node);
         let others = by_node

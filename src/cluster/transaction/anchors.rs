@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chickadee_base::types::{Instant, NodeId, Slot};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::program::steps::WantedKeys;
-use crate::types::{Instant, NodeId, Slot};
+use crate::program::steps::WantedKeys;
 
 /// The most keys that are remembered. A key displaces another with the same remainder of its hash.
 const ENTRIES: u16 = 4_096;
@@ -100,8 +100,9 @@ impl Anchors {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{Db, Key};
+
     use super::*;
-    use crate::types::{Db, Key};
 
     fn keys(names: &str) -> WantedKeys {
         names.bytes().map(|name| (Key::new(Db::default(), &[name]), true)).collect()

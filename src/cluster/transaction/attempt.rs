@@ -12,22 +12,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::context::transfer_time;
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::locks::table::{LEASE, lease_for};
-use crate::cluster::program::base::BaseValue;
-use crate::cluster::program::steps::WantedKeys;
-use crate::cluster::transient_memory::{MEMORY_BUSY, MemoryPermit};
-use crate::peer::wire::transaction::{
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
+use chickadee_peer::wire::transaction::{
     FetchRequest, KeyRequest, LockMode, LockRequest, SlotRequest, SlotResponse, TransactionId,
 };
-use crate::ring::slot_of;
-use crate::runtime::tasks::lock;
-use crate::types::{Blocks, Instant, Key, NodeId, Slot, WallMillis};
 
 use super::Transactor;
 use super::rounds::{Envelope, Messenger};
+use crate::context::transfer_time;
+use crate::fault_injection::Rule;
+use crate::locks::table::{LEASE, lease_for};
+use crate::program::base::BaseValue;
+use crate::program::steps::WantedKeys;
+use crate::transient_memory::{MEMORY_BUSY, MemoryPermit};
 
 /// The base values of the locked keys: their stored values when the locks were granted.
 pub(super) type LockedValues = BTreeMap<Key, Arc<BaseValue>>;

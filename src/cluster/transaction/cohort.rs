@@ -10,15 +10,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::tasks::{lock, requeue};
+use chickadee_base::types::Instant;
 use smallvec::SmallVec;
-
-use crate::cluster::program::steps::WantedKeys;
-use crate::ring::slot_of;
-use crate::runtime::tasks::{lock, requeue};
-use crate::types::Instant;
 
 use super::Transactor;
 use super::queue::QueueId;
+use crate::program::steps::WantedKeys;
 
 /// The fewest members. Two transactions save less than they may lose in round trips.
 const MEMBERS_MIN: usize = 3;

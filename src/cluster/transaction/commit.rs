@@ -13,24 +13,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::resp::errors;
+use chickadee_base::types::{Db, Key, NodeId, Slot, WallMillis, WriteId};
+use chickadee_command::OwnedCommand;
+use chickadee_peer::wire::forwarding::ProposedCommit;
+use chickadee_peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse, Writes};
 use futures_util::future::try_join;
-
-use crate::cluster::call::identity::OpenCall;
-use crate::cluster::context::transfer_time;
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::program::draft::SlotWrites;
-use crate::command::OwnedCommand;
-use crate::limits::FAILOVER_TIMEOUT;
-use crate::peer::wire::forwarding::ProposedCommit;
-use crate::peer::wire::transaction::Writes;
-use crate::peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse};
-use crate::resp::errors;
-use crate::types::{Db, Key, NodeId, Slot, WallMillis, WriteId};
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY, SLOTS_PER_YIELD};
 use super::consent::Voter;
 use super::inquiry::WriteFate;
 use super::rounds::{Envelope, RETRY_PAUSE};
+use crate::call::identity::OpenCall;
+use crate::context::transfer_time;
+use crate::fault_injection::Rule;
+use crate::limits::FAILOVER_TIMEOUT;
+use crate::program::draft::SlotWrites;
 
 /// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
 /// home.

@@ -3,21 +3,20 @@
 
 use std::sync::Arc;
 
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{NodeId, WriteId};
+use chickadee_peer::wire::forwarding::ProposedCommit;
+use chickadee_peer::wire::operation::OperationReply;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-
-use crate::cluster::call::identity::OpenCall;
-use crate::cluster::locks::table::LEASE;
-use crate::cluster::program::draft::SlotWrites;
-use crate::cluster::program::group::GroupCompletion;
-use crate::peer::wire::forwarding::ProposedCommit;
-use crate::peer::wire::operation::OperationReply;
-use crate::runtime::clock::within;
-use crate::types::{NodeId, WriteId};
 
 use super::Transactor;
 use super::attempt::Interruption;
 use super::queue::{Submission, eject};
+use crate::call::identity::OpenCall;
+use crate::locks::table::LEASE;
+use crate::program::draft::SlotWrites;
+use crate::program::group::GroupCompletion;
 
 /// The most bytes of written key names in a group with forwarded programs. Each gets a copy.
 const PROPOSED_KEY_BYTES_MAX: usize = 16 * 1024;

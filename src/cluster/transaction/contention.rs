@@ -8,7 +8,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::types::{Slot, WallMillis};
+use chickadee_base::types::{Slot, WallMillis};
 
 /// Slots that are remembered at a time.
 const ENTRIES: usize = 256;

@@ -8,21 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Instant, Slot, WallMillis};
+use chickadee_peer::wire::transaction::LockMode;
 use tokio::sync::SemaphorePermit;
-
-use crate::cluster::program::draft::Missing;
-use crate::cluster::program::history::History;
-use crate::cluster::program::runner::Scope;
-use crate::cluster::program::scripts::{CounterGuard, ScriptLimits};
-use crate::cluster::program::steps::WantedKeys;
-use crate::peer::wire::transaction::LockMode;
-use crate::runtime::clock::within;
-use crate::types::{Instant, Slot, WallMillis};
 
 use super::Transactor;
 use super::attempt::{Attempt, Interruption, Leases};
 use super::commit::Changes;
 use super::rounds::Messenger;
+use crate::program::draft::Missing;
+use crate::program::history::History;
+use crate::program::runner::Scope;
+use crate::program::scripts::{CounterGuard, ScriptLimits};
+use crate::program::steps::WantedKeys;
 
 /// The first pause before another attempt, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
@@ -135,7 +135,7 @@ impl<'c> Driver<'c> {
             if !may_retry || !policy.retries(self, is_busy) {
                 return result;
             }
-            tracing::debug!(?result, "an attempt of a transaction was interrupted");
+            log::debug!(?result, "an attempt of a transaction was interrupted");
             transactor.context.metrics.transactions.retries.increment(1);
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
@@ -193,7 +193,7 @@ impl<'c> Driver<'c> {
             self.runs += 1;
             // Requests to this node's own slots complete without suspending the task, so yield to
             // the other clients of this thread.
-            crate::runtime::tasks::requeue().await;
+            chickadee_base::runtime::tasks::requeue().await;
         }
     }
 

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::call::ordering::CommandOrder;
-use crate::cluster::call::program::{Program, errors_for};
-use crate::cluster::program::group::fits_group;
-use crate::cluster::program::scripts::{CounterGuard, NODE_STOPPING};
-use crate::cluster::program::steps::{WantedKeys, declared_keys};
-use crate::metrics::GaugeGuard;
-use crate::peer::wire::operation::OperationReply;
-use crate::peer::wire::transaction::LockMode;
-use crate::resp::errors;
-use crate::runtime::tasks::lock;
-use crate::types::Slot;
+use chickadee_base::metrics::GaugeGuard;
+use chickadee_base::resp::errors;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Slot;
+use chickadee_peer::wire::operation::OperationReply;
+use chickadee_peer::wire::transaction::LockMode;
 
 use super::commit::UNANSWERED;
 use super::group::{STALLED, keys_of};
 use super::queue::{GroupOutcome, QueueId, Submission};
 use super::{Transactions, Transactor};
+use crate::call::ordering::CommandOrder;
+use crate::call::program::{Program, errors_for};
+use crate::program::group::fits_group;
+use crate::program::scripts::{CounterGuard, NODE_STOPPING};
+use crate::program::steps::{WantedKeys, declared_keys};
 
 /// Marks the head of a queue as running.
 struct HeadGuard<'t>(&'t Transactions, QueueId);
@@ -31,7 +31,7 @@ impl Drop for HeadGuard<'_> {
 
 impl Transactor {
     /// Runs a program over any keys as a transaction, and returns its reply.
-    pub(in crate::cluster) async fn run_transaction(
+    pub(crate) async fn run_transaction(
         self: &Arc<Self>,
         program: Program,
         order: &CommandOrder,
@@ -70,7 +70,7 @@ impl Transactor {
 
     /// Runs up to `GROUP_PROGRAMS_MAX` programs in their order, as part of one group. Returns the
     /// replies of the first ones. The others have not run.
-    pub(in crate::cluster) async fn run_together(
+    pub(crate) async fn run_together(
         self: &Arc<Self>,
         programs: Vec<Arc<Program>>,
     ) -> Vec<OperationReply> {

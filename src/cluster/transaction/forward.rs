@@ -9,23 +9,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::context::transfer_time;
-use crate::cluster::peer_calls::ticket_of;
-use crate::cluster::program::scripts::CounterGuard;
-use crate::limits::BUSY_WAIT_MAX;
-use crate::peer::Answer;
-use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
-use crate::peer::wire::message::{Request, Response};
-use crate::ring::slot_of;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, lock};
-use crate::types::{Instant, Key, NodeId, Slot};
+use chickadee_base::log;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::types::{Instant, Key, NodeId, Slot};
+use chickadee_peer::Answer;
+use chickadee_peer::limits::BUSY_WAIT_MAX;
+use chickadee_peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
+use chickadee_peer::wire::message::{Request, Response};
 
 use super::Transactor;
 use super::inquiry::WriteFate;
 use super::queue::{GroupOutcome, Submission};
 use super::rounds::Messenger;
+use crate::context::transfer_time;
+use crate::peer_calls::ticket_of;
+use crate::program::scripts::CounterGuard;
 
 /// The most bytes of arguments in one request.
 const FORWARDED_BYTES_MAX: usize = 256 * 1024;
@@ -163,7 +163,7 @@ impl Forwarder {
     /// Finds the outcome of a commit without its leader, and makes it final.
     async fn find_outcome(&self, commit: ProposedCommit, sent_at: Instant) -> WriteFate {
         let transactor = &self.transactor;
-        tracing::debug!("the leader of a group did not report its outcome");
+        log::debug!("the leader of a group did not report its outcome");
         let ProposedCommit { id, home, has_record, receipt, keys } = commit;
         if has_record {
             match Messenger::new(transactor).has_commit_record(id, home).await {

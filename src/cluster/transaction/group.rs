@@ -8,17 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::types::{Instant, Slot, SlotSet};
+use chickadee_peer::wire::operation::OperationReply;
 use tokio::sync::Notify;
-
-use crate::cluster::call::program::Program;
-use crate::cluster::executor::queue::LOCKED;
-use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, is_heavy};
-use crate::cluster::program::runner::Scope;
-use crate::cluster::program::steps::{WantedKeys, declared_keys};
-use crate::peer::wire::operation::OperationReply;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, lock};
-use crate::types::{Instant, Slot, SlotSet};
 
 use super::Transactor;
 use super::attempt::{Attempt, Interruption};
@@ -27,6 +22,11 @@ use super::consent::take_voters;
 use super::driver::{Driver, Policy, Run};
 use super::lone::LockedSource;
 use super::queue::{GroupOutcome, QueueId, Submission, eject};
+use crate::call::program::Program;
+use crate::executor::queue::LOCKED;
+use crate::program::group::{GROUP_PROGRAMS_MAX, GroupCompletion, GroupResult, is_heavy};
+use crate::program::runner::Scope;
+use crate::program::steps::{WantedKeys, declared_keys};
 
 /// The most attempts of a group.
 const ATTEMPTS_MAX: usize = 3;
@@ -37,7 +37,7 @@ const LINGER: Duration = Duration::from_millis(50);
 /// The longest wait of a group for the clients of other nodes.
 const GATHER_MAX: Duration = Duration::from_millis(10);
 /// The error of a program that waited through a stall, after which its client may have given up.
-pub(in crate::cluster) const STALLED: &str = "this node stalled while the command waited";
+pub(crate) const STALLED: &str = "this node stalled while the command waited";
 
 /// The state of a queue's task, and the policy of its groups.
 struct GroupCommitter<'c> {
@@ -91,7 +91,7 @@ impl Transactor {
     }
 
     /// Returns whether this node has stalled since it counted `stalls`.
-    pub(in crate::cluster) fn has_stalled_since(&self, stalls: u64) -> bool {
+    pub(crate) fn has_stalled_since(&self, stalls: u64) -> bool {
         self.roles.wake(self.context.clock.now()) != stalls
     }
 
@@ -205,7 +205,7 @@ impl GroupCommitter<'_> {
             self.replies.clear();
         }
         let clients = self.members.len();
-        tracing::trace!(clients, is_cohort = self.is_cohort, ?result, "a group has ended");
+        log::trace!(clients, is_cohort = self.is_cohort, ?result, "a group has ended");
         let waiting = lock(&transactions.queues).waiting(self.queue);
         self.expected = if self.has_voters { clients + waiting } else { 0 };
         let has_progressed = !self.replies.is_empty();

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::identity::OpenCall;
-use crate::peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse, TransactionId};
-use crate::types::{Instant, Key, Quorum, Slot, WriteId};
+use chickadee_base::types::{Instant, Key, Quorum, Slot, WriteId};
+use chickadee_peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse, TransactionId};
 
 use super::Transactor;
 use super::rounds::{Envelope, Messenger, RETRY_PAUSE};
+use crate::call::identity::OpenCall;
 
 /// The result of an inquiry.
-pub(in crate::cluster) enum WriteFate {
+pub(crate) enum WriteFate {
     /// The write has run. The reply is empty if it was not kept.
     Executed(Bytes),
     /// The write has not run and never will, so it may be sent again under a new id.
@@ -25,7 +24,7 @@ pub(in crate::cluster) enum WriteFate {
 impl Transactor {
     /// Asks about the operation at `index` of a call, which may have written `keys`. Starts a
     /// failover if the primary does not answer.
-    pub(in crate::cluster) async fn inquire(
+    pub(crate) async fn inquire(
         self: &Arc<Self>,
         slot: Slot,
         call: &OpenCall,

@@ -3,25 +3,24 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::NodeId;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::limits::BUSY_WAIT_MAX;
+use chickadee_peer::quarantine::thread::has_suspect_command;
+use chickadee_peer::wire::envelope::Envelope;
+use chickadee_peer::wire::forwarding::{ForwardAnswer, ForwardRequest};
+use chickadee_peer::wire::message::Response;
 use tokio::sync::oneshot;
-
-use crate::cluster::call::identity::OpenCall;
-use crate::cluster::call::program::Program;
-use crate::cluster::program::group::{GROUP_PROGRAMS_MAX, fits_group};
-use crate::limits::BUSY_WAIT_MAX;
-use crate::peer::ServerAnswer;
-use crate::peer::quarantine::thread::has_suspect_command;
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest};
-use crate::peer::wire::message::Response;
-use crate::runtime::clock::within;
-use crate::runtime::tasks::lock;
-use crate::types::NodeId;
 
 use super::Transactor;
 use super::consent::Proposal;
 use super::group::keys_of;
 use super::queue::{GroupOutcome, Guest, Submission};
+use crate::call::identity::OpenCall;
+use crate::call::program::Program;
+use crate::program::group::{GROUP_PROGRAMS_MAX, fits_group};
 
 /// Keeps the receipt of a commit for a coordinator that may ask for it. Unless the guard is
 /// released, the receipt stays until it expires.
@@ -49,7 +48,7 @@ fn decode_program(request: &[u8]) -> Option<Arc<Program>> {
 
 impl Transactor {
     /// Answers a coordinator that forwards programs.
-    pub(in crate::cluster) fn serve_forward(
+    pub(crate) fn serve_forward(
         self: &Arc<Self>,
         from: NodeId,
         request: ForwardRequest,

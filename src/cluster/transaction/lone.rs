@@ -5,35 +5,34 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::program::Program;
-use crate::cluster::call::standalone::run_standalone;
-use crate::cluster::call::{ReplyOptions, error_reply};
-use crate::cluster::executor::queue::LOCKED;
-use crate::cluster::locks::table::LEASE;
-use crate::cluster::program::Programs;
-use crate::cluster::program::base::BaseValue;
-use crate::cluster::program::draft::Source;
-use crate::cluster::program::history::{History, Record, as_scan};
-use crate::cluster::program::listing::LISTING_BYTES_MAX;
-use crate::cluster::program::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
-use crate::cluster::program::scripts::{NODE_STOPPING, stop_error};
-use crate::cluster::program::steps::{declared_keys, walks_values};
-use crate::command::transaction::has_script;
-use crate::command::{Id, OwnedCommand};
-use crate::peer::wire::operation::{
+use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{Blocks as _, Instant, Key, Slot};
+use chickadee_command::transaction::has_script;
+use chickadee_command::{Id, OwnedCommand};
+use chickadee_peer::wire::operation::{
     OperationOutcome, OperationReply, needs_many_slots, outcome_of,
 };
-use crate::resp::{Encoder, Proto, errors};
-use crate::ring::slot_of;
-use crate::script::Stop;
-use crate::types::{Blocks as _, Instant, Key, Slot};
+use chickadee_script::Stop;
 
 use super::Transactor;
 use super::attempt::{Attempt, Interruption, LockedValues, NO_PRIMARY};
 use super::commit::Changes;
 use super::driver::{Driver, Policy, Run, WIDE_ROUND_KEYS};
+use crate::call::plan::Port;
+use crate::call::program::Program;
+use crate::call::standalone::run_standalone;
+use crate::call::{ReplyOptions, error_reply};
+use crate::executor::queue::LOCKED;
+use crate::locks::table::LEASE;
+use crate::program::Programs;
+use crate::program::base::BaseValue;
+use crate::program::draft::Source;
+use crate::program::history::{History, Record, as_scan};
+use crate::program::listing::LISTING_BYTES_MAX;
+use crate::program::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
+use crate::program::scripts::{NODE_STOPPING, stop_error};
+use crate::program::steps::{declared_keys, walks_values};
 
 /// The runs of a program see the same current time until that time is this many milliseconds old. A
 /// program that derives key names from the time thus touches the same keys in each run.

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::cluster::call::program::Program;
-use crate::cluster::program::history::History;
-use crate::cluster::program::runner::{Pace, RunResult, Scope};
-use crate::cluster::program::scripts::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
-use crate::command::CommandSpec;
-use crate::limits::SCRIPTS_WAITING_MAX;
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use crate::peer::wire::raw::Args;
-use crate::runtime::clock::within;
+use chickadee_base::runtime::clock::within;
+use chickadee_command::CommandSpec;
+use chickadee_peer::wire::envelope::Envelope;
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use chickadee_peer::wire::raw::Args;
 
 use super::Transactor;
+use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
+use crate::call::program::Program;
+use crate::limits::SCRIPTS_WAITING_MAX;
+use crate::program::history::History;
+use crate::program::runner::{Pace, RunResult, Scope};
+use crate::program::scripts::{CounterGuard, SCRIPTS_BUSY, ScriptLimits};
 
 /// The most runs without key locks of a script that keeps asking about other channels.
 const QUERY_RUNS_MAX: usize = 4;
@@ -25,7 +25,7 @@ impl Transactor {
     /// Runs a slow or conflicting script: first on a script thread without key locks, and then with
     /// key locks if that attempt conflicted with a write or met a key lock. The whole call ends
     /// within [`Transactions::transaction_timeout`].
-    pub(in crate::cluster) async fn run_long_script(
+    pub(crate) async fn run_long_script(
         self: &Arc<Self>,
         Envelope { row, run, context, .. }: &Envelope<'_>,
     ) -> (ExecutionResult, OperationReply) {
@@ -54,7 +54,7 @@ impl Transactor {
 
     /// Runs a script without key locks, on a script thread if it is slow. Fetches the subscribers
     /// that it asks about.
-    pub(in crate::cluster) async fn run_on_thread(
+    pub(crate) async fn run_on_thread(
         &self,
         row: &'static CommandSpec,
         run: &SlotOperation<'_>,

@@ -53,26 +53,25 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-
-use crate::cluster::call::identity::CallIds;
-use crate::cluster::context::NodeContext;
-use crate::cluster::executor::SlotExecutor;
-use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::links::Links;
-use crate::cluster::locks::KeyLocks;
-use crate::cluster::peer_calls::PeerCalls;
-use crate::cluster::program::Programs;
-use crate::cluster::roles::Roles;
-use crate::limits::TRANSACTIONS_MAX;
-use crate::peer::wire::transaction::TransactionId;
-use crate::resp::errors;
-
 use anchors::Anchors;
+use chickadee_base::resp::errors;
+use chickadee_peer::wire::transaction::TransactionId;
 use cohort::OpenCohorts;
 use contention::Contention;
 use queue::GroupQueues;
 use recovery::IntentRecovery;
+use tokio::sync::Semaphore;
+
+use crate::call::identity::CallIds;
+use crate::context::NodeContext;
+use crate::executor::SlotExecutor;
+use crate::keyspace::KeyspaceCommands;
+use crate::limits::TRANSACTIONS_MAX;
+use crate::links::Links;
+use crate::locks::KeyLocks;
+use crate::peer_calls::PeerCalls;
+use crate::program::Programs;
+use crate::roles::Roles;
 
 /// The state of the transactions that this node coordinates or recovers.
 pub(super) struct Transactions {

@@ -7,15 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use chickadee_base::types::Key;
+use chickadee_peer::wire::operation::OperationReply;
 use tokio::sync::{Notify, oneshot};
 
-use crate::cluster::call::program::Program;
-use crate::cluster::program::steps::WantedKeys;
-use crate::cluster::transient_memory::MemoryPermit;
-use crate::peer::wire::operation::OperationReply;
-use crate::types::Key;
-
 use super::consent::Proposal;
+use crate::call::program::Program;
+use crate::program::steps::WantedKeys;
+use crate::transient_memory::MemoryPermit;
 
 /// Consecutive programs of one client.
 pub(super) struct Submission {

@@ -11,17 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::locks::ledger;
-use crate::cluster::locks::table::lease_for;
-use crate::hlc;
-use crate::metrics::level;
-use crate::peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
-use crate::runtime::tasks::{self, lock};
-use crate::types::{Instant, Slot, SlotSet};
+use chickadee_base::hlc;
+use chickadee_base::metrics::level;
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::types::{Instant, Slot, SlotSet};
+use chickadee_peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 
 use super::rounds::Messenger;
 use super::{Transactions, Transactor};
+use crate::fault_injection::Rule;
+use crate::locks::ledger;
+use crate::locks::table::lease_for;
 
 /// The age from which an orphan is reported. This age exceeds the duration of a failover of the
 /// orphan's home slot.
@@ -94,7 +94,7 @@ struct Survey {
 impl Transactions {
     /// Returns the oldest orphan in the slots of which this node is the primary, if its age is at
     /// least `STALLED_AFTER`.
-    pub(in crate::cluster) fn stalled_intent(&self) -> Option<StalledIntent> {
+    pub(crate) fn stalled_intent(&self) -> Option<StalledIntent> {
         lock(&self.intent_recovery.0).oldest.filter(|oldest| oldest.age >= STALLED_AFTER)
     }
 
@@ -139,7 +139,7 @@ impl Transactor {
     /// tickets (under which responses are kept until another node collects them). Then starts to
     /// resolve orphans. The ledgers of slots whose primary this node has just become are always
     /// found. With `searches_all`, ledgers that arrived through a repair are found too.
-    pub(in crate::cluster) fn maintain_transactions(self: &Arc<Self>, searches_all: bool) {
+    pub(crate) fn maintain_transactions(self: &Arc<Self>, searches_all: bool) {
         let recovery = &self.transactions.intent_recovery.0;
         let revision = self.roles.reports().revision();
         let (mut slots, has_new_roles) = {

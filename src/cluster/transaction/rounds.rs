@@ -10,24 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::context::transfer_time;
-use crate::cluster::executor::participant::PendingRound;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::link::quorum::acknowledgements;
-use crate::cluster::peer_calls::ticket_of;
-use crate::cluster::program::draft::SlotWrites;
-use crate::cluster::program::steps::WantedKeys;
-use crate::limits::{BUNDLE_MAX, FAILOVER_TIMEOUT};
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::transaction::{
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{NodeId, Slot};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::transaction::{
     LockRequest, Round, SlotRequest, SlotResponse, TransactionId,
 };
-use crate::peer::{Answer, Call};
-use crate::runtime::tasks::lock;
-use crate::types::{NodeId, Slot};
+use chickadee_peer::{Answer, Call};
 
 use super::Transactor;
+use crate::context::transfer_time;
+use crate::executor::participant::PendingRound;
+use crate::limits::{BUNDLE_MAX, FAILOVER_TIMEOUT};
+use crate::link::peer_health::Liveness;
+use crate::link::quorum::acknowledgements;
+use crate::peer_calls::ticket_of;
+use crate::program::draft::SlotWrites;
+use crate::program::steps::WantedKeys;
 
 /// The pause before a primary is asked again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -78,7 +77,7 @@ fn size_of(request: &SlotRequest) -> usize {
         SlotRequest::Lock(lock) => lock.keys.iter().map(|it| it.key.stored().len() + 8).sum(),
         SlotRequest::Fetch(fetch) => {
             let commands: usize = fetch.commands.iter().map(Bytes::len).sum();
-            commands + fetch.known.len() * 4 + fetch.wanted.len() * crate::types::BLOCK
+            commands + fetch.known.len() * 4 + fetch.wanted.len() * chickadee_base::types::BLOCK
         }
         SlotRequest::Prepare { writes, .. } | SlotRequest::Tombstones { writes } => writes.len(),
         SlotRequest::Inquire(inquiry) => inquiry.keys.iter().map(|key| key.stored().len()).sum(),

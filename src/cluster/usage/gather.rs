@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::types::{FigureId, Figures, NodeId};
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::usage::{DEPTH_MAX, LargestValues, PrefixTally, hot_keys};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::usage::{MissCurve, PrefixCounts, PrefixReport, UsageQuery, UsageReport};
+use chickadee_store::CensusEntry;
 use futures_util::future::{join, join_all};
-
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::usage::{MissCurve, PrefixCounts, PrefixReport, UsageQuery, UsageReport};
-use crate::store::CensusEntry;
-use crate::types::{FigureId, Figures, NodeId};
-use crate::usage::{DEPTH_MAX, LargestValues, PrefixTally, hot_keys};
 
 use super::{Usage, UsageCollector};
 
@@ -30,7 +29,7 @@ fn counts_of(entry: &CensusEntry<'_>) -> PrefixCounts {
 impl Usage {
     /// Adds this node's operations per second as a primary, in total and in its busiest slot, to
     /// the figures that it sends to its peers. Adds nothing if that total is zero.
-    pub(in crate::cluster) fn add_load(&self, figures: &mut Figures) {
+    pub(crate) fn add_load(&self, figures: &mut Figures) {
         let load = self.recorder.load(self.context.clock.wall());
         if load.operations > 0 {
             figures.set(FigureId::KEY_OPERATIONS, load.operations);
@@ -41,7 +40,7 @@ impl Usage {
     /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
     /// totals since the start. If there are such prefixes, it samples the store to estimate their
     /// keys and bytes.
-    pub(in crate::cluster) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
+    pub(crate) fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
         let mut listed = self.recorder.listed();
         if !listed.is_empty() {
             self.context.store.census(self.context.clock.wall(), &mut |entry| {
@@ -106,7 +105,7 @@ impl UsageCollector {
 
     /// Collects the reports of all live members, including this node. A peer's report is `None` if
     /// the peer sent none in time.
-    pub(in crate::cluster) async fn gather_usage(
+    pub(crate) async fn gather_usage(
         self: Arc<Self>,
         query: UsageQuery,
     ) -> Vec<(NodeId, Option<UsageReport>)> {
@@ -128,7 +127,7 @@ impl UsageCollector {
     }
 
     /// Answers a peer's request for this node's report.
-    pub(in crate::cluster) fn serve_usage(self: &Arc<Self>, query: UsageQuery) -> ServerAnswer {
+    pub(crate) fn serve_usage(self: &Arc<Self>, query: UsageQuery) -> ServerAnswer {
         let report = Arc::clone(self).own_usage(query);
         ServerAnswer::Later(Box::pin(async move {
             report.await.map_or(Response::Unsupported, Response::Usage).encode()

@@ -3,18 +3,18 @@
 //! is sampled, or if its key is *tracked*: in the subset of keys with which the hit ratio at other
 //! memory sizes is simulated.
 
-use crate::cluster::call::args_len;
-use crate::cluster::call::operation::Operation;
-use crate::cluster::observers::field_expiry::is_visible;
-use crate::command::table::parse;
-use crate::command::{CommandSpec, Flags, Property, transaction};
-use crate::limits::READ_AHEAD_MAX;
-use crate::peer::wire::reads::{ReadSample, ReportedRead};
-use crate::store::{Access, EntryRef, KeyPlace, RemovedEntry, Shard};
-use crate::types::{Db, Draws, Key, Slot, WallMillis};
-use crate::usage::{Outcome, Sample, StoredValue, fingerprint};
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::types::{Db, Draws, Key, Slot, WallMillis};
+use chickadee_command::table::parse;
+use chickadee_command::{CommandSpec, Flags, Property, transaction};
+use chickadee_peer::usage::{Outcome, Sample, StoredValue, fingerprint};
+use chickadee_peer::wire::reads::{ReadSample, ReportedRead};
+use chickadee_store::{Access, EntryRef, KeyPlace, RemovedEntry, Shard};
 
 use super::Usage;
+use crate::call::args_len;
+use crate::call::operation::Operation;
+use crate::observers::field_expiry::is_visible;
 
 /// The number of keys of one operation that are sampled at most. Their weights are raised to
 /// account for the other keys.
@@ -46,7 +46,7 @@ fn stored_value(entry: EntryRef<'_>) -> StoredValue {
 impl Usage {
     /// Reports an operation that has run, and whose reply has `reply_len` bytes.
     #[inline]
-    pub(in crate::cluster) fn observe_operation(
+    pub(crate) fn observe_operation(
         &self,
         shard: &mut Shard,
         operation: Operation<'_, '_>,
@@ -107,7 +107,7 @@ impl Usage {
 
     /// Reports that a script or a transaction over several slots loads a key. It counts as a read
     /// if the value is needed.
-    pub(in crate::cluster) fn observe_load(
+    pub(crate) fn observe_load(
         &self,
         shard: &mut Shard,
         slot: Slot,
@@ -149,16 +149,12 @@ impl Usage {
 
     /// Returns the weight of a read at this replica, if it is sampled.
     #[inline]
-    pub(in crate::cluster) fn sample_weight(
-        &self,
-        shard: &mut Shard,
-        now: WallMillis,
-    ) -> Option<u32> {
+    pub(crate) fn sample_weight(&self, shard: &mut Shard, now: WallMillis) -> Option<u32> {
         self.recorder.operation_sampler().offer(shard.draw(), now)
     }
 
     /// Counts the reads of a replica as if this primary had served them. Takes the shard locks.
-    pub(in crate::cluster) fn observe_reported(&self, reads: &[ReportedRead]) {
+    pub(crate) fn observe_reported(&self, reads: &[ReportedRead]) {
         let now = self.context.clock.wall();
         for chunk in reads.chunks(READ_AHEAD_MAX) {
             self.context.store.warm(chunk.iter().map(|it| (it.slot, it.hash)), Access::Read);
@@ -195,7 +191,7 @@ impl Usage {
     }
 
     /// Reports an entry of a primary slot that is being evicted.
-    pub(in crate::cluster) fn observe_eviction(&self, gone: &RemovedEntry<'_>, now: WallMillis) {
+    pub(crate) fn observe_eviction(&self, gone: &RemovedEntry<'_>, now: WallMillis) {
         let hash = self.context.store.key_hash(gone.key);
         // Mix in the version, so that a key that is evicted repeatedly is neither always sampled
         // nor always skipped.
@@ -218,7 +214,7 @@ impl Usage {
     }
 
     /// Returns a measure of the recent operations on a key, for `OBJECT FREQ`.
-    pub(in crate::cluster) fn frequency(&self, place: &KeyPlace, now: WallMillis) -> u8 {
+    pub(crate) fn frequency(&self, place: &KeyPlace, now: WallMillis) -> u8 {
         self.recorder.frequency(fingerprint(place.hash()), now)
     }
 }

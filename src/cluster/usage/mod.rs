@@ -1,4 +1,5 @@
-//! Usage by prefix and hot keys: connects the estimators in [`crate::usage`] to the cluster.
+//! Usage by prefix and hot keys: connects the estimators in [`chickadee_peer::usage`] to the
+//! cluster.
 //!
 //! Every key is counted at its primary, so copies are not counted twice.
 //!
@@ -12,10 +13,10 @@ mod recorder;
 
 use std::sync::Arc;
 
-use crate::cluster::context::NodeContext;
-use crate::cluster::peer_calls::PeerCalls;
-
 use recorder::UsageRecorder;
+
+use crate::context::NodeContext;
+use crate::peer_calls::PeerCalls;
 
 /// Samples this node's operations, and builds its usage reports.
 pub(super) struct Usage {

@@ -4,12 +4,12 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use crate::peer::wire::usage::{MissCurve, PrefixCounts};
-use crate::runtime::tasks::{Executor, lock};
-use crate::types::WallMillis;
-use crate::usage::{
+use chickadee_base::runtime::tasks::{Executor, lock};
+use chickadee_base::types::WallMillis;
+use chickadee_peer::usage::{
     Admission, CacheModel, NodeLoad, Outcome, Sample, SampleLog, Sampler, StoredValue, Window,
 };
+use chickadee_peer::wire::usage::{MissCurve, PrefixCounts};
 
 /// The number of operations sampled per second, and the capacity for ten seconds of samples.
 const OPERATIONS_PER_SECOND: u64 = 1_600;
@@ -70,7 +70,7 @@ struct Records {
 
 /// The usage samples of a node. Its locks may be taken under the lock of a store shard.
 #[derive(Debug)]
-pub(in crate::cluster) struct UsageRecorder {
+pub(crate) struct UsageRecorder {
     operation_sampler: SharedSampler,
     eviction_sampler: SharedSampler,
     records: Mutex<Records>,
@@ -102,7 +102,7 @@ impl Default for UsageRecorder {
 
 impl UsageRecorder {
     /// Sets the executor of reports, and the prefixes that have metrics.
-    pub(in crate::cluster) fn configure(&self, executor: Executor, listed: &[String]) {
+    pub(crate) fn configure(&self, executor: Executor, listed: &[String]) {
         *lock(&self.executor) = executor;
         let mut listed = listed.to_vec();
         listed.sort();
@@ -142,7 +142,7 @@ impl UsageRecorder {
     }
 
     /// Returns the highest fingerprint that the model tracks.
-    pub(in crate::cluster) fn tracked_up_to(&self) -> u32 {
+    pub(crate) fn tracked_up_to(&self) -> u32 {
         self.tracked_up_to.load(Ordering::Relaxed)
     }
 

@@ -4,15 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::types::WallMillis;
+use chickadee_base::types::level::FIRST_LEVEL;
+
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::HashRef;
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::expiry::Expiry;
-use crate::command::number::parse_integer;
-use crate::command::table::Id;
-use crate::command::table::spec::{CommandSpec, Flags, Group, Keys, Runs};
-use crate::types::WallMillis;
-use crate::types::level::FIRST_LEVEL;
+use crate::error::CommandError;
+use crate::expiry::Expiry;
+use crate::number::parse_integer;
+use crate::table::Id;
+use crate::table::spec::{CommandSpec, Flags, Group, Keys, Runs};
 
 /// Reply code: the field does not exist.
 const NO_FIELD: i64 = -2;
@@ -108,7 +109,7 @@ pub(super) fn parse_time(
 }
 
 /// HEXPIRE, HPEXPIRE, HEXPIREAT and HPEXPIREAT.
-pub(in crate::command) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn expire(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, time], rest) = call.first()?;
     call.keyspace.hash(key)?;
     let at = parse_time(call, unit_of(call.row.id), time)?;
@@ -177,7 +178,7 @@ fn answer(call: &mut Call<'_, '_>, numbers: &[i64]) {
 
 /// The internal command that removes expired fields. For each field that it is given, it removes
 /// all expired fields in the same leaf of the hash, and no live ones. Clients cannot send it.
-pub(crate) static DROP_EXPIRED_FIELDS: CommandSpec = CommandSpec {
+pub static DROP_EXPIRED_FIELDS: CommandSpec = CommandSpec {
     id: Id::HDel,
     name: "hdel",
     arity: -3,
@@ -208,7 +209,7 @@ fn drop_ended(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME.
-pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn time(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     let id = call.row.id;
     let now = call.keyspace.now();
@@ -233,7 +234,7 @@ pub(in crate::command) fn time(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn persist(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn persist(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     let hash = call.keyspace.hash(key)?;
     let fields = fields(rest, NO_POSITIVE_COUNT)?;

@@ -6,12 +6,12 @@
 pub(super) mod field_expiry;
 pub(super) mod with_expiry;
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::items::{self, RandomSelection};
-use crate::command::number::{parse_cursor, parse_integer};
-use crate::command::string::float::Number;
-use crate::command::table::Id;
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::items::{self, RandomSelection};
+use crate::number::{parse_cursor, parse_integer};
+use crate::string::float::Number;
+use crate::table::Id;
 
 const NOT_AN_INTEGER: CommandError = CommandError::Refused("ERR hash value is not an integer");
 const NOT_A_FLOAT: CommandError = CommandError::Refused("ERR hash value is not a float");

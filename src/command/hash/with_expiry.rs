@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::expiry::Expiry;
-use crate::command::hash::field_expiry::{self, NO_POSITIVE_COUNT};
-use crate::command::number::parse_integer;
-use crate::command::table::Id;
-use crate::types::WallMillis;
+use chickadee_base::types::WallMillis;
+
+use crate::call::{Args, Call, CommandResult};
+use crate::error::CommandError;
+use crate::expiry::Expiry;
+use crate::hash::field_expiry::{self, NO_POSITIVE_COUNT};
+use crate::number::parse_integer;
+use crate::table::Id;
 
 const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
     Err(CommandError::Refused(text))
@@ -94,14 +95,14 @@ impl<'a> Options<'a> {
     }
 }
 
-pub(in crate::command) fn get_del(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn get_del(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     require_hash(call, key)?;
     let fields = field_expiry::fields(rest, NO_POSITIVE_COUNT)?;
     get_and_change(call, key, fields, Lifetime::Over)
 }
 
-pub(in crate::command) fn get_ex(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn get_ex(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], _) = call.first()?;
     require_hash(call, key)?;
     let options = Options::parse(call)?;
@@ -172,7 +173,7 @@ fn change_lifetime(
     Ok(())
 }
 
-pub(in crate::command) fn set_ex(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn set_ex(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], _) = call.first()?;
     let options = Options::parse(call)?;
     let pairs = options.fields.as_chunks::<2>().0;

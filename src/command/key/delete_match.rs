@@ -4,25 +4,26 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::error::CommandError;
-use crate::command::glob;
-use crate::command::number::parse_cursor;
-use crate::resp::Encoder;
+use chickadee_base::resp::Encoder;
+
+use crate::error::CommandError;
+use crate::glob;
+use crate::number::parse_cursor;
 
 /// The arguments of `DELMATCH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DeleteMatch<'a> {
+pub struct DeleteMatch<'a> {
     /// The position at which to continue.
-    pub(crate) cursor: u64,
+    pub cursor: u64,
     /// The pattern of the keys to delete.
-    pub(crate) pattern: &'a [u8],
+    pub pattern: &'a [u8],
     /// Whether the keys are only counted.
-    pub(crate) is_dry_run: bool,
+    pub is_dry_run: bool,
 }
 
 impl<'a> DeleteMatch<'a> {
     /// Parses a request, including the command's name.
-    pub(crate) fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
+    pub fn parse(args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let [_, cursor, pattern, options @ ..] = args else { return Err(CommandError::Syntax) };
         let is_dry_run = match options {
             [] => false,
@@ -36,21 +37,21 @@ impl<'a> DeleteMatch<'a> {
 
 /// The result of one `DELMATCH` call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DeletionStep {
+pub struct DeletionStep {
     /// The cursor for the next call, or 0 at the end.
-    pub(crate) cursor: u64,
+    pub cursor: u64,
     /// The number of keys that were deleted or, in a dry run, found.
-    pub(crate) keys: u64,
+    pub keys: u64,
     /// Whether a deletion had an unknown outcome. Its keys are not counted, and may come back if
     /// their primary fails.
-    pub(crate) is_uncertain: bool,
+    pub is_uncertain: bool,
     /// The number of slots before the cursor, as a measure of progress.
-    pub(crate) slots_done: u16,
+    pub slots_done: u16,
 }
 
 impl DeletionStep {
     /// Writes the reply: an array of the four fields.
-    pub(crate) fn encode(&self, reply: &mut Encoder<'_>) {
+    pub fn encode(&self, reply: &mut Encoder<'_>) {
         reply.array(4);
         reply.bulk(itoa::Buffer::new().format(self.cursor));
         reply.integer(i64::try_from(self.keys).unwrap_or(i64::MAX));

@@ -6,19 +6,20 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-pub(crate) mod delete_match;
-pub(crate) mod dump;
+pub mod delete_match;
+pub mod dump;
 pub(super) mod object;
 pub mod scan;
 pub(super) mod sort;
 pub(super) mod transfer;
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::expiry::Expiry;
-use crate::command::keyspace::NO_BYTES;
-use crate::command::number::parse_integer;
-use crate::types::{Kind, WallMillis};
+use chickadee_base::types::{Kind, WallMillis};
+
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::expiry::Expiry;
+use crate::keyspace::NO_BYTES;
+use crate::number::parse_integer;
 
 /// DEL and UNLINK.
 pub(super) fn del(call: &mut Call<'_, '_>) -> CommandResult {

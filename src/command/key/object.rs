@@ -2,12 +2,13 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use chickadee_base::types::{BlocksRef, Kind, WallMillis};
+
+use crate::call::{Call, CommandResult};
 use crate::collections::{HashRef, SetRef, SortedRef};
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::keyspace::{EntryStats, Value};
-use crate::command::number::parse_integer;
-use crate::types::{BlocksRef, Kind, WallMillis};
+use crate::error::CommandError;
+use crate::keyspace::{EntryStats, Value};
+use crate::number::parse_integer;
 
 /// Strings up to this length are `embstr` in Redis, longer ones `raw`.
 const EMBEDDED_MAX: usize = 44;
@@ -22,7 +23,7 @@ const ITEM_MAX: usize = 64;
 const LIST_MAX: usize = 8 * 1024;
 
 /// The parameters of Redis for these limits, which `CONFIG GET` reports.
-pub(crate) const ENCODING_LIMITS: [(&str, usize); 7] = [
+pub const ENCODING_LIMITS: [(&str, usize); 7] = [
     ("hash-max-listpack-entries", HASH_MAX),
     ("hash-max-listpack-value", ITEM_MAX),
     ("set-max-intset-entries", HASH_MAX),
@@ -77,7 +78,7 @@ fn encoding_of(kind: Kind, blocks: BlocksRef<'_>, seed: u64, now: WallMillis) ->
 
 /// Runs `OBJECT ENCODING`: reports the encoding that Redis would choose for a newly created value
 /// with the same contents.
-pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn encoding(call: &mut Call<'_, '_>) -> CommandResult {
     let [_subcommand, key] = call.all()?;
     let seed = call.keyspace.seed();
     let now = call.keyspace.now();
@@ -91,15 +92,15 @@ pub(in crate::command) fn encoding(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn freq(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn freq(call: &mut Call<'_, '_>) -> CommandResult {
     answer_stats(call, |kept| Ok(i64::from(kept.uses)))
 }
 
-pub(in crate::command) fn ref_count(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn ref_count(call: &mut Call<'_, '_>) -> CommandResult {
     answer_stats(call, |_| Ok(1))
 }
 
-pub(in crate::command) fn idle_time(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn idle_time(call: &mut Call<'_, '_>) -> CommandResult {
     answer_stats(call, |_| Err(CommandError::NoIdleTimes))
 }
 
@@ -116,7 +117,7 @@ fn answer_stats(
 }
 
 /// Runs `MEMORY USAGE key [SAMPLES count]`. `SAMPLES` is validated and ignored.
-pub(in crate::command) fn memory_usage(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn memory_usage(call: &mut Call<'_, '_>) -> CommandResult {
     let ([_subcommand, key], options) = call.first()?;
     match options {
         [] => {}

@@ -5,13 +5,14 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::error::CommandError;
-use crate::command::glob;
-use crate::command::number::{parse_cursor, parse_integer};
-use crate::command::table::Id;
-use crate::command::table::spec::CommandSpec;
-use crate::resp::Encoder;
-use crate::types::{Kind, Slot};
+use chickadee_base::resp::Encoder;
+use chickadee_base::types::{Kind, Slot};
+
+use crate::error::CommandError;
+use crate::glob;
+use crate::number::{parse_cursor, parse_integer};
+use crate::table::Id;
+use crate::table::spec::CommandSpec;
 
 /// A parsed command over the whole keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,16 +47,21 @@ pub struct Scan<'a> {
 
 /// A parsed command about the keys of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SlotKeysCommand {
+pub enum SlotKeysCommand {
     /// `CLUSTER COUNTKEYSINSLOT`.
     Count(Slot),
     /// `CLUSTER GETKEYSINSLOT`, with the maximum number of key names to return.
-    Names { slot: Slot, count: usize },
+    Names {
+        /// The slot to list.
+        slot: Slot,
+        /// The maximum number of names.
+        count: usize,
+    },
 }
 
 impl SlotKeysCommand {
     /// Parses the arguments. Returns `None` for any other command.
-    pub(crate) fn parse(row: &CommandSpec, args: &[&[u8]]) -> Result<Option<Self>, CommandError> {
+    pub fn parse(row: &CommandSpec, args: &[&[u8]]) -> Result<Option<Self>, CommandError> {
         let slot_of = |number: i64| u16::try_from(number).ok().and_then(Slot::new);
         match (row.id, args) {
             (Id::ClusterCountKeysInSlot, [_, _, slot]) => {
@@ -106,10 +112,7 @@ impl<'a> KeyspaceCommand<'a> {
 
 impl<'a> Scan<'a> {
     /// Parses the cursor and the options.
-    pub(in crate::command) fn parse(
-        cursor: &[u8],
-        options: &[&'a [u8]],
-    ) -> Result<Self, CommandError> {
+    pub(crate) fn parse(cursor: &[u8], options: &[&'a [u8]]) -> Result<Self, CommandError> {
         let cursor = parse_cursor(cursor)?;
         let mut scan = Self { cursor, count: COUNT_DEFAULT, pattern: None, kind: None };
         for option in options.chunks(2) {
@@ -169,8 +172,8 @@ pub fn keys_reply<K: AsRef<[u8]>>(keys: &[K], reply: &mut Encoder<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::table::parse::resolve;
     use crate::limits::PATTERN_MAX;
+    use crate::table::parse::resolve;
 
     fn parsed(text: &str) -> Result<KeyspaceCommand<'_>, String> {
         let args: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();

@@ -5,15 +5,16 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use chickadee_base::types::{BlocksMut, Kind, OwnBlocks};
+
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{HashRef, ListMut, ListRef, SetRef, SortedRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::keyspace::{Keyspace, Value};
-use crate::command::number::parse_integer;
-use crate::command::sorted_set::score::lenient_score;
-use crate::command::table::Id;
+use crate::error::CommandError;
+use crate::keyspace::{Keyspace, Value};
 use crate::limits::SLOT_REPLY_MAX;
-use crate::types::{BlocksMut, Kind, OwnBlocks};
+use crate::number::parse_integer;
+use crate::sorted_set::score::lenient_score;
+use crate::table::Id;
 
 const NOT_A_NUMBER: CommandError =
     CommandError::Refused("ERR One or more scores can't be converted into double");
@@ -127,7 +128,7 @@ fn weight_of(text: &[u8]) -> Result<f64, CommandError> {
 }
 
 /// Returns whether a request has a pattern that names other keys.
-pub(in crate::command) fn has_patterns(id: Id, args: &[&[u8]]) -> bool {
+pub(crate) fn has_patterns(id: Id, args: &[&[u8]]) -> bool {
     let parsed = SortOptions::parse(id, args.get(2..).unwrap_or_default(), false);
     matches!(parsed, Err(error) if error == BY_DENIED || error == GET_DENIED)
 }
@@ -195,7 +196,7 @@ fn read_elements(
     Ok(elements)
 }
 
-pub(in crate::command) fn sort(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn sort(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], options) = call.first()?;
     let mut options = SortOptions::parse(call.row.id, options, call.keyspace.spans_slots())?;
     let mut elements = read_elements(call.keyspace, key, &mut options)?;

@@ -2,14 +2,15 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use chickadee_base::types::{Db, Kind};
+
+use crate::call::{Call, CommandResult};
 use crate::collections::HashRef;
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::keyspace::{Keyspace, NO_BYTES, Value};
-use crate::command::memory_keyspace::OwnedEntry;
-use crate::command::number::parse_integer;
-use crate::command::table::Id;
-use crate::types::{Db, Kind};
+use crate::error::CommandError;
+use crate::keyspace::{Keyspace, NO_BYTES, Value};
+use crate::memory_keyspace::OwnedEntry;
+use crate::number::parse_integer;
+use crate::table::Id;
 
 const NO_SUCH_KEY: CommandError = CommandError::Refused("ERR no such key");
 const SAME_OBJECT: CommandError =
@@ -54,7 +55,7 @@ fn exists(keyspace: &mut dyn Keyspace, name: &[u8]) -> bool {
 }
 
 /// RENAME and RENAMENX.
-pub(in crate::command) fn rename(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn rename(call: &mut Call<'_, '_>) -> CommandResult {
     let [old, new] = call.all()?;
     if !exists(call.keyspace, old) {
         return Err(NO_SUCH_KEY);
@@ -79,7 +80,7 @@ fn parse_db(text: &[u8]) -> Result<Db, CommandError> {
 }
 
 /// MOVE.
-pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn move_to_db(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, db] = call.all()?;
     let source = call.keyspace.db();
     let target = parse_db(db)?;
@@ -97,7 +98,7 @@ pub(in crate::command) fn move_to_db(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn copy(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn copy(call: &mut Call<'_, '_>) -> CommandResult {
     let ([source, target], options) = call.first()?;
     let mut db = None;
     let mut replaces = false;

@@ -5,18 +5,19 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 
+use chickadee_base::resp::Proto;
+use chickadee_base::types::{BlocksRef, Kind};
+
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{SetRef, SortedRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::keyspace::{EntryView, Value};
-use crate::command::number::{counted_keys, parse_integer, refuse_repeats};
-use crate::command::set::limit_of;
-use crate::command::sorted_set::answer_pairs;
-use crate::command::sorted_set::range::store;
-use crate::command::sorted_set::score::parse_score;
-use crate::command::table::Id;
-use crate::resp::Proto;
-use crate::types::{BlocksRef, Kind};
+use crate::error::CommandError;
+use crate::keyspace::{EntryView, Value};
+use crate::number::{counted_keys, parse_integer, refuse_repeats};
+use crate::set::limit_of;
+use crate::sorted_set::answer_pairs;
+use crate::sorted_set::range::store;
+use crate::sorted_set::score::parse_score;
+use crate::table::Id;
 
 /// The operation that combines several sorted sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,7 +214,7 @@ fn combined(
 }
 
 /// ZUNION, ZINTER and ZDIFF.
-pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let query = CombineQuery::parse(call.row.id, args)?;
     let members = combined(call, &query, SetOperation::of(call.row.id))?;
@@ -232,7 +233,7 @@ pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// Runs `ZUNIONSTORE`, `ZINTERSTORE` and `ZDIFFSTORE`.
-pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn combine_store(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target], args) = call.first()?;
     let query = CombineQuery::parse(call.row.id, args)?;
     let members = combined(call, &query, SetOperation::of(call.row.id))?;
@@ -242,7 +243,7 @@ pub(in crate::command) fn combine_store(call: &mut Call<'_, '_>) -> CommandResul
     Ok(())
 }
 
-pub(in crate::command) fn inter_card(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn inter_card(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let (keys, options) = input_keys(call.row.id, args)?;
     let limit = limit_of(options)?;

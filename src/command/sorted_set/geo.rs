@@ -5,15 +5,16 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::sorted_set;
-use crate::command::sorted_set::score::parse_score;
-use crate::command::table::Id;
-use crate::resp::Encoder;
+use chickadee_base::resp::Encoder;
+
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::sorted_set;
+use crate::sorted_set::score::parse_score;
+use crate::table::Id;
 
 /// The number of times that each axis is halved.
-pub(in crate::command) const STEPS: u32 = 26;
+pub(crate) const STEPS: u32 = 26;
 const LONGITUDES: Axis = Axis { lowest: -180.0, highest: 180.0 };
 /// The latitude limits of the Web Mercator projection.
 const LATITUDES: Axis = Axis { lowest: -LATITUDE_MAX, highest: LATITUDE_MAX };
@@ -36,9 +37,9 @@ struct Axis {
 
 /// A position in degrees.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(in crate::command) struct Point {
-    pub(in crate::command) longitude: f64,
-    pub(in crate::command) latitude: f64,
+pub(crate) struct Point {
+    pub(crate) longitude: f64,
+    pub(crate) latitude: f64,
 }
 
 /// Returns the cell that contains `value`, on an axis that is halved `steps` times.
@@ -60,7 +61,7 @@ fn middle(cell: u64, axis: Axis) -> f64 {
 }
 
 /// Interleaves the bits of two numbers. `even` supplies the lowest bit.
-pub(in crate::command) fn interleave(even: u64, odd: u64) -> u64 {
+pub(crate) fn interleave(even: u64, odd: u64) -> u64 {
     (0..=STEPS).fold(0, |all, bit| {
         let pair = even >> bit & 1 | (odd >> bit & 1) << 1;
         all | pair << bit.saturating_mul(2)
@@ -73,10 +74,7 @@ fn every_other(bits: u64) -> u64 {
 
 impl Point {
     /// Parses a longitude and a latitude.
-    pub(in crate::command) fn parse(
-        longitude: &[u8],
-        latitude: &[u8],
-    ) -> Result<Self, CommandError> {
+    pub(crate) fn parse(longitude: &[u8], latitude: &[u8]) -> Result<Self, CommandError> {
         let longitude = parse_score(longitude)?;
         let latitude = parse_score(latitude)?;
         let is_in = |value: f64, axis: Axis| (axis.lowest..=axis.highest).contains(&value);
@@ -88,7 +86,7 @@ impl Point {
     }
 
     /// Returns the latitude and longitude cells, on axes that are halved `steps` times.
-    pub(in crate::command) fn cells(self, steps: u32) -> (u64, u64) {
+    pub(crate) fn cells(self, steps: u32) -> (u64, u64) {
         (cell(self.latitude, LATITUDES, steps), cell(self.longitude, LONGITUDES, steps))
     }
 
@@ -100,7 +98,7 @@ impl Point {
     }
 
     /// Returns the position of a score: the midpoint of its cell.
-    pub(in crate::command) fn of_score(score: f64) -> Self {
+    pub(crate) fn of_score(score: f64) -> Self {
         let bits = hash_of(score);
         Self {
             longitude: middle(every_other(bits >> 1), LONGITUDES),
@@ -109,7 +107,7 @@ impl Point {
     }
 
     /// Returns the great-circle distance to `other`, in metres.
-    pub(in crate::command) fn distance(self, other: Self) -> f64 {
+    pub(crate) fn distance(self, other: Self) -> f64 {
         let v = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
         let own = self.latitude.to_radians();
         let others = other.latitude.to_radians();
@@ -122,7 +120,7 @@ impl Point {
     }
 
     /// Appends longitude and latitude to a reply.
-    pub(in crate::command) fn encode(self, reply: &mut Encoder<'_>) {
+    pub(crate) fn encode(self, reply: &mut Encoder<'_>) {
         reply.array(2);
         for degrees in [self.longitude, self.latitude] {
             let text = format!("{degrees:.17}");
@@ -138,12 +136,12 @@ impl Point {
     clippy::cast_sign_loss,
     reason = "only geohashes matter"
 )]
-pub(in crate::command) fn hash_of(score: f64) -> u64 {
+pub(crate) fn hash_of(score: f64) -> u64 {
     score as u64
 }
 
 /// Parses a unit and returns its length in metres.
-pub(in crate::command) fn unit(name: &[u8]) -> Result<f64, CommandError> {
+pub(crate) fn unit(name: &[u8]) -> Result<f64, CommandError> {
     match name.to_ascii_lowercase().as_slice() {
         b"m" => Ok(1.0),
         b"km" => Ok(1000.0),
@@ -154,7 +152,7 @@ pub(in crate::command) fn unit(name: &[u8]) -> Result<f64, CommandError> {
 }
 
 /// Runs `GEOADD` as a `ZADD` with geohashes as scores.
-pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
     let is_option = |arg: &&&[u8]| {
         [&b"nx"[..], b"xx", b"ch"].iter().any(|option| arg.eq_ignore_ascii_case(option))
@@ -177,7 +175,7 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     sorted_set::add(&mut Call { row, args: &args, keyspace: call.keyspace, reply: call.reply })
 }
 
-pub(in crate::command) fn distance(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn distance(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, from, to], options) = call.first()?;
     let metres = match options {
         [] => 1.0,
@@ -195,7 +193,7 @@ pub(in crate::command) fn distance(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn positions(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], members) = call.first()?;
     let sorted = call.keyspace.sorted(key)?;
     call.reply.array(members.len());
@@ -209,7 +207,7 @@ pub(in crate::command) fn positions(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// Runs `GEOHASH`: replies with standard geohash strings, whose latitudes extend to the poles.
-pub(in crate::command) fn hashes(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn hashes(call: &mut Call<'_, '_>) -> CommandResult {
     const LETTERS: &[u8] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     let ([key], members) = call.first()?;
     let sorted = call.keyspace.sorted(key)?;

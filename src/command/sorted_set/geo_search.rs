@@ -2,14 +2,14 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{Bound, SortedRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::sorted_set::geo::{LATITUDE_MAX, Point, STEPS, hash_of, interleave, unit};
-use crate::command::sorted_set::range::store;
-use crate::command::sorted_set::score::parse_score;
-use crate::command::table::Id;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::sorted_set::geo::{LATITUDE_MAX, Point, STEPS, hash_of, interleave, unit};
+use crate::sorted_set::range::store;
+use crate::sorted_set::score::parse_score;
+use crate::table::Id;
 
 /// The length of one degree of latitude, in metres.
 const DEGREE: f64 = 111_226.3;
@@ -292,7 +292,7 @@ impl Area {
 }
 
 /// Runs `GEOSEARCH`, `GEOSEARCHSTORE`, `GEORADIUS`, `GEORADIUSBYMEMBER` and their `_RO` variants.
-pub(in crate::command) fn search(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn search(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let (key, query) = GeoQuery::parse(call.row.id, args)?;
     let sorted = call.keyspace.sorted(key)?;

@@ -12,15 +12,16 @@ pub(super) mod geo_search;
 pub(super) mod range;
 pub(super) mod score;
 
+use chickadee_base::resp::{Encoder, Proto};
+
+use crate::blocking::parse_timeout;
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::SortedRef;
-use crate::command::blocking::parse_timeout;
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::items::{self, RandomSelection};
-use crate::command::number::{counted_keys, parse_count, parse_cursor, parse_integer};
-use crate::command::sorted_set::score::parse_score;
-use crate::command::table::Id;
-use crate::resp::{Encoder, Proto};
+use crate::error::CommandError;
+use crate::items::{self, RandomSelection};
+use crate::number::{counted_keys, parse_count, parse_cursor, parse_integer};
+use crate::sorted_set::score::parse_score;
+use crate::table::Id;
 
 const NAN: CommandError = CommandError::Refused("ERR resulting score is not a number (NaN)");
 

@@ -4,16 +4,17 @@
 
 use std::ops::Range;
 
+use chickadee_base::resp::Proto;
+use chickadee_base::types::{BlocksMut, Kind, OwnBlocks};
+
+use crate::call::{Call, CommandResult};
 use crate::collections::{Bound, SortedMut, SortedRef};
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::list;
-use crate::command::number::parse_integer;
-use crate::command::sorted_set::answer_pairs;
-use crate::command::sorted_set::score::{score_bound, text_bound};
-use crate::command::table::Id;
-use crate::resp::Proto;
-use crate::types::{BlocksMut, Kind, OwnBlocks};
+use crate::error::CommandError;
+use crate::list;
+use crate::number::parse_integer;
+use crate::sorted_set::answer_pairs;
+use crate::sorted_set::score::{score_bound, text_bound};
+use crate::table::Id;
 
 /// The maximum number of members to preallocate. A corrupt value may claim to have billions.
 const RESERVED_MAX: usize = 1024;
@@ -137,7 +138,7 @@ impl<'a> RangeQuery<'a> {
 }
 
 /// `ZRANGE`, `ZREVRANGE`, and their `BYSCORE` and `BYLEX` variants, such as `ZRANGEBYSCORE`.
-pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn get(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], arguments) = call.first()?;
     let query = RangeQuery::parse(call.row.id, arguments)?;
     let members = query.choose(call.keyspace.sorted(key)?);
@@ -156,7 +157,7 @@ pub(in crate::command) fn get(call: &mut Call<'_, '_>) -> CommandResult {
 
 /// Replaces the value of `target` with a sorted set of `members`, or removes the key if there are
 /// none. Returns the number of members.
-pub(in crate::command) fn store<'m>(
+pub(crate) fn store<'m>(
     call: &mut Call<'_, '_>,
     target: &[u8],
     members: impl Iterator<Item = (&'m [u8], f64)>,
@@ -173,7 +174,7 @@ pub(in crate::command) fn store<'m>(
     Ok(count)
 }
 
-pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn get_store(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target, source], arguments) = call.first()?;
     let query = RangeQuery::parse(call.row.id, arguments)?;
     let members = query.choose(call.keyspace.sorted(source)?);
@@ -186,7 +187,7 @@ pub(in crate::command) fn get_store(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// ZCOUNT and ZLEXCOUNT.
-pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, lower, upper] = call.all()?;
     let by = if call.row.id == Id::ZCount { RangeKind::Score } else { RangeKind::Member };
     let ends = RangeEnds::parse(by, lower, upper)?;
@@ -195,7 +196,7 @@ pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
-pub(in crate::command) fn rem(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn rem(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, lower, upper] = call.all()?;
     let by = match call.row.id {
         Id::ZRemRangeByRank => RangeKind::Rank,

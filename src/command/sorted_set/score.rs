@@ -3,7 +3,7 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use crate::collections::Bound;
-use crate::command::error::CommandError;
+use crate::error::CommandError;
 
 const NOT_A_SCORE: CommandError = CommandError::Refused("ERR min or max is not a float");
 const NOT_A_TEXT: CommandError =
@@ -24,7 +24,7 @@ impl Rounded {
 }
 
 /// Parses a number like C's `strtod`, but refuses spaces, `nan` and numbers that are out of range.
-pub(in crate::command) fn parse_score(text: &[u8]) -> Result<f64, CommandError> {
+pub(crate) fn parse_score(text: &[u8]) -> Result<f64, CommandError> {
     score(text).ok_or(CommandError::NotAFloat)
 }
 
@@ -70,7 +70,7 @@ fn hexadecimal(text: &str) -> Option<Rounded> {
 
 /// Like `parse_score`, but white space may precede the number, and the empty string is 0. This is
 /// for the arguments that Redis passes to `strtod` without checking for those two cases.
-pub(in crate::command) fn lenient_score(text: &[u8]) -> Option<f64> {
+pub(crate) fn lenient_score(text: &[u8]) -> Option<f64> {
     lenient_rounded(text)?.in_range()
 }
 
@@ -85,10 +85,7 @@ fn lenient_rounded(text: &[u8]) -> Option<Rounded> {
 
 /// Parses a bound of a score range. A leading `(` makes it exclusive. As in Redis, a number that is
 /// out of range becomes infinity or 0: .NET prints its largest double as such a number.
-pub(in crate::command) fn score_bound(
-    text: &[u8],
-    is_lower: bool,
-) -> Result<Bound<'static>, CommandError> {
+pub(crate) fn score_bound(text: &[u8], is_lower: bool) -> Result<Bound<'static>, CommandError> {
     let (text, is_open) = match text.strip_prefix(b"(") {
         Some(rest) => (rest, true),
         None => (text, false),
@@ -98,10 +95,7 @@ pub(in crate::command) fn score_bound(
 }
 
 /// Parses a bound of a lexicographic range, for members that have equal scores.
-pub(in crate::command) fn text_bound(
-    text: &[u8],
-    is_lower: bool,
-) -> Result<Bound<'_>, CommandError> {
+pub(crate) fn text_bound(text: &[u8], is_lower: bool) -> Result<Bound<'_>, CommandError> {
     match text {
         b"-" => Ok(Bound::Start),
         b"+" => Ok(Bound::End),

@@ -1,12 +1,12 @@
 //! Deletion of stream entries with regard to consumer groups: `XDELEX` and `XACKDEL`. In this file,
 //! *entry* means an entry of a stream, and *group* a consumer group.
 
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{EntryId, Group, StreamMut, StreamRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::stream::id::parse_id;
-use crate::command::table::Id;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::stream::id::parse_id;
+use crate::table::Id;
 
 /// Reply code: there is no such entry, or it is not pending in the group.
 const NOT_FOUND: i64 = -1;
@@ -90,7 +90,7 @@ fn parse_options(mut rest: Args<'_>) -> Result<(References, Args<'_>), CommandEr
 }
 
 /// XDELEX and XACKDEL.
-pub(in crate::command) fn delete(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn delete(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], rest) = call.first()?;
     let (group_name, options) = match rest {
         [name, options @ ..] if call.row.id == Id::XAckDel => (Some(*name), options),

@@ -4,15 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::resp::errors;
+
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{EntryId, Group, Pending, StreamRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::stream::answer_one;
-use crate::command::stream::id::{parse_end, parse_id, text_of};
-use crate::command::stream::read::{DELIVERED_MAX, GroupConsumer};
-use crate::command::table::Id;
-use crate::resp::errors;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::stream::answer_one;
+use crate::stream::id::{parse_end, parse_id, text_of};
+use crate::stream::read::{DELIVERED_MAX, GroupConsumer};
+use crate::table::Id;
 
 /// The number of entries that `XAUTOCLAIM` examines for each entry that it may claim.
 const EXAMINED_PER_CLAIM: usize = 10;
@@ -27,13 +28,13 @@ fn no_key_or_group(key: &[u8], group: &[u8]) -> CommandError {
 }
 
 /// Returns the error for a missing group of an existing stream.
-pub(in crate::command) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
+pub(crate) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
     let text = [&b"NOGROUP No such consumer group '"[..], group, b"' for key name '", key, b"'"];
     CommandError::Quoting(text.concat())
 }
 
 /// Returns the error for invalid arguments of a subcommand.
-pub(in crate::command) fn wrong_arguments(call: &Call<'_, '_>) -> CommandError {
+pub(crate) fn wrong_arguments(call: &Call<'_, '_>) -> CommandError {
     let container = call.row.name.split('|').next().unwrap_or_default();
     let subcommand = call.args.get(1).copied().unwrap_or_default();
     CommandError::Quoting(errors::wrong_subcommand_arguments(container, subcommand))
@@ -51,7 +52,7 @@ fn parse_read(text: &[u8]) -> Result<Option<u64>, CommandError> {
 }
 
 /// XGROUP CREATE and XGROUP SETID.
-pub(in crate::command) fn create(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn create(call: &mut Call<'_, '_>) -> CommandResult {
     let ([_, key, name, id], mut options) = call.first()?;
     let creates = call.row.id == Id::XGroupCreate;
     let mut makes_stream = false;
@@ -110,7 +111,7 @@ fn require_key(call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
     Err(CommandError::Refused(text))
 }
 
-pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn destroy(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key, name] = call.all()?;
     let is_group = call.keyspace.stream(key)?.group(name).is_some();
     require_key(call, key)?;
@@ -122,7 +123,7 @@ pub(in crate::command) fn destroy(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// XGROUP CREATECONSUMER and XGROUP DELCONSUMER.
-pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn consumer(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key, name, consumer] = call.all()?;
     let group = call.keyspace.stream(key)?.group(name);
     require_key(call, key)?;
@@ -146,7 +147,7 @@ pub(in crate::command) fn consumer(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn ack(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn ack(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name], ids) = call.first()?;
     let Some(group) = call.keyspace.stream(key)?.group(name) else {
         call.reply.integer(0);
@@ -195,7 +196,7 @@ fn names(stream: StreamRef<'_>, group: u32) -> BTreeMap<u32, &[u8]> {
     stream.consumers(group).map(|(name, consumer)| (consumer.number, name)).collect()
 }
 
-pub(in crate::command) fn pending(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn pending(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name], options) = call.first()?;
     let filter = Filter::parse(options)?;
     let now = call.keyspace.now().0;
@@ -391,7 +392,7 @@ impl Claim {
     }
 }
 
-pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn claim(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name, consumer, idle], rest) = call.first()?;
     let now = call.keyspace.now().0;
     let group = call.keyspace.stream(key)?.group(name).ok_or_else(|| no_key_or_group(key, name))?;
@@ -415,7 +416,7 @@ pub(in crate::command) fn claim(call: &mut Call<'_, '_>) -> CommandResult {
     claim.record(call, key, GroupConsumer { group: name, name: consumer }, &claimed)
 }
 
-pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, name, consumer, idle, start], mut options) = call.first()?;
     let idle = Claim::parse_idle(idle, "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = parse_end(start, true)?;
@@ -466,10 +467,11 @@ pub(in crate::command) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::table::parse::resolve;
-    use crate::command::{MemoryKeyspace, OwnedEntries, execute};
-    use crate::resp::{Encoder, Proto};
-    use crate::types::{Db, WallMillis};
+    use chickadee_base::resp::{Encoder, Proto};
+    use chickadee_base::types::{Db, WallMillis};
+
+    use crate::table::parse::resolve;
+    use crate::{MemoryKeyspace, OwnedEntries, execute};
 
     /// Runs a request and returns the reply, with `~` for each line break.
     fn run(entries: &mut OwnedEntries, line: &str) -> String {

@@ -1,7 +1,7 @@
 //! The text form of entry ids.
 
 use crate::collections::EntryId;
-use crate::command::error::CommandError;
+use crate::error::CommandError;
 
 const NO_ID: CommandError =
     CommandError::Refused("ERR Invalid stream ID specified as stream command argument");
@@ -12,7 +12,7 @@ pub(super) fn parse_number(text: &[u8]) -> Result<u64, CommandError> {
 }
 
 /// Parses an id. `number` is the sequence number for an id that has only a time.
-pub(in crate::command) fn parse_id(text: &[u8], number: u64) -> Result<EntryId, CommandError> {
+pub(crate) fn parse_id(text: &[u8], number: u64) -> Result<EntryId, CommandError> {
     match text.iter().position(|byte| *byte == b'-') {
         Some(at) => {
             let (millis, rest) = text.split_at_checked(at).ok_or(NO_ID)?;

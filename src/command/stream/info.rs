@@ -4,14 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::resp::Encoder;
+
+use crate::call::{Call, CommandResult};
 use crate::collections::{EntryId, Group, Pending, Progress, StreamHead, StreamRef};
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::stream::group::{no_group, wrong_arguments};
-use crate::command::stream::id::{parse_id, text_of};
-use crate::command::stream::{answer, answer_one};
-use crate::resp::Encoder;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::stream::group::{no_group, wrong_arguments};
+use crate::stream::id::{parse_id, text_of};
+use crate::stream::{answer, answer_one};
 
 /// The default `COUNT` of `XINFO STREAM FULL`, for entries and for each group's pending entries.
 const DEFAULT_COUNT: usize = 10;
@@ -52,7 +53,7 @@ fn progress_of(group: &Group, progress: &Progress, reply: &mut Encoder<'_>) {
     optional_number(progress.lag(group), reply);
 }
 
-pub(in crate::command) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
     let ([_, key], options) = call.first()?;
     let shown = match options {
         [] => None,
@@ -165,7 +166,7 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
     }
 }
 
-pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn all_groups(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key] = call.all()?;
     if call.keyspace.peek(key).is_none() {
         return Err(NO_KEY);
@@ -187,7 +188,7 @@ pub(in crate::command) fn all_groups(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
     let [_, key, name] = call.all()?;
     if call.keyspace.peek(key).is_none() {
         return Err(NO_KEY);
@@ -214,7 +215,7 @@ pub(in crate::command) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn set_id(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, id], mut options) = call.first()?;
     let id = parse_id(id, 0)?;
     let mut added = None;

@@ -14,14 +14,15 @@ pub(super) mod info;
 pub(super) mod read;
 pub(super) mod trim;
 
+use chickadee_base::resp::Encoder;
+
+use crate::call::{Call, CommandResult};
 use crate::collections::{EntryId, StreamHead, texts};
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::stream::id::{parse_end, parse_id, parse_number, text_of};
-use crate::command::stream::trim::TrimOptions;
-use crate::command::table::Id;
-use crate::resp::Encoder;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::stream::id::{parse_end, parse_id, parse_number, text_of};
+use crate::stream::trim::TrimOptions;
+use crate::table::Id;
 
 const TOO_LOW: CommandError = CommandError::Refused(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",

@@ -6,20 +6,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chickadee_base::resp::Proto;
+
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{EntryId, Group, Pending, StreamRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::stream::id::parse_id;
-use crate::command::stream::{answer, answer_one};
-use crate::command::table::Id;
-use crate::command::table::parse::streams;
-use crate::command::table::spec::CommandSpec;
-use crate::resp::Proto;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::stream::id::parse_id;
+use crate::stream::{answer, answer_one};
+use crate::table::Id;
+use crate::table::parse::streams;
+use crate::table::spec::CommandSpec;
 
 /// The maximum number of entries that one command delivers to a consumer from each stream. The
 /// limit exists because the command blocks other clients while it runs.
-pub(in crate::command) const DELIVERED_MAX: usize = 10_000;
+pub(crate) const DELIVERED_MAX: usize = 10_000;
 
 /// The maximum timeout in milliseconds: about nine thousand years.
 const TIMEOUT_MAX_MILLIS: u64 = 1 << 48;
@@ -34,29 +35,29 @@ const fn refused<T>(text: &'static str) -> Result<T, CommandError> {
 }
 
 /// The arguments of XREAD and XREADGROUP.
-pub(in crate::command) struct ReadOptions<'a> {
+pub(crate) struct ReadOptions<'a> {
     /// The time to wait for entries: zero without `BLOCK`, and `None` to wait indefinitely.
-    pub(in crate::command) timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// The maximum number of entries from each stream.
     count: usize,
     /// The group and its consumer.
-    pub(in crate::command) member: Option<GroupConsumer<'a>>,
+    pub(crate) member: Option<GroupConsumer<'a>>,
     /// Whether delivered entries count as acknowledged at once: `NOACK`.
     no_ack: bool,
-    pub(in crate::command) keys: Args<'a>,
-    pub(in crate::command) ids: Args<'a>,
+    pub(crate) keys: Args<'a>,
+    pub(crate) ids: Args<'a>,
     /// The arguments that determine the fields above.
-    pub(in crate::command) given: OptionArgs<'a>,
+    pub(crate) given: OptionArgs<'a>,
 }
 
 /// The last occurrence of each option, with its values. An absent option is empty.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::command) struct OptionArgs<'a> {
-    pub(in crate::command) group: Args<'a>,
-    pub(in crate::command) count: Args<'a>,
-    pub(in crate::command) block: Args<'a>,
-    pub(in crate::command) no_ack: Args<'a>,
-    pub(in crate::command) streams: Args<'a>,
+pub(crate) struct OptionArgs<'a> {
+    pub(crate) group: Args<'a>,
+    pub(crate) count: Args<'a>,
+    pub(crate) block: Args<'a>,
+    pub(crate) no_ack: Args<'a>,
+    pub(crate) streams: Args<'a>,
 }
 
 /// The entries to read from a stream.
@@ -69,10 +70,7 @@ enum EntrySelection {
 }
 
 impl<'a> ReadOptions<'a> {
-    pub(in crate::command) fn parse(
-        row: &CommandSpec,
-        args: Args<'a>,
-    ) -> Result<Self, CommandError> {
+    pub(crate) fn parse(row: &CommandSpec, args: Args<'a>) -> Result<Self, CommandError> {
         let is_group = row.id == Id::XReadGroup;
         let mut reads = Self {
             timeout: Some(Duration::ZERO),
@@ -175,7 +173,7 @@ fn parse_millis(text: &[u8]) -> Result<Option<Duration>, CommandError> {
 }
 
 /// Returns the entries after an id.
-pub(in crate::command) fn entries_after(
+pub(crate) fn entries_after(
     stream: StreamRef<'_>,
     id: EntryId,
 ) -> impl Iterator<Item = (EntryId, &[u8])> {
@@ -184,14 +182,14 @@ pub(in crate::command) fn entries_after(
 
 /// A consumer of a group.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::command) struct GroupConsumer<'a> {
-    pub(in crate::command) group: &'a [u8],
-    pub(in crate::command) name: &'a [u8],
+pub(crate) struct GroupConsumer<'a> {
+    pub(crate) group: &'a [u8],
+    pub(crate) name: &'a [u8],
 }
 
 impl GroupConsumer<'_> {
     /// Creates the consumer, with the notification of `XGROUP CREATECONSUMER`.
-    pub(in crate::command) fn create(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
+    pub(crate) fn create(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
         let now = call.keyspace.now().0;
         call.keyspace.change_stream(key, |stream| {
             if let Some(mut group) = stream.view().group(self.group) {
@@ -288,7 +286,7 @@ fn no_group(key: &[u8], group: &[u8]) -> CommandError {
 }
 
 /// XREAD and XREADGROUP.
-pub(in crate::command) fn read(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn read(call: &mut Call<'_, '_>) -> CommandResult {
     let reads = ReadOptions::parse(call.row, call.args)?;
     let mut stream_reads = Vec::new();
     let mut joined = BTreeSet::new();

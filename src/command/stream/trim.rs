@@ -1,12 +1,12 @@
 //! Removal of the oldest entries: `XTRIM`, and the same options of `XADD`.
 
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::{EntryId, StreamMut, StreamRef};
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
-use crate::command::stream::delete::{Groups, References};
-use crate::command::stream::id::parse_id;
-use crate::command::table::Id;
+use crate::error::CommandError;
+use crate::number::parse_integer;
+use crate::stream::delete::{Groups, References};
+use crate::stream::id::parse_id;
+use crate::table::Id;
 
 /// The maximum number of entries in a stream node of Redis: `stream-node-max-entries`.
 const NODE_ENTRIES: usize = 100;
@@ -197,7 +197,7 @@ fn in_whole_nodes(stream: StreamRef<'_>, limit: usize) -> usize {
     whole
 }
 
-pub(in crate::command) fn trim(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn trim(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
     let (options, []) = TrimOptions::parse(Id::XTrim, args)? else {
         return Err(CommandError::Syntax);

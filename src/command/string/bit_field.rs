@@ -2,12 +2,12 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::keyspace::{EntryPart, NO_BYTES};
-use crate::command::number::parse_integer;
-use crate::command::string::bits::bit_offset;
-use crate::command::table::Id;
+use crate::call::{Args, Call, CommandResult};
+use crate::error::CommandError;
+use crate::keyspace::{EntryPart, NO_BYTES};
+use crate::number::parse_integer;
+use crate::string::bits::bit_offset;
+use crate::table::Id;
 
 const NO_TYPE: CommandError = CommandError::Refused(
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
@@ -196,14 +196,14 @@ fn parse(args: Args<'_>, max_len: usize) -> Result<Vec<(Field, Operation)>, Comm
 
 /// Returns whether a `BITFIELD` request is valid and has only `GET` operations. `args` includes the
 /// command name and the key.
-pub(in crate::command) fn only_reads(args: &[&[u8]]) -> bool {
+pub(crate) fn only_reads(args: &[&[u8]]) -> bool {
     let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
     // The bound on offsets is checked when the command runs.
     parse(args.get(2..).unwrap_or_default(), usize::MAX).is_ok_and(|all| all.iter().all(is_get))
 }
 
 /// Runs `BITFIELD` and `BITFIELD_RO`.
-pub(in crate::command) fn run(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn run(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
     let operations = parse(args, call.keyspace.max_value_size())?;
     let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);

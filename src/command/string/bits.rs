@@ -4,21 +4,21 @@
 
 use std::ops::Range;
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::{parse_integer, refuse_repeats};
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::number::{parse_integer, refuse_repeats};
 
 const NOT_AN_OFFSET: CommandError =
     CommandError::Refused("ERR bit offset is not an integer or out of range");
 const NOT_A_BIT: CommandError = CommandError::Refused("ERR bit is not an integer or out of range");
 
 /// Parses a bit offset within a string of at most `max` bytes.
-pub(in crate::command) fn bit_offset(text: &[u8], max: usize) -> Result<usize, CommandError> {
+pub(crate) fn bit_offset(text: &[u8], max: usize) -> Result<usize, CommandError> {
     let offset = parse_integer(text).ok().and_then(|offset| usize::try_from(offset).ok());
     offset.filter(|offset| offset / 8 < max).ok_or(NOT_AN_OFFSET)
 }
 
-pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset, bit] = call.all()?;
     let offset = bit_offset(offset, call.keyspace.max_value_size())?;
     let bit = match bit {
@@ -39,7 +39,7 @@ pub(in crate::command) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn get_bit(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn get_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset] = call.all()?;
     let offset = bit_offset(offset, call.keyspace.max_value_size())?;
     let at = offset / 8;
@@ -112,7 +112,7 @@ fn find(value: &[u8], bits: &Range<usize>, is_set: bool) -> Option<usize> {
     })
 }
 
-pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn bit_count(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], range) = call.first()?;
     let (start, end, is_bits) = match range {
         [] => (0, -1, false),
@@ -127,7 +127,7 @@ pub(in crate::command) fn bit_count(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn bit_pos(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, bit], range) = call.first()?;
     let is_set = match parse_integer(bit)? {
         0 => false,
@@ -159,7 +159,7 @@ pub(in crate::command) fn bit_pos(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// Runs `BITOP`. Shorter strings are padded with zeros.
-pub(in crate::command) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn combine(call: &mut Call<'_, '_>) -> CommandResult {
     let ([operation, target], sources) = call.first()?;
     refuse_repeats(sources)?;
     let operation = operation.to_ascii_lowercase();

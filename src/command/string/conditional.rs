@@ -3,9 +3,9 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::keyspace::Value;
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::keyspace::Value;
 
 /// The number of hexadecimal digits in a digest. In this file, a *digest* is the XXH3 hash of one
 /// string value, as `DIGEST` returns it.
@@ -55,14 +55,14 @@ fn digest_of(value: &[u8]) -> String {
     format!("{:0DIGEST_LEN$x}", xxh3_64(value))
 }
 
-pub(in crate::command) fn digest(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn digest(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let digest = call.keyspace.string(key)?.map(|string| digest_of(string.value));
     call.reply.optional(digest.as_deref().map(str::as_bytes));
     Ok(())
 }
 
-pub(in crate::command) fn del_ex(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn del_ex(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], condition) = call.first()?;
     let is_met = match *condition {
         [] => true,
@@ -83,7 +83,7 @@ pub(in crate::command) fn del_ex(call: &mut Call<'_, '_>) -> CommandResult {
     delete_if(call, key, is_met)
 }
 
-pub(in crate::command) fn del_if_eq(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn del_if_eq(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, expected] = call.all()?;
     let is_equal = call.keyspace.peek_string(key)?.is_some_and(|string| string.value == expected);
     delete_if(call, key, is_equal)

@@ -11,7 +11,7 @@
 use std::cmp::Ordering;
 use std::fmt::Write as _;
 
-use crate::command::error::CommandError;
+use crate::error::CommandError;
 
 /// The length limit of the input. It is longer than any printed number.
 const TEXT_MAX: usize = 5 * 1024;

@@ -11,9 +11,9 @@
 use std::borrow::Cow;
 use std::iter::repeat_n;
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::refuse_repeats;
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::number::refuse_repeats;
 
 const INVALID: CommandError =
     CommandError::Refused("WRONGTYPE Key is not a valid HyperLogLog string value.");
@@ -368,7 +368,7 @@ fn dense_offset(index: usize) -> (usize, u32) {
     (HEADER_LEN.saturating_add(bit / 8), u32::try_from(bit % 8).unwrap_or(0))
 }
 
-pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], elements) = call.first()?;
     let Some(string) = call.keyspace.string(key)? else {
         let mut registers = Registers::new();
@@ -426,7 +426,7 @@ pub(in crate::command) fn add(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], keys) = call.first()?;
     refuse_repeats(keys)?;
     let estimate = if let [key] = keys {
@@ -450,7 +450,7 @@ pub(in crate::command) fn count(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
-pub(in crate::command) fn merge(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn merge(call: &mut Call<'_, '_>) -> CommandResult {
     let ([target], sources) = call.first()?;
     refuse_repeats(sources)?;
     let expires_at = call.keyspace.peek(target).and_then(|entry| entry.expires_at);

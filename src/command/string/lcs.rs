@@ -2,9 +2,9 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::number::parse_integer;
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::number::parse_integer;
 
 /// The maximum number of byte pairs to compare. That many comparisons hold the shard lock for a few
 /// milliseconds.
@@ -104,7 +104,7 @@ impl Table {
     }
 }
 
-pub(in crate::command) fn lcs(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn lcs(call: &mut Call<'_, '_>) -> CommandResult {
     let ([first, second], options) = call.first()?;
     let not_strings =
         |_| CommandError::Refused("ERR The specified keys must contain string values");

@@ -15,15 +15,16 @@ pub(super) mod lcs;
 
 use std::ops::Range;
 
-use crate::command::Id;
-use crate::command::call::{Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::expiry::{Expiry, ExpiryArgument};
-use crate::command::keyspace::{EntryPart, NO_BYTES};
-use crate::command::number::parse_integer;
-use crate::command::string::conditional::{Comparison, Operator};
-use crate::command::string::float::Number;
-use crate::types::WallMillis;
+use chickadee_base::types::WallMillis;
+
+use crate::Id;
+use crate::call::{Call, CommandResult};
+use crate::error::CommandError;
+use crate::expiry::{Expiry, ExpiryArgument};
+use crate::keyspace::{EntryPart, NO_BYTES};
+use crate::number::parse_integer;
+use crate::string::conditional::{Comparison, Operator};
+use crate::string::float::Number;
 
 /// A consistent combination of `SET` options. Parsing the options does not validate the expiry's
 /// argument.

@@ -4,13 +4,14 @@
 //! They are looked up by [`Id`], because a command may write under the id of another one
 //! (`Keyspace::begins`), and the writes of a transaction carry only that id.
 
-use crate::command::table::{BEHAVIORS, Id};
-use crate::types::Event;
+use chickadee_base::types::Event;
+
+use crate::table::{BEHAVIORS, Id};
 
 /// A way in which a command differs from the usual. Most commands have none. Unlike flags,
 /// properties are never reported to clients.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Property {
+pub enum Property {
     // The work of a command. Without `FAST`, it is assumed to visit all items of its values.
     /// Is so frequent and simple that the quarantine neither hashes nor times it.
     Plain,
@@ -113,19 +114,22 @@ impl Behavior {
 impl Id {
     /// Returns whether the command's row lists this property.
     #[inline]
-    pub(crate) const fn has(self, property: Property) -> bool {
+    #[doc(hidden)]
+    pub const fn has(self, property: Property) -> bool {
         BEHAVIORS[self as usize].properties & property.bit() != 0
     }
 
     /// Returns the event for a value that the command writes.
     #[inline]
-    pub(crate) const fn write_event(self) -> Option<Event> {
+    #[doc(hidden)]
+    pub const fn write_event(self) -> Option<Event> {
         BEHAVIORS[self as usize].write_event
     }
 
     /// Returns the event for a key that the command removes.
     #[inline]
-    pub(crate) const fn removal_event(self) -> Event {
+    #[doc(hidden)]
+    pub const fn removal_event(self) -> Event {
         BEHAVIORS[self as usize].removal_event
     }
 }

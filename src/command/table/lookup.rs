@@ -1,8 +1,9 @@
 //! Lookup of commands by name and by number.
 
-use crate::command::table::spec::{CommandSpec, Runs};
-use crate::command::table::{Id, NUMBERS, ROWS, TABLE};
-use crate::types::Event;
+use chickadee_base::types::Event;
+
+use crate::table::spec::{CommandSpec, Runs};
+use crate::table::{Id, NUMBERS, ROWS, TABLE};
 
 /// The number of buckets in [`INDEX`]. Most of them stay empty, which keeps probe runs short.
 const BUCKETS: usize = 1024;
@@ -59,7 +60,7 @@ const _: () = assert!(TABLE.len() < BUCKETS / 2);
 const NAME_MAX: usize = 20;
 
 /// Returns the spec of the command with this name, ignoring case.
-pub(crate) fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
+pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     if name.len() > NAME_MAX {
         return None;
     }
@@ -86,7 +87,7 @@ const VALKEY_SENTINEL_NAMES: [(&[u8], Id); 3] = [
 ];
 
 /// The number of commands, not counting subcommands.
-pub(crate) const COUNT: usize = TABLE.len();
+pub const COUNT: usize = TABLE.len();
 
 /// Row index + 1 by command number, or 0 if unused. A subcommand maps to the row of its parent
 /// command.
@@ -108,18 +109,18 @@ static ROW_BY_NUMBER: [u16; NUMBERS] = {
 };
 
 /// Returns the index of a spec in [`ROWS`]. A subcommand has the index of its parent command.
-pub(crate) fn row_index(row: &CommandSpec) -> Option<usize> {
+pub fn row_index(row: &CommandSpec) -> Option<usize> {
     usize::from(*ROW_BY_NUMBER.get(usize::from(row.id.wire()))?).checked_sub(1)
 }
 
 /// Returns the spec for a command number from a peer. Returns `None` for a subcommand that does not
 /// run on a slot, because no node sends those.
-pub(crate) fn by_wire(wire: u16) -> Option<&'static CommandSpec> {
+pub fn by_wire(wire: u16) -> Option<&'static CommandSpec> {
     by_number(wire).filter(|row| row.runs == Runs::Slot || !row.name.contains('|'))
 }
 
 /// Returns the spec of the command or subcommand with this number.
-pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
+pub fn by_number(number: u16) -> Option<&'static CommandSpec> {
     let index = usize::from(*ROW_BY_NUMBER.get(usize::from(number))?).checked_sub(1)?;
     let row = ROWS.get(index)?;
     let is_it = |row: &&CommandSpec| row.id.wire() == number;
@@ -128,7 +129,8 @@ pub(crate) fn by_number(number: u16) -> Option<&'static CommandSpec> {
 
 impl Id {
     /// Returns the command's spec. The table generates the id and the spec from the same row.
-    pub(crate) fn row(self) -> &'static CommandSpec {
+    #[doc(hidden)]
+    pub fn row(self) -> &'static CommandSpec {
         by_number(self.wire()).expect("BUG: a command without a row")
     }
 
@@ -140,7 +142,7 @@ impl Id {
 }
 
 /// Returns the spec of the subcommand with this name, ignoring case.
-pub(crate) fn lookup_subcommand(
+pub fn lookup_subcommand(
     container: &'static CommandSpec,
     name: &[u8],
 ) -> Option<&'static CommandSpec> {

@@ -49,22 +49,18 @@ pub(super) mod lookup;
 pub mod parse;
 pub mod spec;
 
-use crate::command::hash::{self, field_expiry, with_expiry};
-use crate::command::key::{self, dump, object, sort, transfer};
-use crate::command::sorted_set::{self, combine, geo, geo_search, range};
-use crate::command::stream::{self, delete, group, info, read, trim};
-use crate::command::string::{self, bit_field, bits, conditional, hyperloglog, lcs};
-use crate::command::table::behavior::Behavior;
-use crate::command::table::spec::{
-    CommandSpec, Flags, Group, Keys, Merge, Runs, flags_of, level_of,
-};
-use crate::command::{list, set, transaction};
-use crate::types::Event;
+use chickadee_base::types::Event;
 
-pub(crate) use crate::command::table::behavior::Property;
-pub(crate) use crate::command::table::lookup::{
-    COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index,
-};
+use crate::hash::{self, field_expiry, with_expiry};
+use crate::key::{self, dump, object, sort, transfer};
+use crate::sorted_set::{self, combine, geo, geo_search, range};
+use crate::stream::{self, delete, group, info, read, trim};
+use crate::string::{self, bit_field, bits, conditional, hyperloglog, lcs};
+use crate::table::behavior::Behavior;
+pub use crate::table::behavior::Property;
+pub use crate::table::lookup::{COUNT, by_number, by_wire, lookup, lookup_subcommand, row_index};
+use crate::table::spec::{CommandSpec, Flags, Group, Keys, Merge, Runs, flags_of, level_of};
+use crate::{list, set, transaction};
 
 const RO: &[&str] = &["RO"];
 pub(super) const RO_ACCESS: &[&str] = &["RO", "access"];
@@ -1255,8 +1251,9 @@ impl Id {
 mod tests {
     use std::collections::BTreeSet;
 
+    use chickadee_base::types::level::OLDEST_LEVEL;
+
     use super::*;
-    use crate::types::level::OLDEST_LEVEL;
 
     /// A command added to a released level could be sent to nodes that do not know it. The figures
     /// change only together with `OLDEST_LEVEL`, the highest level of the previous release.

@@ -2,30 +2,26 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-use crate::command::error::CommandError;
-use crate::command::expiry::{Expiry, ExpiryArgument};
-use crate::command::key::sort;
-use crate::command::number::parse_integer;
-use crate::command::string::SetOptions;
-use crate::command::string::bit_field;
-use crate::command::table::spec::{CommandSpec, Flags, Keys};
-use crate::command::table::{self, Id, OW_UPDATE, RM_DELETE, RO_ACCESS, RW_UPDATE};
-use crate::command::transaction;
-use crate::resp::errors;
+use chickadee_base::resp::errors;
+
+use crate::error::CommandError;
+use crate::expiry::{Expiry, ExpiryArgument};
+use crate::key::sort;
+use crate::number::parse_integer;
+use crate::string::{SetOptions, bit_field};
+use crate::table::spec::{CommandSpec, Flags, Keys};
+use crate::table::{self, Id, OW_UPDATE, RM_DELETE, RO_ACCESS, RW_UPDATE};
+use crate::transaction;
 
 /// Returns the spec of a request, after checking its arity. `args` begins with the name.
-pub(crate) fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
+pub fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     let row = find(args)?;
     if takes(row, args.len()) { Ok(row) } else { Err(CommandError::WrongArity(row.name)) }
 }
 
 /// Returns the spec for a request's first two arguments and its argument count. Returns `None` if
 /// the command is unknown or the arity is wrong.
-pub(crate) fn look_up(
-    name: &[u8],
-    second: Option<&[u8]>,
-    args: usize,
-) -> Option<&'static CommandSpec> {
+pub fn look_up(name: &[u8], second: Option<&[u8]>, args: usize) -> Option<&'static CommandSpec> {
     let row = table::lookup(name)?;
     let row = match second.filter(|_| !row.subcommands.is_empty()) {
         Some(sub) => table::lookup_subcommand(row, sub)?,
@@ -35,7 +31,7 @@ pub(crate) fn look_up(
 }
 
 /// Returns the spec that the first one or two arguments name, without checking the arity.
-pub(crate) fn find(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
+pub fn find(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     let name = args.first().copied().unwrap_or_default();
     let row =
         table::lookup(name).ok_or_else(|| CommandError::Unknown(errors::unknown_command(args)))?;
@@ -48,7 +44,7 @@ pub(crate) fn find(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError>
 
 /// Returns whether `row` accepts this many arguments, including its name. For a command such as
 /// `MSET`, also checks that keys and values come in pairs.
-pub(crate) fn takes(row: &CommandSpec, args: usize) -> bool {
+pub fn takes(row: &CommandSpec, args: usize) -> bool {
     let step = usize::from(row.keys.step).max(1);
     let first = usize::from(row.keys.first);
     let paired = row.keys.last != -1 || args.saturating_sub(first).is_multiple_of(step);
@@ -90,7 +86,7 @@ fn counted<'s, 'a>(row: &CommandSpec, args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
 type Part<'s, 'a> = &'s [&'a [u8]];
 
 /// Returns the stream keys that follow the word `STREAMS`, and their ids.
-pub(crate) fn streams<'s, 'a>(
+pub fn streams<'s, 'a>(
     row: &CommandSpec,
     args: Part<'s, 'a>,
 ) -> Option<(Part<'s, 'a>, Part<'s, 'a>)> {
@@ -139,12 +135,12 @@ fn stored_at<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// Returns whether a request reads keys that it does not name: `SORT` with a pattern.
-pub(crate) fn reads_other_keys(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub fn reads_other_keys(row: &CommandSpec, args: &[&[u8]]) -> bool {
     matches!(row.id, Id::Sort | Id::SortRo) && sort::has_patterns(row.id, args)
 }
 
 /// Returns the keys of a request, in order.
-pub(crate) fn keys<'s, 'a>(
+pub fn keys<'s, 'a>(
     row: &CommandSpec,
     args: &'s [&'a [u8]],
 ) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
@@ -162,12 +158,12 @@ const fn names_one_key(row: &CommandSpec) -> bool {
 }
 
 /// Returns whether a command always uses exactly one key, whatever its arguments.
-pub(crate) const fn has_one_key(row: &CommandSpec) -> bool {
+pub const fn has_one_key(row: &CommandSpec) -> bool {
     names_one_key(row) && !matches!(row.id, Id::SortRo)
 }
 
 /// Returns the key of a request whose command always has exactly one, as its first argument.
-pub(crate) fn only_key<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub fn only_key<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     args.get(1).copied().filter(|_| names_one_key(row))
 }
 
@@ -178,7 +174,7 @@ pub fn first_key<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// Returns the spec and the keys of the request inside a `COMMAND GETKEYS`.
-pub(crate) fn quoted_keys<'a>(
+pub fn quoted_keys<'a>(
     args: &[&'a [u8]],
 ) -> Result<(&'static CommandSpec, Vec<&'a [u8]>), CommandError> {
     let row = find(args).map_err(|_| CommandError::InvalidCommand)?;
@@ -198,7 +194,7 @@ pub(crate) fn quoted_keys<'a>(
 
 /// Returns the access flags for each of the [`keys`] of a request, as `COMMAND` names them. The
 /// iterator is infinite.
-pub(crate) fn accesses(
+pub fn accesses(
     row: &CommandSpec,
     args: &[&[u8]],
 ) -> impl Iterator<Item = &'static [&'static str]> + use<> {
@@ -220,7 +216,7 @@ pub(crate) fn accesses(
 
 /// Returns whether a request may change data. Some write commands only read unless an option says
 /// otherwise, such as `SORT` without `STORE`.
-pub(crate) fn may_write(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub fn may_write(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match row.id {
         Id::GetEx => args.len() > 2,
         Id::BitField => !bit_field::only_reads(args),
@@ -234,7 +230,7 @@ pub(crate) fn may_write(row: &CommandSpec, args: &[&[u8]]) -> bool {
 ///
 /// A `SET` with a condition or with `GET` is not repeatable: the second run would see the effect of
 /// the first. The result is `false` for a write command that only reads; see [`may_write`].
-pub(crate) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match row.id {
         Id::Set => return SetOptions::parse(args).is_ok_and(|options| options.is_plain()),
         Id::Exec => return transaction::is_repeatable(row, args),
@@ -246,14 +242,14 @@ pub(crate) fn is_repeatable(row: &CommandSpec, args: &[&[u8]]) -> bool {
 /// Returns the offset of a `SETRANGE`, which is a lower bound for the length of the resulting
 /// value unless the command writes an empty string. Returns 0 for other commands, and for an
 /// invalid offset.
-pub(crate) fn offset(row: &CommandSpec, args: &[&[u8]]) -> usize {
+pub fn offset(row: &CommandSpec, args: &[&[u8]]) -> usize {
     let offset = args.get(2).filter(|_| row.id == Id::SetRange);
     offset.and_then(|offset| usize::try_from(parse_integer(offset).ok()?).ok()).unwrap_or(0)
 }
 
 /// Returns whether a command replaces the values of its keys regardless of their previous state. A
 /// result of `true` assumes that the command is not refused for lack of memory.
-pub(in crate::command) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool {
+pub(crate) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool {
     match (row.id, args) {
         (Id::MSet, _) => true,
         (Id::Set, _) => SetOptions::parse(args).is_ok_and(|options| options.overwrites()),
@@ -264,7 +260,7 @@ pub(in crate::command) fn overwrites(row: &CommandSpec, args: &[&[u8]]) -> bool 
 }
 
 /// Returns the keys that a command may change.
-pub(crate) fn written_keys<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
+pub fn written_keys<'a>(row: &CommandSpec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     if !row.is_write() {
         return Vec::new();
     }

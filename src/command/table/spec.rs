@@ -1,13 +1,13 @@
 //! The static description of a command: [`CommandSpec`] and the types of its fields.
 
-use crate::command::call::Function;
-use crate::command::table::Id;
-use crate::resp::errors;
-use crate::types::level::{FIRST_LEVEL, OLDEST_LEVEL};
+use chickadee_base::resp::errors;
+use chickadee_base::types::level::{FIRST_LEVEL, OLDEST_LEVEL};
 
 /// The name that earlier releases used for [`CommandSpec`].
 #[doc(hidden)]
 pub use self::CommandSpec as Row;
+use crate::call::Function;
+use crate::table::Id;
 
 /// The description of a command or subcommand: one row of the command table.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub(super) const NUMBERS_PER_LEVEL: u16 = 1000;
 
 /// Returns the cluster level that a command needs. A command that involves no other node runs at
 /// every level.
-pub(in crate::command) const fn level_of(number: u16, runs: Runs) -> u16 {
+pub(crate) const fn level_of(number: u16, runs: Runs) -> u16 {
     match runs {
         Runs::Connection | Runs::Node => FIRST_LEVEL,
         _ => FIRST_LEVEL + number / NUMBERS_PER_LEVEL,
@@ -54,7 +54,7 @@ pub(in crate::command) const fn level_of(number: u16, runs: Runs) -> u16 {
 }
 
 /// Adds [`Flags::COUNTED`] to the flags of a command that only reads keys.
-pub(in crate::command) const fn flags_of(id: Id, flags: Flags, runs: Runs) -> Flags {
+pub(crate) const fn flags_of(id: Id, flags: Flags, runs: Runs) -> Flags {
     let is_counted = flags.has(Flags::READONLY)
         && !flags.has(Flags::BLOCKING)
         && !matches!(id, Id::MemoryUsage)
@@ -90,7 +90,8 @@ impl CommandSpec {
     /// Returns whether a script may call the command. The table has the flags of Redis 7.0, which
     /// marks some blocking commands and `WAIT` as `NOSCRIPT`. As in Redis 7.2, a script may call
     /// them anyway, and they return without waiting.
-    pub(crate) const fn is_allowed_in_scripts(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.has(Flags::NOSCRIPT)
             || self.flags.has(Flags::BLOCKING)
             || matches!(self.id, Id::Wait)
@@ -119,7 +120,8 @@ impl CommandSpec {
     }
 
     /// Returns whether the command uses no keys, but its reply may wait for the other nodes.
-    pub(crate) const fn waits_for_nodes(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn waits_for_nodes(&self) -> bool {
         matches!(
             self.id,
             Id::ConfigSet

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Db;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
-use crate::node::Error;
-use crate::runtime::tasks::lock;
-use crate::types::Db;
+use crate::Error;
 
 type FlightKey = (Db, Bytes);
 
@@ -20,7 +21,7 @@ pub(super) type LeaseResult = oneshot::Receiver<Result<Option<Reading>, Error>>;
 
 /// The keys for which callers wait.
 #[derive(Default)]
-pub(in crate::node) struct Flights {
+pub(crate) struct Flights {
     /// Each key's flight, and the number of its callers.
     by_key: Mutex<BTreeMap<FlightKey, (Arc<Flight>, usize)>>,
     arrivals: AtomicU64,
@@ -84,7 +85,7 @@ impl Flights {
     pub(super) fn note_refusal(&self, error: &Error) {
         let total = self.refusals.fetch_add(1, Ordering::Relaxed) + 1;
         if total.is_power_of_two() {
-            tracing::warn!(%error, total, "a loaded value was returned but not stored");
+            log::warn!(%error, total, "a loaded value was returned but not stored");
         }
     }
 

@@ -7,16 +7,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::log;
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::within;
+use chickadee_cluster::WatchedKey;
 use tokio::sync::oneshot;
-
-use crate::cluster::WatchedKey;
-use crate::node::client::ttl_millis;
-use crate::node::{Cache, Error};
-use crate::resp::Reply;
-use crate::runtime::clock::within;
 
 use super::flights::{LeaseResult, LoadEnd, Reading};
 use super::lease_key::{failure_key, lease_key};
+use crate::client::ttl_millis;
+use crate::{Cache, Error};
 
 /// The lifetime of a lease that is not renewed. It outlasts a failover of its slot.
 const LEASE_TTL: Duration = Duration::from_secs(5);
@@ -159,7 +159,7 @@ impl Lease {
         let mut renewed = self.touch().await;
         let value = loop {
             if let Err(error) = renewed {
-                tracing::debug!(%error, "the lease of a loader was not renewed: retrying");
+                log::debug!(%error, "the lease of a loader was not renewed: retrying");
             }
             match within(RENEW_INTERVAL, &mut loaded).await {
                 Some(Ok(Some(value))) => break value,
@@ -192,14 +192,14 @@ impl Lease {
     async fn release_as_failed(&self) {
         let notice = self.cache.set_for(failure_key(&self.key), &self.token, FAILURE_TTL);
         if let Err(error) = notice.await {
-            tracing::debug!(%error, "the failure of a loader was not announced: others will load");
+            log::debug!(%error, "the failure of a loader was not announced: others will load");
         }
         self.release().await;
     }
 
     async fn release(&self) {
         if let Err(error) = self.run_if_held(&[&[b"DEL", &self.name]], &[]).await {
-            tracing::debug!(%error, "the lease of a loader was not released: it will expire");
+            log::debug!(%error, "the lease of a loader was not released: it will expire");
         }
     }
 

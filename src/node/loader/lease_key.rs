@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-use crate::ring::slot_of;
-use crate::types::SLOTS;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::SLOTS;
 
 /// For each slot, the lowest positive number that hashes to it. A key cannot serve as its own hash
 /// tag, because it may be empty or contain braces.
@@ -23,7 +23,7 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
 });
 
 /// Returns the name of the lease for `key`. Both are in one slot, so one operation changes both.
-pub(in crate::node) fn lease_key(key: &[u8]) -> Vec<u8> {
+pub(crate) fn lease_key(key: &[u8]) -> Vec<u8> {
     let tag = TAGS[slot_of(key).index()];
     [format!("chickadee:loading:{{{tag}}}").as_bytes(), key].concat()
 }

@@ -11,12 +11,11 @@ pub(super) mod lease_key;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::node::{Cache, Error};
-use crate::runtime::clock::timer_now;
-
+use chickadee_base::runtime::clock::timer_now;
 use flights::{LoadEnd, Reading};
 use lease::Claim;
+
+use crate::{Cache, Error};
 
 /// The most loads that a caller waits for. The second keeps one failure from failing all callers.
 const AWAITED_MAX: u64 = 2;
@@ -67,6 +66,7 @@ impl Cache {
     /// use std::io;
     /// use std::time::Duration;
     ///
+    /// # use chickadee_node as chickadee;
     /// use chickadee::{Cache, LoadError};
     ///
     /// # async fn query_name(id: u32) -> io::Result<String> { Ok(id.to_string()) }

@@ -13,14 +13,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::{Loaded, OutdatedSnapshot, SnapshotFate, SnapshotLag, UNKNOWN_CLOCK};
-use crate::hlc;
-use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
-use crate::runtime::tasks::Executor;
-use crate::types::Phase;
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::types::Phase;
+use chickadee_base::{hlc, log};
+use chickadee_cluster::{Loaded, OutdatedSnapshot, SnapshotFate, SnapshotLag, UNKNOWN_CLOCK};
 
 use super::NodeState;
 use super::snapshots::BATCH_BYTES;
+use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
 
 /// The number of pieces (chunks of the file's records) that are loaded before the task yields.
 const PIECES_PER_YIELD: usize = 4;
@@ -143,7 +143,7 @@ impl NodeState {
         }
         let LoadResult { records, fault } = self.load_pieces(reader).await;
         let (Loaded { keys, expired, unknown }, now) = (records, self.clock.now());
-        tracing::info!(keys, expired, unknown, took = ?now.saturating_since(began), "snapshot loaded");
+        log::info!(keys, expired, unknown, took = ?now.saturating_since(began), "snapshot loaded");
         if let Some(reason) = &fault {
             self.disk.set_aside_unused(reason).await;
         }
@@ -153,12 +153,12 @@ impl NodeState {
         if let Some(snapshot) = outdated {
             // An empty snapshot cannot resurrect deleted keys.
             if keys > 0 {
-                tracing::info!("snapshot is outdated: waiting for the former members' state");
+                log::info!("snapshot is outdated: waiting for the former members' state");
                 fate = self.shared.await_fate(snapshot).await;
             }
             match fate {
-                SnapshotFate::Usable => tracing::info!("outdated snapshot is used"),
-                _ if fault.is_some() => tracing::warn!("outdated snapshot is not used"),
+                SnapshotFate::Usable => log::info!("outdated snapshot is used"),
+                _ if fault.is_some() => log::warn!("outdated snapshot is not used"),
                 SnapshotFate::Superseded => self.skip_superseded(head).await,
                 SnapshotFate::Unproved => self.disk.set_aside_unused(REASON_UNPROVED).await,
             }
@@ -175,7 +175,7 @@ impl NodeState {
     async fn skip_superseded(&self, head: SnapshotHead) {
         if self.keeps_snapshots() {
             self.show_snapshot(head);
-            tracing::warn!(reason = REASON_SUPERSEDED, "snapshot is kept, but was not used");
+            log::warn!(reason = REASON_SUPERSEDED, "snapshot is kept, but was not used");
             let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
             self.disk.set_lag(SnapshotLag::Behind).await;
         } else {
@@ -266,7 +266,7 @@ impl NodeState {
         while self.disk.unused() > 0 {
             tokio::time::sleep(RECOUNT_INTERVAL).await;
             if let Err(error) = self.disk.recount().await {
-                return tracing::warn!(%error, "unused snapshot files cannot be counted");
+                return log::warn!(%error, "unused snapshot files cannot be counted");
             }
         }
     }

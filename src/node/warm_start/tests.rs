@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Config;
-use crate::node::{Error, Node, Seams};
-use crate::overview::Verdict;
-use crate::peer::wire::hello::Protocols;
+use chickadee_base::config::Config;
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::clock::{Clock, SimulatedClock, within};
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::types::{ByteSize, WallMillis};
+use chickadee_cluster::overview::Verdict;
+use chickadee_peer::wire::hello::Protocols;
+
 use crate::persist::{MemoryStorage, NodeFile, SnapshotReader, SnapshotWriter, Storage};
-use crate::resp::Reply;
-use crate::runtime::clock::{Clock, SimulatedClock, within};
-use crate::runtime::net::Net;
-use crate::runtime::rng::Randomness;
 use crate::server::backend::{Port, SaveMode};
-use crate::types::{ByteSize, WallMillis};
+use crate::{Error, Node, Seams};
 
 const KEYS: usize = 200;
 const MINUTE: i64 = 60_000;

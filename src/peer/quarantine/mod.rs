@@ -8,23 +8,21 @@
 
 #[cfg(test)]
 mod tests;
-pub(crate) mod thread;
+pub mod thread;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use tokio::sync::Notify;
-
-use crate::runtime::tasks::lock;
-use crate::types::{Instant, NodeId};
-
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Instant, NodeId};
 use thread::{Activity, Stage};
+use tokio::sync::Notify;
 
 /// The interval of [`Quarantine::inspect`]. Durations are counted in inspections, so that a
 /// suspended process blames no command.
-pub(crate) const INSPECTION_INTERVAL: Duration = Duration::from_millis(250);
+pub const INSPECTION_INTERVAL: Duration = Duration::from_millis(250);
 /// The inspections after which a running command is reported: five seconds. That is long before
 /// its node counts as stuck, because a watchdog or an operator may end the node sooner.
 const HUNG_INSPECTIONS: u8 = 20;
@@ -56,7 +54,7 @@ struct State {
 
 /// The commands that a node refuses, and those that it reports.
 #[derive(Default)]
-pub(crate) struct Quarantine {
+pub struct Quarantine {
     state: Mutex<State>,
     /// Whether any command is listed, for readers that take no lock.
     has_listed: AtomicBool,
@@ -81,7 +79,7 @@ impl Quarantine {
     }
 
     /// Returns the number of listed commands.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         lock(&self.state).listed.len()
     }
 
@@ -93,7 +91,7 @@ impl Quarantine {
 
     /// Reports the commands that hang, and ends old quarantines. A report is withdrawn if its
     /// command ends before this node, `me`, is stuck.
-    pub(crate) fn inspect(&self, me: NodeId, is_stuck: bool, now: Instant) {
+    pub fn inspect(&self, me: NodeId, is_stuck: bool, now: Instant) {
         let State { listed, threads, hung, unsent } = &mut *lock(&self.state);
         let running: Vec<_> = threads.iter().filter_map(|thread| thread.inspect()).collect();
         // A draft may only be waiting for the lock that another command holds.

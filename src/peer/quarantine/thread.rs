@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::sync::{Arc, Once};
 
-use crate::runtime::tasks::lock;
+use chickadee_base::runtime::tasks::lock;
 
 use super::{HUNG_INSPECTIONS, Quarantine};
 
@@ -26,7 +26,8 @@ struct Attachment {
 
 /// The way in which a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub enum Stage {
+    /// On a draft, without a lock.
     Draft = 1,
     /// Under the lock of a store shard.
     Locked = 2,
@@ -78,7 +79,7 @@ fn with_attachment<T>(visit: impl FnOnce(&Attachment) -> T) -> Option<T> {
 
 /// Makes the current thread refuse the listed commands, and report one that panics. If it
 /// `can_hang` its node, it is inspected too.
-pub(crate) fn attach(quarantine: Arc<Quarantine>, can_hang: bool) {
+pub fn attach(quarantine: Arc<Quarantine>, can_hang: bool) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let earlier = std::panic::take_hook();
@@ -100,7 +101,7 @@ pub(crate) fn attach(quarantine: Arc<Quarantine>, can_hang: bool) {
 }
 
 /// Marks a command as running. It must not be held across an await.
-pub(crate) struct CommandGuard {
+pub struct CommandGuard {
     is_outermost: bool,
 }
 
@@ -116,7 +117,7 @@ impl Drop for CommandGuard {
 /// Begins the command with this hash. Returns `None` if it is in quarantine. Of nested commands,
 /// the outermost is blamed, because that one would be resent.
 #[inline]
-pub(crate) fn enter(hash: impl FnOnce() -> u64) -> Option<CommandGuard> {
+pub fn enter(hash: impl FnOnce() -> u64) -> Option<CommandGuard> {
     let is_outermost = with_attachment(|Attachment { quarantine, activity }| {
         let is_outermost = activity.command.load(Relaxed) == 0;
         let has_listed = quarantine.has_listed.load(Relaxed);
@@ -136,7 +137,7 @@ pub(crate) fn enter(hash: impl FnOnce() -> u64) -> Option<CommandGuard> {
 
 /// Starts to time the running command. Until then it may be waiting for another one.
 #[inline]
-pub(crate) fn begin_stage(stage: Stage) {
+pub fn begin_stage(stage: Stage) {
     with_attachment(|own| match own.activity.command.load(Relaxed) {
         0 => {}
         word => own.activity.command.store(fingerprint_of(word) | ((stage as u64) << 8), Relaxed),
@@ -149,13 +150,13 @@ pub(crate) fn note_yield() {
 }
 
 /// Returns whether the current thread must yield soon, or will count as stuck.
-pub(crate) fn is_overdue() -> bool {
+pub fn is_overdue() -> bool {
     with_attachment(|own| own.activity.since_yield.load(Relaxed)) > Some(OVERDUE_INSPECTIONS)
 }
 
 /// Returns whether a thread of this node runs a command that may hang, and that the other members
 /// may not have heard of yet.
-pub(crate) fn has_suspect_command() -> bool {
+pub fn has_suspect_command() -> bool {
     /// From half a second on, until a second after the report.
     const SUSPECT: std::ops::RangeInclusive<u8> = 2..=HUNG_INSPECTIONS + 4;
     let is_suspect =

@@ -10,18 +10,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chickadee_base::audit::{self, LogThrottle};
+use chickadee_base::log;
+use chickadee_base::tls::Side;
+use chickadee_base::types::Instant;
+use chickadee_base::types::text::escape_and_truncate;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
-use crate::audit::{self, LogThrottle};
-use crate::limits::{
-    ACCEPT_QUEUE_MAX, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, PEER_CONNECTIONS_MAX, REQUEST_STALE,
-};
-use crate::peer::wire::hello::{self, Hello, HelloAck, HelloRefusal, Purpose};
-use crate::peer::{Caller, Serve};
-use crate::tls::Side;
-use crate::types::Instant;
-use crate::types::text::escape_and_truncate;
 
 use super::connections::{Direction, RegisteredConnection};
 use super::driver::{Connection, Driver, Incoming, RecvStream, SendStream};
@@ -32,6 +27,11 @@ use super::relay::RelayRequest;
 use super::steering::{LaneSockets, SharedPort};
 use super::stream::{self, ReadError};
 use super::{Context, answer, bulk};
+use crate::limits::{
+    ACCEPT_QUEUE_MAX, HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, PEER_CONNECTIONS_MAX, REQUEST_STALE,
+};
+use crate::wire::hello::{self, Hello, HelloAck, HelloRefusal, Purpose};
+use crate::{Caller, Serve};
 
 /// The time limit from the first packet of a *dialler* (the peer that opens a connection) to the
 /// end of its *hello*, the message after the TLS handshake in which it identifies itself.
@@ -106,7 +106,7 @@ impl AcceptQueues {
         let now = context.clock.now();
         let may = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).try_log(now);
         if let Some(others) = may {
-            tracing::warn!(target: audit::TARGET, %address, reason, others, "peer was not accepted");
+            log::warn!(target: audit::TARGET, %address, reason, others, "peer was not accepted");
         }
     }
 
@@ -116,7 +116,7 @@ impl AcceptQueues {
         let refused =
             self.refusals.lock().unwrap_or_else(PoisonError::into_inner).take_suppressed(now);
         if let Some(count) = refused {
-            tracing::warn!(target: audit::TARGET, count, "more peers were not accepted");
+            log::warn!(target: audit::TARGET, count, "more peers were not accepted");
         }
     }
 
@@ -134,7 +134,7 @@ impl AcceptQueues {
 }
 
 /// One thread's share of the incoming connections.
-pub(crate) struct Acceptor {
+pub struct Acceptor {
     queue: mpsc::Receiver<Incoming>,
     intake: Arc<AcceptQueues>,
     context: Arc<Context>,
@@ -144,7 +144,7 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Serves connections on the current runtime until the transport closes. `serve` answers their
     /// requests on this thread.
-    pub(crate) async fn run(mut self, serve: Arc<dyn Serve>) {
+    pub async fn run(mut self, serve: Arc<dyn Serve>) {
         self.context.record_receiver.get_or_init(|| Arc::downgrade(&serve));
         let driver = self.context.drivers.current();
         while let Some(incoming) = self.queue.recv().await {
@@ -172,7 +172,7 @@ impl Acceptor {
                     }
                     Err(_) => {
                         context.metrics.handshakes_timeout.increment(1);
-                        tracing::debug!(%address, "peer did not finish its hello in time");
+                        log::debug!(%address, "peer did not finish its hello in time");
                     }
                 }
             });

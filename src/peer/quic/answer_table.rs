@@ -5,7 +5,7 @@
 use std::mem;
 use std::task::{Poll, Waker};
 
-use crate::peer::Answer;
+use crate::Answer;
 
 /// The obligation to fill one place.
 #[must_use = "the caller waits until its place is filled"]

@@ -11,15 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::NodeId;
 use quinn::VarInt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
-use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, BULK_STALE};
-use crate::peer::wire::hello::Purpose;
-use crate::peer::{Answer, BulkMessage, BulkStream, CallError};
-use crate::runtime::tasks::BoxFuture;
-use crate::types::NodeId;
 
 use super::Context;
 use super::accept::LINGER;
@@ -29,6 +26,9 @@ use super::endpoint::{Dialer, Target, close};
 use super::freshness::{Freshness, stamp};
 use super::liveness::PeerTimer;
 use super::stream::{self, ReadError};
+use crate::limits::{BULK_MESSAGE_MAX, BULK_QUEUE_MAX, BULK_STALE};
+use crate::wire::hello::Purpose;
+use crate::{Answer, BulkMessage, BulkStream, CallError};
 
 /// The error code for aborting a half of a stream.
 const ABORTED: VarInt = VarInt::from_u32(1);
@@ -90,7 +90,7 @@ async fn send_all(mut send: SendStream, mut source: mpsc::Receiver<BulkMessage>)
         let Some(message) = message else { break };
         let BulkMessage { read_at, bytes } = message;
         if bytes.len() > BULK_MESSAGE_MAX {
-            tracing::error!(bytes = bytes.len(), "BUG: bulk message is too large");
+            log::error!(bytes = bytes.len(), "BUG: bulk message is too large");
             let _already_closed = send.reset(ABORTED);
             return;
         }

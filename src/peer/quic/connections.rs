@@ -6,15 +6,15 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::types::{Generation, Instant, NodeId};
 use quinn::{ConnectionStats, VarInt};
 use tokio::sync::Notify;
-
-use crate::peer::Caller;
-use crate::types::{Generation, Instant, NodeId};
 
 use super::driver::Connection;
 use super::endpoint::close;
 use super::silence::SilenceDetector;
+use crate::Caller;
 
 /// The side that dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +160,7 @@ impl Connections {
         let registry = lock(&self.registry);
         for entry in registry.open.values().filter(|e| e.node == node && e.generation < generation)
         {
-            tracing::debug!(%node, "connection to an earlier generation closed");
+            log::debug!(%node, "connection to an earlier generation closed");
             entry.connection.close(code, b"started again");
         }
     }
@@ -192,7 +192,7 @@ impl Connections {
             let is_silent = entry.silence.is_silent(now, sent, stats.udp_rx.datagrams);
             let is_excused = entry.silence.is_waiting() && is_busy(entry.node);
             if is_silent && !is_excused {
-                tracing::debug!(node = %entry.node, "silent connection closed");
+                log::debug!(node = %entry.node, "silent connection closed");
                 entry.connection.close(close::DONE, b"no acknowledgement");
             }
             let total = Traffic::of(&stats);

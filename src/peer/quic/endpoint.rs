@@ -6,6 +6,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::net::outgoing_address;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::tls::{self, Credentials, Side, describe_alert, seed_server_name};
+use chickadee_base::types::NodeId;
+use chickadee_base::types::text::escape_and_truncate;
 use quinn::crypto::Session;
 use quinn::{
     ClientConfig, ConnectionError, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
@@ -14,25 +21,17 @@ use quinn::{
 use quinn_proto::HashedConnectionIdGenerator;
 use tokio::sync::Semaphore;
 
-use crate::limits::{
-    CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, LARGE_ANSWERS_MAX, STREAM_WINDOW,
-    TRANSPORT_STREAMS, UDP_BUFFER,
-};
-use crate::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use crate::peer::{CallError, Caller};
-use crate::runtime::clock::SharedClock;
-use crate::runtime::net::outgoing_address;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::Executor;
-use crate::tls::{self, Credentials, Side, describe_alert, seed_server_name};
-use crate::types::NodeId;
-use crate::types::text::escape_and_truncate;
-
 use super::connections::{Direction, RegisteredConnection};
 use super::driver::{Connection, Driver, Endpoint, RecvStream, SendStream};
 use super::handshake_times::TIMEOUT_MAX;
 use super::stream::{self, ReadError};
 use super::{Context, TransportError, TransportOptions, congestion};
+use crate::limits::{
+    CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, LARGE_ANSWERS_MAX, STREAM_WINDOW,
+    TRANSPORT_STREAMS, UDP_BUFFER,
+};
+use crate::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
+use crate::{CallError, Caller};
 
 /// The largest path MTU in use. With segmentation offload, one system call sends up to ten packets.
 /// If their total exceeds 65,507 bytes, the kernel rejects the call and all its packets are
@@ -77,15 +76,15 @@ pub(super) mod close {
     use quinn::VarInt;
 
     /// The connection is no longer needed.
-    pub(in crate::peer::quic) const DONE: VarInt = VarInt::from_u32(0);
+    pub(in crate::quic) const DONE: VarInt = VarInt::from_u32(0);
     /// The node is stopping.
-    pub(in crate::peer::quic) const STOPPING: VarInt = VarInt::from_u32(1);
+    pub(in crate::quic) const STOPPING: VarInt = VarInt::from_u32(1);
     /// Membership says that the peer is dead.
-    pub(in crate::peer::quic) const DEAD: VarInt = VarInt::from_u32(2);
+    pub(in crate::quic) const DEAD: VarInt = VarInt::from_u32(2);
     /// The peer was refused. The close reason has the details.
-    pub(in crate::peer::quic) const REFUSED: VarInt = VarInt::from_u32(3);
+    pub(in crate::quic) const REFUSED: VarInt = VarInt::from_u32(3);
     /// The peer violated the protocol. The close reason has the details.
-    pub(in crate::peer::quic) const PROTOCOL: VarInt = VarInt::from_u32(4);
+    pub(in crate::quic) const PROTOCOL: VarInt = VarInt::from_u32(4);
 }
 
 /// The node's wall clock, as a time source for quinn.

@@ -10,7 +10,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::types::Instant;
+use chickadee_base::types::Instant;
 
 /// The interval at which the baseline is renewed.
 const RENEWED_EVERY: Duration = Duration::from_mins(1);

@@ -4,7 +4,7 @@
 //! used. A late answer to an abandoned call therefore matches no other call, and the table never
 //! grows beyond the highest number of calls that were in flight at once.
 
-use crate::types::Instant;
+use chickadee_base::types::Instant;
 
 use super::answer_table::Waiter;
 
@@ -101,7 +101,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::peer::quic::answer_table::AnswerTable;
+    use crate::quic::answer_table::AnswerTable;
 
     fn at(millis: u64) -> Instant {
         Instant::from_origin(Duration::from_millis(millis))

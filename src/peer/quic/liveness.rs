@@ -14,17 +14,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::types::{Instant, NodeId};
 use futures_util::FutureExt;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::limits::BUSY_WAIT_MAX;
-use crate::peer::vitals::Heartbeats;
-pub(super) use crate::peer::vitals::SIGN_HOLDS;
-use crate::types::{Instant, NodeId};
-
 use super::Context;
 use super::driver::{Connection, RecvStream};
+use crate::limits::BUSY_WAIT_MAX;
+use crate::vitals::Heartbeats;
+pub(super) use crate::vitals::SIGN_HOLDS;
 
 /// How long before a timeout its check begins.
 pub(super) const CHECK_LEAD: Duration = Duration::from_millis(150);

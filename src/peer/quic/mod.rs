@@ -38,20 +38,23 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chickadee_base::log;
+use chickadee_base::metrics::TransportMetrics;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{Latch, TaskGroup};
+use chickadee_base::tls::{
+    self, ConfigError, Credentials, IdentityError, Possession, Proof, Secret,
+};
+use chickadee_base::types::{ClusterName, NodeId, WallMillis};
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::metrics::TransportMetrics;
-use crate::peer::vitals::Vitals;
-use crate::peer::wire::hello::Protocols;
-use crate::peer::{CallError, Caller, Directory, Peers, Serve};
-use crate::runtime::beat;
-use crate::runtime::clock::SharedClock;
-use crate::runtime::net::Net;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::{Latch, TaskGroup};
-use crate::tls::{self, ConfigError, Credentials, IdentityError, Possession, Proof, Secret};
-use crate::types::{ClusterName, NodeId, WallMillis};
+use crate::vitals::Vitals;
+use crate::wire::hello::Protocols;
+use crate::{CallError, Caller, Directory, Peers, Serve};
 
 mod accept;
 mod answer;
@@ -76,7 +79,7 @@ mod stream;
 mod tests;
 
 use accept::AcceptQueues;
-pub(crate) use accept::Acceptor;
+pub use accept::Acceptor;
 use connections::Connections;
 use driver::Drivers;
 use endpoint::close;
@@ -94,7 +97,7 @@ const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
 
 /// The options and dependencies of a transport.
-pub(crate) struct TransportOptions {
+pub struct TransportOptions {
     /// The network, real or simulated.
     pub net: Net,
     /// The address to listen on. Port 0 picks a free port.
@@ -160,7 +163,7 @@ pub enum TransportError {
 
 /// The statistics of the connections with one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerStats {
+pub struct PeerStats {
     /// The peer.
     pub node: NodeId,
     /// Whether any connection with it is up, in either direction.
@@ -211,7 +214,7 @@ struct Context {
 }
 
 /// A node's QUIC transport: its peer port, and the lanes of its threads.
-pub(crate) struct Transport {
+pub struct Transport {
     context: Arc<Context>,
     port: SharedPort,
     /// The configuration for incoming connections.
@@ -229,7 +232,7 @@ pub(crate) struct Transport {
 
 impl Transport {
     /// Binds the peer port. The current runtime will read its incoming packets.
-    pub(crate) fn bind(mut options: TransportOptions) -> Result<Self, TransportError> {
+    pub fn bind(mut options: TransportOptions) -> Result<Self, TransportError> {
         let credentials = if let Some(given) = options.credentials.take() {
             given
         } else {
@@ -288,7 +291,7 @@ impl Transport {
 
     /// Uses these credentials for new connections. They must prove the same identity as the
     /// previous ones. Open connections are not affected.
-    pub(crate) fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
+    pub fn renew(&self, credentials: &Credentials) -> Result<(), TransportError> {
         let mut server_config = self.server_config.clone();
         let clock = &self.context.clock;
         let client = endpoint::client_config(credentials, clock, &server_config.transport)?;
@@ -301,24 +304,24 @@ impl Transport {
 
     /// Returns the expiry time of the node's certificate; `None` for a certificate derived from the
     /// secret, which stays valid for as long as the process runs.
-    pub(crate) fn certificate_end(&self) -> Option<WallMillis> {
+    pub fn certificate_end(&self) -> Option<WallMillis> {
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the versions of the peer protocol that this node supports.
-    pub(crate) fn protocols(&self) -> Protocols {
+    pub fn protocols(&self) -> Protocols {
         self.context.protocols
     }
 
     /// Returns the bound address, with the actual port.
-    pub(crate) const fn local_addr(&self) -> SocketAddr {
+    pub const fn local_addr(&self) -> SocketAddr {
         self.local_address
     }
 
     /// Returns the pool through which a thread calls its peers. Must be called on that thread's
     /// runtime. Thread 0 is the control thread. Shard threads beyond the number of lanes share the
     /// pool of an earlier shard thread.
-    pub(crate) fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
+    pub fn peers(&self, thread: usize) -> Result<Arc<dyn Peers>, TransportError> {
         let index = thread.checked_sub(1).map_or(0, |shard| shard % self.lanes + 1);
         let mut pools = self.lock();
         if let Some((_, pool)) = pools.iter().find(|(known, _)| *known == index) {
@@ -333,13 +336,13 @@ impl Transport {
 
     /// Returns an acceptor for one thread's share of the incoming connections. Run it on that
     /// thread.
-    pub(crate) fn acceptor(&self) -> Acceptor {
+    pub fn acceptor(&self) -> Acceptor {
         self.intake.acceptor(Arc::clone(&self.context), self.port.clone())
     }
 
     /// Accepts connections and distributes them round-robin to the acceptors, until the transport
     /// closes.
-    pub(crate) async fn run(&self) {
+    pub async fn run(&self) {
         let mut observe = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             tokio::select! {
@@ -360,14 +363,14 @@ impl Transport {
     }
 
     /// Returns once the accept loop has run.
-    pub(crate) async fn check_liveness(&self) {
+    pub async fn check_liveness(&self) {
         let answered = self.pong.notified();
         self.ping.notify_one();
         answered.await;
     }
 
     /// Closes the connections and fails the calls to a node that membership has declared dead.
-    pub(crate) fn disconnect(&self, node: NodeId) {
+    pub fn disconnect(&self, node: NodeId) {
         self.context.connections.close(node, close::DEAD, b"declared dead");
         let pools = self.lock().clone();
         for (_, pool) in pools {
@@ -376,12 +379,12 @@ impl Transport {
     }
 
     /// Closes the connections to the generations of `node` before `generation`.
-    pub(crate) fn disconnect_older(&self, node: NodeId, generation: crate::types::Generation) {
+    pub fn disconnect_older(&self, node: NodeId, generation: chickadee_base::types::Generation) {
         self.context.connections.close_older(node, generation, close::DEAD);
     }
 
     /// Returns the statistics of each peer that has a connection or a lane, sorted by node id.
-    pub(crate) fn peer_stats(&self) -> Vec<PeerStats> {
+    pub fn peer_stats(&self) -> Vec<PeerStats> {
         let mut stats: std::collections::BTreeMap<NodeId, PeerStats> = self
             .context
             .connections
@@ -405,14 +408,14 @@ impl Transport {
     }
 
     /// Returns the peers that a lane reaches through a relay.
-    pub(crate) fn relayed_peers(&self) -> BTreeSet<NodeId> {
+    pub fn relayed_peers(&self) -> BTreeSet<NodeId> {
         let pools = self.lock();
         let loads = pools.iter().flat_map(|(_, pool)| pool.loads());
         loads.filter_map(|(node, load)| load.relay.and(Some(node))).collect()
     }
 
     /// Fails all calls, closes all connections and notifies the peers. Later calls fail.
-    pub(crate) async fn close(&self) {
+    pub async fn close(&self) {
         self.context.closed.open();
         self.intake.close();
         let pools = std::mem::take(&mut *self.lock());
@@ -477,7 +480,7 @@ impl PeerStats {
 fn report_buffer(granted: usize, metrics: &TransportMetrics) {
     metrics.receive_buffer.set(as_gauge(granted));
     if granted < crate::limits::UDP_BUFFER {
-        tracing::warn!(
+        log::warn!(
             granted,
             wanted = crate::limits::UDP_BUFFER,
             "receive buffer of the peer port was clamped: raise net.core.rmem_max"

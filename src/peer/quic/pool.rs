@@ -10,18 +10,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::limits::CALL_PAYLOAD_MAX;
-use crate::peer::wire::hello::Purpose;
-use crate::peer::{BulkStream, Call, CallClass, CallError, Caller, Peers};
-use crate::runtime::tasks::BoxFuture;
-use crate::types::NodeId;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::NodeId;
 
 use super::endpoint::{Dialer, Target, close};
 use super::freshness::stamp;
 use super::lane::{Lane, Load};
 use super::liveness::PeerTimer;
 use super::{Context, bulk, stream};
+use crate::limits::CALL_PAYLOAD_MAX;
+use crate::wire::hello::Purpose;
+use crate::{BulkStream, Call, CallClass, CallError, Caller, Peers};
 
 /// One thread's lanes. The pool's QUIC endpoints run on the runtime that created the pool.
 pub(super) struct Pool {

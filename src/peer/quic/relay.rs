@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use chickadee_base::log;
+use chickadee_base::runtime::tasks;
+use chickadee_base::types::NodeId;
 use tokio::time::timeout;
-
-use crate::limits::LANE_READ_BUFFER;
-use crate::peer::wire::hello::Purpose;
-use crate::peer::{CallError, Caller};
-use crate::runtime::tasks;
-use crate::types::NodeId;
 
 use super::Context;
 use super::driver::{Connection, RecvStream, SendStream, StreamError};
 use super::endpoint::{DIAL_TIMEOUT, Dialer, OutgoingConnection, Target, close};
 use super::liveness::{PeerTimer, URGENT};
+use crate::limits::LANE_READ_BUFFER;
+use crate::wire::hello::Purpose;
+use crate::{CallError, Caller};
 
 /// The number of connections that a node dials through relays at a time.
 pub(super) const RELAY_DIALS_MAX: usize = 8;
@@ -84,7 +84,7 @@ impl Dialer {
     ) -> Option<OutgoingConnection> {
         let address = self.context.directory.locate(node)?;
         let dialled = self.dial(address, Target::Node(node), purpose, DIAL_TIMEOUT).await;
-        dialled.inspect_err(|error| tracing::debug!(%node, %error, "route is not usable")).ok()
+        dialled.inspect_err(|error| log::debug!(%node, %error, "route is not usable")).ok()
     }
 }
 
@@ -102,7 +102,7 @@ impl RelayRequest<'_> {
         let Self { connection, from: Caller { node, generation }, to, is_bulk } = self;
         let dialer = match Dialer::new(Arc::clone(&context)) {
             Ok(dialer) => dialer,
-            Err(error) => return tracing::warn!(%error, "cannot open a socket to relay a peer"),
+            Err(error) => return log::warn!(%error, "cannot open a socket to relay a peer"),
         };
         let purpose = Purpose::Relayed { node, generation, is_bulk };
         if let Some(target) = dialer.dial_member(to, purpose).await

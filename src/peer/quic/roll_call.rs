@@ -12,13 +12,13 @@
 
 use std::time::Duration;
 
-use crate::limits::LANE_IN_FLIGHT_MAX;
-use crate::peer::wire::frame::FrameHeader;
-use crate::runtime::clock::Clock;
-use crate::types::Instant;
+use chickadee_base::runtime::clock::Clock;
+use chickadee_base::types::Instant;
 
 use super::driver::Connection;
 use super::liveness::{SIGN_HOLDS, open_echo};
+use crate::limits::LANE_IN_FLIGHT_MAX;
+use crate::wire::frame::FrameHeader;
 
 /// How long an answer holds that was itself delayed by load.
 const HOLDS_MIN: Duration = Duration::from_millis(50);

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::types::Instant;
+use chickadee_base::types::Instant;
 
 /// The time without a packet from the peer after which a connection with unacknowledged data is
 /// closed.

@@ -6,13 +6,13 @@
 
 use std::net::SocketAddr;
 
+use chickadee_base::log;
+use chickadee_base::runtime::quic_socket::OsQuicSocket;
+use chickadee_base::runtime::tasks::AbortOnDrop;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::limits::UDP_BUFFER;
-use crate::runtime::quic_socket::OsQuicSocket;
-use crate::runtime::tasks::AbortOnDrop;
-
 use super::driver::Endpoint;
+use crate::limits::UDP_BUFFER;
 
 /// The peer port, for the threads that serve its connections.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ impl LaneSockets {
         let socket = endpoint
             .local_addr()
             .and_then(|port| OsQuicSocket::connected(port, dialler, UDP_BUFFER))
-            .inspect_err(|error| tracing::debug!(%error, "lane got no socket of its own"))
+            .inspect_err(|error| log::debug!(%error, "lane got no socket of its own"))
             .ok()?;
         Some((endpoint.read_from(socket), descriptor))
     }

@@ -9,18 +9,18 @@
 
 use std::time::Duration;
 
-use super::driver::{RecvStream, SendStream, StreamError};
-use super::liveness::PeerTimer;
 use bytes::{Bytes, BytesMut};
+use chickadee_base::runtime::tasks::requeue;
+use chickadee_base::types::text::escape_and_truncate;
 use quinn::ConnectionError;
 use thiserror::Error;
 
+use super::driver::{RecvStream, SendStream, StreamError};
+use super::liveness::PeerTimer;
+use crate::CallError;
 use crate::limits::{CALL_PAYLOAD_MAX, TRANSFER_STALL};
-use crate::peer::CallError;
-use crate::peer::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
-use crate::peer::wire::hello::{self, HelloRefusal};
-use crate::runtime::tasks::requeue;
-use crate::types::text::escape_and_truncate;
+use crate::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
+use crate::wire::hello::{self, HelloRefusal};
 
 /// The maximum size of one write to a stream.
 const CHUNK: usize = 64 * 1024;

@@ -3,9 +3,8 @@
 //! A bundle is a sequence of *parts*, each prefixed with its length.
 
 use bytes::{Buf, BufMut};
+use chickadee_base::types::{Db, Slot};
 use smallvec::SmallVec;
-
-use crate::types::{Db, Slot};
 
 use super::message::{RUN_ALL, RUN_ALL_ONCE, SlotOperation};
 use super::raw::{Args, Raw};
@@ -18,7 +17,7 @@ const RUN_HEAD: usize = 16;
 const WANTS_LOOKUP: u8 = 4;
 
 /// Appends a part whose content `write` produces.
-pub(crate) fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+pub fn put<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let head = out.len();
     out.extend_from_slice(&[0; HEAD]);
     let start = out.len();
@@ -94,7 +93,7 @@ pub(super) const fn wants_lookup(part: &[u8]) -> bool {
 /// Returns the slot, the database and the first argument after the command name (usually a key) of
 /// a request that is a bundle of exactly one operation. [`SlotOperation::first_key`] does the same
 /// for an operation outside a bundle.
-pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
+pub fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
     let ((RUN_ALL | RUN_ALL_ONCE, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()?
     else {
         return None;
@@ -105,7 +104,7 @@ pub(crate) fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
 }
 
 /// Iterates over the parts. Stops early if the bundle is malformed.
-pub(crate) fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
         let (length, after) = rest.split_first_chunk::<HEAD>()?;

@@ -6,7 +6,7 @@ use crate::limits::{COMPRESSED_PAYLOAD_MAX, COMPRESSED_PAYLOAD_MIN};
 
 /// The first byte of a message in a slot sync, if the rest of the message is compressed. An
 /// uncompressed message begins with the kind byte of its first item, which never has this value.
-pub(crate) const COMPRESSED_ITEMS: u8 = 0x3f;
+pub const COMPRESSED_ITEMS: u8 = 0x3f;
 
 /// The most bytes that one byte of an LZ4 block can stand for.
 const RATIO_MAX: usize = 255;

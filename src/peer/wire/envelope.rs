@@ -5,11 +5,10 @@
 //! In a bundle, a request for hits and misses is only a flag, because almost every read has one.
 
 use bytes::Bytes;
+use chickadee_command::transaction::has_script;
+use chickadee_command::{CommandSpec, table};
 use serde::Serialize;
 use smallvec::SmallVec;
-
-use crate::command::transaction::has_script;
-use crate::command::{CommandSpec, table};
 
 use super::bundle;
 use super::message::{EXECUTED, HEAD_MAX, Request, Response, SlotOperation};
@@ -17,27 +16,30 @@ use super::operation::{OperationContext, OperationReply, ReceiptRequest, ReplyDe
 use super::raw::{Args, Raw};
 
 /// The first byte of a part of a bundle's answer, if a reply for the client follows.
-pub(crate) const REPLY: u8 = 0;
+pub const REPLY: u8 = 0;
 /// The same, if a `Response` follows.
-pub(crate) const RESPONSE: u8 = 1;
+pub const RESPONSE: u8 = 1;
 /// The same, if `ReplyDetails` and then a reply follow.
 const DETAILED_REPLY: u8 = 2;
 /// The start of a bundle's part in which a context precedes the operation. It stands in the place
 /// of a command number, and no command has it.
 const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
 /// The most bytes that a context adds to a bundle's part. A bundle has no scripts, so no rights.
-pub(crate) const PART_CONTEXT_MAX: usize = 18;
+pub const PART_CONTEXT_MAX: usize = 18;
 /// The bytes to reserve before a reply. They hold the fields of any response without a trace.
-pub(crate) const RESPONSE_HEAD: usize = 48;
+pub const RESPONSE_HEAD: usize = 48;
 
 /// An operation on its way between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Envelope<'a> {
-    pub(crate) row: &'static CommandSpec,
-    pub(crate) run: SlotOperation<'a>,
-    pub(crate) context: OperationContext,
+pub struct Envelope<'a> {
+    /// The command's spec.
+    pub row: &'static CommandSpec,
+    /// The command with its slot and arguments.
+    pub run: SlotOperation<'a>,
+    /// What the primary must know beyond the command.
+    pub context: OperationContext,
     /// Whether it is a script that takes longer than the timeout of a normal call.
-    pub(crate) is_long: bool,
+    pub is_long: bool,
     /// Whether the context and the reply's details travel as fields.
     is_typed: bool,
 }
@@ -45,7 +47,7 @@ pub(crate) struct Envelope<'a> {
 impl<'a> Envelope<'a> {
     /// Prepares an operation for sending.
     #[inline]
-    pub(crate) fn new(
+    pub fn new(
         row: &'static CommandSpec,
         run: SlotOperation<'a>,
         context: &OperationContext,
@@ -56,7 +58,7 @@ impl<'a> Envelope<'a> {
 
     /// Returns the operation of a request; `None` if it has none, or its command is unknown.
     #[inline]
-    pub(crate) fn of(request: Request<'a>) -> Option<Self> {
+    pub fn of(request: Request<'a>) -> Option<Self> {
         match request {
             Request::Run(run) => Self::untyped(run, false),
             Request::RunLong(run) => Some(Self { is_long: true, ..Self::untyped(run, false)? }),
@@ -66,13 +68,13 @@ impl<'a> Envelope<'a> {
     }
 
     /// Like [`Self::of`], for an encoded request.
-    pub(crate) fn decode(request: &'a [u8]) -> Option<Self> {
+    pub fn decode(request: &'a [u8]) -> Option<Self> {
         Self::of(Request::decode(request)?)
     }
 
     /// Decodes a part of a bundle; `None` if it is malformed, or its command is unknown.
     #[inline]
-    pub(crate) fn of_part(part: &'a [u8]) -> Option<Self> {
+    pub fn of_part(part: &'a [u8]) -> Option<Self> {
         let Some(rest) = part.strip_prefix(&CONTEXT_MARKER) else {
             return Self::untyped(SlotOperation::read(part)?, bundle::wants_lookup(part));
         };
@@ -94,7 +96,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// Encodes the operation as a request of its own.
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let is_long = self.is_long;
         let run = SlotOperation { args: Args::Borrowed(&self.run.args), ..self.run };
         if self.is_typed || !self.context.is_empty() {
@@ -107,25 +109,20 @@ impl<'a> Envelope<'a> {
     }
 
     /// Asks for a receipt, or withdraws that request.
-    pub(crate) const fn request_receipt(&mut self, receipt: Option<ReceiptRequest>) {
+    pub const fn request_receipt(&mut self, receipt: Option<ReceiptRequest>) {
         self.is_typed |= receipt.is_some();
         self.context.receipt = receipt;
     }
 
     /// Returns whether the reply travels with its details.
     #[inline]
-    pub(crate) const fn wants_details(&self) -> bool {
+    pub const fn wants_details(&self) -> bool {
         self.is_typed
     }
 
     /// Turns the reply after [`RESPONSE_HEAD`] reserved bytes into the response to this operation.
     /// Returns the offset of the message. `term` is 0 unless the coordinator has to learn it.
-    pub(crate) fn response_in_place(
-        &self,
-        term: u16,
-        details: &ReplyDetails,
-        out: &mut Vec<u8>,
-    ) -> usize {
+    pub fn response_in_place(&self, term: u16, details: &ReplyDetails, out: &mut Vec<u8>) -> usize {
         if self.is_typed {
             let length = out.len().saturating_sub(RESPONSE_HEAD);
             let head = encoded(&(EXECUTED, term, details, length));
@@ -144,14 +141,14 @@ impl<'a> Envelope<'a> {
     }
 
     /// Encodes the response to this operation.
-    pub(crate) fn response(&self, reply: &OperationReply) -> Bytes {
+    pub fn response(&self, reply: &OperationReply) -> Bytes {
         let mut out = [&[0; RESPONSE_HEAD], &*reply.bytes].concat();
         let start = self.response_in_place(0, &reply.details, &mut out);
         Bytes::from(out).slice(start..)
     }
 
     /// Returns a function that encodes an error as the response, and outlives the request.
-    pub(crate) fn error_encoder(&self) -> impl FnOnce(OperationReply) -> Bytes + use<> {
+    pub fn error_encoder(&self) -> impl FnOnce(OperationReply) -> Bytes + use<> {
         let is_typed = self.is_typed;
         move |OperationReply { bytes, details }| {
             let reply = Raw(&bytes);
@@ -166,7 +163,7 @@ impl<'a> Envelope<'a> {
 
 /// Appends an operation as the content of a bundle's part.
 #[inline]
-pub(crate) fn put_part(out: &mut Vec<u8>, run: &SlotOperation<'_>, context: &OperationContext) {
+pub fn put_part(out: &mut Vec<u8>, run: &SlotOperation<'_>, context: &OperationContext) {
     if context.is_plain() {
         run.put_with(context.wants_lookup, out);
     } else {
@@ -177,7 +174,7 @@ pub(crate) fn put_part(out: &mut Vec<u8>, run: &SlotOperation<'_>, context: &Ope
 }
 
 /// Adds details to the last part of a bundle's answer, which has [`REPLY`] at offset `start`.
-pub(crate) fn add_details(details: &ReplyDetails, out: &mut Vec<u8>, start: usize) {
+pub fn add_details(details: &ReplyDetails, out: &mut Vec<u8>, start: usize) {
     if *details != ReplyDetails::default()
         && let Some(kind) = out.get_mut(start)
     {
@@ -188,7 +185,7 @@ pub(crate) fn add_details(details: &ReplyDetails, out: &mut Vec<u8>, start: usiz
 
 /// Returns the reply in an encoded response, and the primary's term or 0. Returns `None` for a
 /// response that has no reply.
-pub(crate) fn decode_reply(response: &Bytes) -> Option<(OperationReply, u16)> {
+pub fn decode_reply(response: &Bytes) -> Option<(OperationReply, u16)> {
     match Response::decode(response)? {
         Response::Reply(Raw(reply)) => Some((response.slice_ref(reply).into(), 0)),
         Response::ReplyUnder(term, Raw(reply)) => Some((response.slice_ref(reply).into(), term)),
@@ -201,7 +198,7 @@ pub(crate) fn decode_reply(response: &Bytes) -> Option<(OperationReply, u16)> {
 
 /// Returns the reply in `part`, a slice of a bundle's `answer`, if it has one.
 #[inline]
-pub(crate) fn part_reply<R: ReplyForm>(answer: &Bytes, part: &[u8]) -> Option<R> {
+pub fn part_reply<R: ReplyForm>(answer: &Bytes, part: &[u8]) -> Option<R> {
     match part.split_first()? {
         (&REPLY, reply) => Some(answer.slice_ref(reply).into()),
         (&DETAILED_REPLY, rest) => {

@@ -2,9 +2,8 @@
 //! *leader*.
 
 use bytes::Bytes;
+use chickadee_base::types::{Key, Slot, WriteId};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Key, Slot, WriteId};
 
 use super::operation::OperationReply;
 use super::transaction::TransactionId;

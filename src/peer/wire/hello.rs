@@ -15,11 +15,10 @@
 
 use std::fmt;
 
+use chickadee_base::types::level::OLDEST_LEVEL;
+use chickadee_base::types::{ClusterName, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::types::level::OLDEST_LEVEL;
-use crate::types::{ClusterName, Generation, NodeId};
 
 /// The versions of the peer protocol that a node speaks: the cluster levels that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +46,9 @@ impl Protocols {
     }
 
     /// Returns this range with both ends raised to at least the oldest version of this release.
-    pub(crate) fn raised_to_supported(self) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn raised_to_supported(self) -> Self {
         Self { oldest: self.oldest.max(OLDEST_LEVEL), newest: self.newest.max(OLDEST_LEVEL) }
     }
 

@@ -17,13 +17,12 @@
 
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
-
-use crate::types::{
+use chickadee_base::types::{
     ClusterFacts, ClusterId, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta,
     NodeName, OptionalPorts, Trailer, Zone,
 };
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 use super::hello::Protocols;
 use super::keys::KeyRingRecord;
@@ -283,9 +282,10 @@ pub enum MemberAnswer {
 mod tests {
     use std::time::Duration;
 
+    use chickadee_base::types::{MemberState, Phase, Weight};
+
     use super::*;
-    use crate::peer::wire::keys::KeyBytes;
-    use crate::types::{MemberState, Phase, Weight};
+    use crate::wire::keys::KeyBytes;
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))

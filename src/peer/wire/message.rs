@@ -54,13 +54,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use crate::types::channel::ChannelKind;
-use crate::types::eviction::{Nominee, UseCount};
-use crate::types::{
+use chickadee_base::types::channel::ChannelKind;
+use chickadee_base::types::eviction::{Nominee, UseCount};
+use chickadee_base::types::{
     CallId, Db, Figures, Generation, NodeId, Slot, SlotSet, Term, Trailer, Version, WallMillis,
 };
+use serde::{Deserialize, Serialize};
 
 use super::clients::{ClientAnswer, ClientRequest};
 use super::forwarding::{ForwardAnswer, ForwardRequest};
@@ -626,7 +625,7 @@ pub struct KeysPage<'a> {
 }
 
 /// A key hash, its version, and whether it is a tombstone.
-pub(crate) type ListedEntry = (u64, Version, bool);
+pub type ListedEntry = (u64, Version, bool);
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -778,7 +777,7 @@ impl<'a> Response<'a> {
 
 /// The bytes to reserve before a payload, so that a message can be built in place without copying
 /// the payload.
-pub(crate) const HEAD_MAX: usize = 9;
+pub const HEAD_MAX: usize = 9;
 
 impl Request<'_> {
     /// Turns the items after the reserved bytes into a `Replicate`. Returns the offset of the
@@ -796,13 +795,15 @@ impl Request<'_> {
     }
 
     /// Returns the fields of a `RunAllOnce`. Any other request is not decoded.
-    pub(crate) fn decode_run_all_once(bytes: &[u8]) -> Option<(&[u8], BundleReceipts)> {
+    #[doc(hidden)]
+    pub fn decode_run_all_once(bytes: &[u8]) -> Option<(&[u8], BundleReceipts)> {
         let (RUN_ALL_ONCE, fields) = postcard::take_from_bytes(bytes).ok()? else { return None };
         postcard::from_bytes(fields).ok().map(|(Raw(bundle), receipts)| (bundle, receipts))
     }
 
     /// Like [`Self::run_all_in_place`], for a `RunAllOnce`.
-    pub(crate) fn run_all_once_in_place(bytes: &mut Vec<u8>, receipts: &BundleReceipts) -> usize {
+    #[doc(hidden)]
+    pub fn run_all_once_in_place(bytes: &mut Vec<u8>, receipts: &BundleReceipts) -> usize {
         let length = bytes.len().saturating_sub(HEAD_MAX);
         *bytes = postcard::to_extend(receipts, std::mem::take(bytes))
             .expect("encoding integers into a `Vec` cannot fail");
@@ -849,8 +850,9 @@ fn encode(message: &impl Serialize, bytes: usize) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn run<'a>(args: &[&'a [u8]]) -> Request<'a> {
         Request::Run(SlotOperation {

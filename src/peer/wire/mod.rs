@@ -20,10 +20,10 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
-pub(crate) mod bundle;
+pub mod bundle;
 pub mod clients;
 pub mod compressed;
-pub(crate) mod envelope;
+pub mod envelope;
 pub mod forwarding;
 pub mod frame;
 #[cfg(test)]

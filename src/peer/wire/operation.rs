@@ -6,14 +6,12 @@
 use std::fmt;
 
 use bytes::Bytes;
+use chickadee_base::types::{Receipt, WriteId, WriterTag};
+use chickadee_command::lookups::Lookups;
+use chickadee_command::script_trace::ScriptTrace;
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use crate::command::lookups::Lookups;
-use crate::command::script_trace::ScriptTrace;
-use crate::types::WriterTag;
-use crate::types::{Receipt, WriteId};
 
 use super::raw::Raw;
 
@@ -25,38 +23,47 @@ same slot, or all keys: that is for the client port\r\n";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperationContext {
     /// The tag for the key events of the writes, if the client uses client-side caching.
-    pub(crate) writer: Option<WriterTag>,
+    #[doc(hidden)]
+    pub writer: Option<WriterTag>,
     /// Asks for the hits and misses after the reply. See `command::lookups`.
-    pub(crate) wants_lookup: bool,
+    #[doc(hidden)]
+    pub wants_lookup: bool,
     /// The encoded rights for each script of the operation, in order; `None` for a script that is
     /// unrestricted. The list may be empty if all are. The scripts of one `MULTI` can differ,
     /// because it can select another database or user.
-    pub(crate) rights: Vec<Option<Bytes>>,
+    #[doc(hidden)]
+    pub rights: Vec<Option<Bytes>>,
     /// Asks for the trace of a script, with up to this many bytes of its commands.
-    pub(crate) trace: Option<u32>,
+    #[doc(hidden)]
+    pub trace: Option<u32>,
     /// Asks for the age of the slot's ledger.
-    pub(crate) wants_ledger_age: bool,
+    #[doc(hidden)]
+    pub wants_ledger_age: bool,
     /// Lets a replica answer a read, if it has a lease.
-    pub(crate) accepts_replica: bool,
+    #[doc(hidden)]
+    pub accepts_replica: bool,
     /// Asks for a receipt.
-    pub(crate) receipt: Option<ReceiptRequest>,
+    #[doc(hidden)]
+    pub receipt: Option<ReceiptRequest>,
 }
 
 /// A coordinator's request to record that an operation has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReceiptRequest {
-    pub(crate) id: WriteId,
+pub struct ReceiptRequest {
+    /// The id under which the receipt is kept.
+    pub id: WriteId,
     /// Whether the operation needs a receipt even if it writes nothing, because it is pipelined
     /// with a write on its slot. Running it again would change their order.
-    pub(crate) is_chained: bool,
+    pub is_chained: bool,
 }
 
 /// The context of most operations.
-pub(crate) static NO_CONTEXT: OperationContext = OperationContext::plain(false);
+pub static NO_CONTEXT: OperationContext = OperationContext::plain(false);
 
 impl OperationContext {
     /// Creates a context that asks for hits and misses at most.
-    pub(crate) const fn plain(wants_lookup: bool) -> Self {
+    #[doc(hidden)]
+    pub const fn plain(wants_lookup: bool) -> Self {
         Self {
             writer: None,
             wants_lookup,
@@ -96,18 +103,21 @@ impl OperationContext {
 
     /// Returns the receipt for the operation's reply, if one is requested.
     #[inline]
-    pub(crate) fn receipt_for<'r>(&self, reply: &'r [u8]) -> Option<Receipt<'r>> {
+    #[doc(hidden)]
+    pub fn receipt_for<'r>(&self, reply: &'r [u8]) -> Option<Receipt<'r>> {
         self.receipt.map(|request| Receipt { id: request.id, reply })
     }
 
     /// Returns whether any script has limited rights.
-    pub(crate) fn is_restricted(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_restricted(&self) -> bool {
         self.rights.iter().any(Option::is_some)
     }
 
     /// Returns the rights of the script with this index, or `None` if it is unrestricted. A script
     /// that a non-empty list omits has no rights at all.
-    pub(crate) fn rights_of(&self, script: usize) -> Option<&[u8]> {
+    #[doc(hidden)]
+    pub fn rights_of(&self, script: usize) -> Option<&[u8]> {
         if self.rights.is_empty() {
             return None;
         }
@@ -190,7 +200,7 @@ impl<'de> Deserialize<'de> for OperationContext {
 
 /// The way in which an operation has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum OperationOutcome {
+pub enum OperationOutcome {
     /// The reply is the command's result, which may be an error.
     #[default]
     Answered,
@@ -205,40 +215,47 @@ pub(crate) enum OperationOutcome {
 /// The data about an operation that its coordinator needs besides the client's reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyDetails {
-    pub(crate) outcome: OperationOutcome,
+    #[doc(hidden)]
+    pub outcome: OperationOutcome,
     /// The hits and misses of a traced script, which its reply does not show.
-    pub(crate) lookups: Lookups,
+    #[doc(hidden)]
+    pub lookups: Lookups,
     /// The commands of a script that ran to its end, if the context asked for them.
-    pub(crate) trace: Option<Box<ScriptTrace>>,
+    #[doc(hidden)]
+    pub trace: Option<Box<ScriptTrace>>,
     /// The milliseconds since a transaction over several slots last changed the slot, if the
     /// context asked for them and one did so recently.
-    pub(crate) ledger_age: Option<u64>,
+    #[doc(hidden)]
+    pub ledger_age: Option<u64>,
 }
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationReply {
     /// The encoded reply for the client.
-    pub(crate) bytes: Bytes,
-    pub(crate) details: ReplyDetails,
+    #[doc(hidden)]
+    pub bytes: Bytes,
+    #[doc(hidden)]
+    pub details: ReplyDetails,
 }
 
 impl OperationReply {
     /// Creates a reply whose only detail is its outcome.
     #[inline]
-    pub(crate) fn new(outcome: OperationOutcome, bytes: Bytes) -> Self {
+    #[doc(hidden)]
+    pub fn new(outcome: OperationOutcome, bytes: Bytes) -> Self {
         Self { bytes, details: ReplyDetails { outcome, ..ReplyDetails::default() } }
     }
 }
 
 /// Returns the reply of a script that needs more than one slot.
-pub(crate) fn needs_many_slots() -> OperationReply {
+pub fn needs_many_slots() -> OperationReply {
     OperationReply::new(OperationOutcome::NeedsManySlots, Bytes::from_static(NEEDS_MANY_SLOTS))
 }
 
 /// Returns the outcome of a reply that comes without details.
 #[inline]
-pub(crate) fn outcome_of(reply: &[u8]) -> OperationOutcome {
+pub fn outcome_of(reply: &[u8]) -> OperationOutcome {
     if reply.starts_with(b"-TRYAGAIN") {
         OperationOutcome::NotExecuted
     } else if reply.starts_with(b"-ERR outcome unknown") {
@@ -265,7 +282,7 @@ impl From<OperationReply> for Bytes {
 }
 
 /// The form in which a caller takes a reply: an [`OperationReply`], or only its `Bytes`.
-pub(crate) trait ReplyForm: From<OperationReply> + From<Bytes> + Send + 'static {}
+pub trait ReplyForm: From<OperationReply> + From<Bytes> + Send + 'static {}
 
 impl ReplyForm for Bytes {}
 impl ReplyForm for OperationReply {}

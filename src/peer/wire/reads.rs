@@ -1,8 +1,7 @@
 //! The messages for reads at replicas: their leases, and the reports of the reads to the primary.
 
+use chickadee_base::types::{Db, Slot, SlotSet, WallMillis};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Db, Slot, SlotSet, WallMillis};
 
 /// A replica's request for a read lease on all slots that it shares with the receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,8 @@
 //! The entries of the registry: small state of which every node has a full copy.
 
 use bytes::Bytes;
+use chickadee_base::types::{Generation, NodeId};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Generation, NodeId};
 
 /// The thing that an entry describes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,11 +29,13 @@ pub struct MasterAssignment {
 }
 
 impl MasterAssignment {
-    pub(crate) fn encode(&self) -> Option<Bytes> {
+    /// Encodes the assignment as a value of the registry.
+    pub fn encode(&self) -> Option<Bytes> {
         postcard::to_stdvec(self).ok().map(Bytes::from)
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    /// Decodes a value of the registry. Returns `None` if it is malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 }

@@ -12,15 +12,14 @@
 //! in the numbers shows a replica that it has missed a write.
 
 use bytes::BufMut;
-use smallvec::SmallVec;
-
-use crate::limits::CALL_PAYLOAD_MAX;
-use crate::types::{
+use chickadee_base::types::{
     BodyRef, CallId, ChangeRef, Db, PartRef, Receipt, RecordRef, RenameRef, Slot, Term, Version,
     WriteId,
 };
+use smallvec::SmallVec;
 
 use super::snapshot::{DecodeError, Reader, put_bytes, put_record};
+use crate::limits::CALL_PAYLOAD_MAX;
 
 const RECORD: u8 = 1;
 const EVICTED: u8 = 2;
@@ -237,7 +236,7 @@ pub fn put_number(batch: &mut Vec<u8>, at: usize, number: u32) {
 }
 
 /// Iterates over the items of a batch. Stops after an error.
-pub(crate) fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>> {
+pub fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>> {
     read(batch, |reader| read_item(reader).map(|(item, _)| item))
 }
 
@@ -356,9 +355,10 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, ItemSuffix), Deco
 #[cfg(test)]
 #[expect(clippy::indexing_slicing, reason = "tests may panic")]
 mod tests {
-    use super::*;
-    use crate::types::WallMillis;
+    use chickadee_base::types::WallMillis;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn samples() -> Vec<Item<'static>> {
         let slot = Slot::new(77).unwrap();

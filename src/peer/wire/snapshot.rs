@@ -15,11 +15,10 @@
 //! record.
 
 use bytes::BufMut;
-use thiserror::Error;
-
-use crate::types::{
+use chickadee_base::types::{
     BlocksRef, BodyRef, Kind, RecordRef, Version, WallMillis, ledger_slot, put_block,
 };
+use thiserror::Error;
 
 const STRING: u8 = 1;
 const STRING_EXPIRING: u8 = 2;
@@ -43,7 +42,7 @@ pub enum DecodeError {
 }
 
 /// Appends a record.
-pub(crate) fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
+pub fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
     let (kind, expires_at, value) = match (record.body, record.expires_at) {
         (BodyRef::Tombstone, _) => (TOMBSTONE, None, None),
         (BodyRef::String(value), None) => (STRING, None, Some(value)),
@@ -80,16 +79,16 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Reads fields off the front of a slice.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reader<'a>(&'a [u8]);
+pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     /// Creates a reader at the start of `bytes`.
-    pub(crate) const fn new(bytes: &'a [u8]) -> Self {
+    pub const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
     /// Returns whether all bytes were read.
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -106,12 +105,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a byte.
-    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
+    pub fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array::<1>().map(|[byte]| byte)
     }
 
     /// Reads a little-endian `u16`.
-    pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
+    pub fn u16(&mut self) -> Result<u16, DecodeError> {
         self.array().map(u16::from_le_bytes)
     }
 
@@ -121,12 +120,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a little-endian `u64`.
-    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
+    pub fn u64(&mut self) -> Result<u64, DecodeError> {
         self.array().map(u64::from_le_bytes)
     }
 
     /// Reads a version.
-    pub(crate) fn version(&mut self) -> Result<Version, DecodeError> {
+    pub fn version(&mut self) -> Result<Version, DecodeError> {
         self.array().map(Version::from_bytes)
     }
 
@@ -144,7 +143,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a record. Skips it and returns `None` if its type was added by a later release.
-    pub(crate) fn record_or_skip(&mut self) -> Result<Option<RecordRef<'a>>, DecodeError> {
+    pub fn record_or_skip(&mut self) -> Result<Option<RecordRef<'a>>, DecodeError> {
         let start = *self;
         let kind = match self.record() {
             Err(DecodeError::Kind(kind)) => kind,
@@ -166,7 +165,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a record.
-    pub(crate) fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
+    pub fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;
         let version = self.version()?;
         let other = Kind::numbered(kind >> TYPE_SHIFT);
@@ -180,7 +179,7 @@ impl<'a> Reader<'a> {
         };
         let key = self.bytes()?;
         let is_ledger = || matches!(kind, STRING | TOMBSTONE) && ledger_slot(key).is_some();
-        if key.first().is_none_or(|db| *db >= crate::types::Db::COUNT) && !is_ledger() {
+        if key.first().is_none_or(|db| *db >= chickadee_base::types::Db::COUNT) && !is_ledger() {
             return Err(DecodeError::Range);
         }
         let body = match (kind, other) {
@@ -198,8 +197,9 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 #[expect(clippy::indexing_slicing, reason = "tests may panic")]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     proptest! {
         #[test]

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::types::{Db, NodeId, Slot, WallMillis};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Db, NodeId, Slot, WallMillis};
 
 /// The consequence of an exclusion for the excluded member. Each includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -4,11 +4,11 @@
 //! that builds a summary and the node that queries it both compute the hashes and the bit
 //! positions, so these are part of the format.
 
+use chickadee_base::types::Generation;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::limits::{SUMMARY_BYTES_MAX, SUMMARY_BYTES_MIN};
-use crate::types::Generation;
 
 /// The length in bytes to which longer prefixes are truncated, so that each possible length has one
 /// bit in `SummaryFilter::prefix_lengths`.

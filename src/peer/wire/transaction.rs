@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::types::{Key, Slot, Version, WallMillis, WriteId, ledger_index};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Key, Slot, Version, WallMillis, WriteId, ledger_index};
 
 use super::message::PrimaryHint;
 use super::raw::Raw;
@@ -228,7 +227,7 @@ pub struct ValueHead {
 
 /// The writes of a transaction to one slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Writes<'a> {
+pub struct Writes<'a> {
     /// The wall-clock time at which the transaction's commands ran.
     pub now: WallMillis,
     /// Whether the writes are refused when the memory is full. If not, those that add data may use
@@ -243,7 +242,7 @@ pub(crate) struct Writes<'a> {
 
 /// One key of [`Writes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WrittenKey<'a> {
+pub struct WrittenKey<'a> {
     /// The stored key.
     #[serde(borrow)]
     pub key: Raw<'a>,
@@ -256,7 +255,7 @@ pub(crate) struct WrittenKey<'a> {
 
 /// One change that a command made to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Effect<'a> {
+pub struct Effect<'a> {
     /// The position of the key in [`Writes::keys`].
     pub key: u32,
     /// The numeric id of the command that made the change. It determines the keyspace event.
@@ -268,19 +267,40 @@ pub(crate) struct Effect<'a> {
 
 /// A recorded call of one of the writing methods of `command::Keyspace`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Change<'a> {
+pub enum Change<'a> {
     /// Stores a string.
     Set {
+        /// The string.
         #[serde(borrow)]
         value: Raw<'a>,
+        /// The key's expiry.
         expires_at: Option<WallMillis>,
     },
     /// Stores a collection, given as encoded blocks.
-    Put { kind: u8, blocks: Raw<'a>, expires_at: Option<WallMillis> },
+    Put {
+        /// The type of the collection.
+        kind: u8,
+        /// Its blocks.
+        blocks: Raw<'a>,
+        /// The key's expiry.
+        expires_at: Option<WallMillis>,
+    },
     /// Applies encoded splices to the stored collection.
-    Splice { kind: u8, splices: Raw<'a> },
+    Splice {
+        /// The type of the collection.
+        kind: u8,
+        /// The changes to its blocks.
+        splices: Raw<'a>,
+    },
     /// Overwrites a part of the stored string.
-    Overwrite { at: u32, part: Raw<'a>, expires_at: Option<WallMillis> },
+    Overwrite {
+        /// The offset in bytes.
+        at: u32,
+        /// The new bytes.
+        part: Raw<'a>,
+        /// The key's expiry.
+        expires_at: Option<WallMillis>,
+    },
     /// Changes the expiry.
     Expire(Option<WallMillis>),
     /// Records that a field of the hash expires at this time.
@@ -294,13 +314,16 @@ pub(crate) enum Change<'a> {
     /// Sets the `WriterTag` for the events of all later effects.
     Writer(Option<u64>),
     /// Takes over the value of this stored key.
-    Rename { from: Raw<'a> },
+    Rename {
+        /// The key that has the value.
+        from: Raw<'a>,
+    },
 }
 
 /// The part of a slot's ledger that belongs to one transaction: an intent, a commit record, or
 /// both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LedgerRecord<'a> {
+pub struct LedgerRecord<'a> {
     /// The transaction.
     pub id: TransactionId,
     /// The slot that decides its outcome.
@@ -316,14 +339,14 @@ pub(crate) struct LedgerRecord<'a> {
 
 impl LedgerRecord<'_> {
     /// Returns whether this is the commit record of its transaction.
-    pub(crate) const fn is_commit(&self) -> bool {
+    pub const fn is_commit(&self) -> bool {
         !self.participants.is_empty()
     }
 }
 
 impl<'a> Writes<'a> {
     /// Returns the encoded writes.
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let keys: usize = self.keys.iter().map(|key| key.key.0.len().saturating_add(24)).sum();
         append(
             self,
@@ -333,12 +356,12 @@ impl<'a> Writes<'a> {
     }
 
     /// Decodes the output of [`Self::encode`]; `None` if it is malformed.
-    pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
 
     /// Iterates over the effects in order. Stops at a malformed one.
-    pub(crate) fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
+    pub fn effects(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
         let mut rest = self.effects.0;
         std::iter::from_fn(move || {
             let (effect, after) = postcard::take_from_bytes(rest).ok()?;
@@ -350,13 +373,13 @@ impl<'a> Writes<'a> {
 
 impl Effect<'_> {
     /// Appends the encoded effect.
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    pub fn put(&self, out: &mut Vec<u8>) {
         *out = append(self, std::mem::take(out));
     }
 }
 
 /// Encodes these records as the value of a slot's ledger entry.
-pub(crate) fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
+pub fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
     let intents = || records.iter().filter_map(|record| record.intent);
     let keys = intents().filter_map(|intent| Writes::decode(intent.0)).flat_map(|it| it.keys);
     let mut out = ledger_index::encode(keys.map(|written| written.key.0));
@@ -366,7 +389,7 @@ pub(crate) fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_ledger`]; `None` if it is malformed.
-pub(crate) fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
+pub fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
     postcard::from_bytes(ledger_index::split(bytes)?.1).ok()
 }
 

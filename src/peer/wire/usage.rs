@@ -2,9 +2,8 @@
 //!
 //! A node reports only on the slots of which it is the primary, so the reports can be added up.
 
+use chickadee_base::types::{Db, Slot};
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Db, Slot};
 
 /// A request for a node's usage statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

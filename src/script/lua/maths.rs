@@ -1,7 +1,6 @@
 //! The `math` library.
 
 use std::f64::consts::PI;
-
 use std::rc::Rc;
 
 use super::library::Library;

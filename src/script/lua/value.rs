@@ -5,11 +5,10 @@ use std::rc::Rc;
 
 use super::code::Code;
 use super::coroutine::Coroutine;
-use super::heap;
-use super::number;
 use super::table::Table;
 use super::text::Text;
 use super::vm::{Arguments, Outcome, Vm};
+use super::{heap, number};
 
 /// A Lua value.
 #[derive(Clone, Debug, Default)]

@@ -29,7 +29,9 @@ mod segments;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
+use chickadee_base::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
+pub(super) use segments::Segment;
+use segments::{Position, Segments};
 
 use super::budget::Budget;
 use super::entry::{self, EntryRef, Shape, SideNumbers, SideTables};
@@ -40,9 +42,6 @@ use super::queue::{Queue, Target};
 use super::slabs::{Extent, SlabPool};
 use super::stamps::{Stamp, Stamps};
 use super::table::NEVER;
-use segments::{Position, Segments};
-
-pub(super) use segments::Segment;
 
 /// An entry takes at most 1/N of its page; a larger value is stored outside the pages.
 const INSIDE_DIVISOR: usize = 8;

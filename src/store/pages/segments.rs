@@ -8,16 +8,15 @@
 //! time ([`Order::ticket`]). That clock counts the bytes that all shards have appended to the
 //! queue. A page of small entries under an even load is one segment.
 //!
-//! [`Order::ticket`]: crate::store::order::Order::ticket
+//! [`Order::ticket`]: crate::order::Order::ticket
 
 use std::mem;
 
 use thin_vec::ThinVec;
 
-use crate::store::handle::Handle;
-use crate::store::queue::{Queue, Target};
-
 use super::Log;
+use crate::handle::Handle;
+use crate::queue::{Queue, Target};
 
 /// The number of pages that are compared to find a sparse one. In a large shard, comparing all
 /// would cost far more than the cleaning.
@@ -45,20 +44,20 @@ impl Segments {
 
 /// A position in a queue.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Position {
+pub(crate) struct Position {
     pub(super) index: usize,
-    pub(in crate::store) ticket: u64,
+    pub(crate) ticket: u64,
 }
 
 /// The result of taking a page out of its queue: the page's oldest segment.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Segment {
+pub(crate) struct Segment {
     /// The position that the page had.
-    pub(in crate::store) position: Position,
+    pub(crate) position: Position,
     /// The offset of the first entry.
-    pub(in crate::store) start: usize,
+    pub(crate) start: usize,
     /// The offset of the next segment; `None` if this is the last one.
-    pub(in crate::store) end: Option<usize>,
+    pub(crate) end: Option<usize>,
 }
 
 impl Log {
@@ -82,19 +81,19 @@ impl Log {
     }
 
     /// Returns the oldest page of a queue.
-    pub(in crate::store) fn oldest(&self, queue: Queue) -> Option<u32> {
+    pub(crate) fn oldest(&self, queue: Queue) -> Option<u32> {
         self.queues[queue.index()].front().copied()
     }
 
     /// Returns the ticket of the oldest segment of a queue.
-    pub(in crate::store) fn oldest_ticket(&self, queue: Queue) -> Option<u64> {
+    pub(crate) fn oldest_ticket(&self, queue: Queue) -> Option<u64> {
         self.oldest(queue).map(|page| self.pages[page as usize].segments.first.ticket)
     }
 
     /// Returns a closed page with at most `live_max` live bytes: the sparsest of the first group of
     /// pages that has one. A page is *closed* once entries are no longer appended to it. A partly
     /// evicted page is skipped: it is the next to be freed anyway. No page may be taken out.
-    pub(in crate::store) fn sparsest(&self, live_max: usize) -> Option<u32> {
+    pub(crate) fn sparsest(&self, live_max: usize) -> Option<u32> {
         let groups = self.pages.len().div_ceil(SEARCH_GROUP);
         let first = usize::try_from(self.opened.checked_rem(groups as u64)?).ok()?;
         let (number, _) = (first..groups).chain(0..first).find_map(|group| {
@@ -108,7 +107,7 @@ impl Log {
     }
 
     /// Closes a page and takes it out of its queue. The caller frees it or puts it back.
-    pub(in crate::store) fn take_out(&mut self, number: u32) -> Segment {
+    pub(crate) fn take_out(&mut self, number: u32) -> Segment {
         let queue = self.queue_of_page(number);
         for target in [Target::End(queue), Target::Compacted(queue)] {
             if self.open_page(target) == Some(number) {
@@ -128,7 +127,7 @@ impl Log {
     }
 
     /// Puts a page back at the front of its queue, without its oldest segment.
-    pub(in crate::store) fn put_back(&mut self, number: u32) {
+    pub(crate) fn put_back(&mut self, number: u32) {
         let page = &mut self.pages[number as usize];
         page.segments.first = page.segments.later.remove(0);
         self.queues[page.queue.index()].push_front(number);

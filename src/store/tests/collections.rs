@@ -1,9 +1,9 @@
 //! Collections: small ones in pages, large ones in separate blocks.
 
-use crate::collections::HashMut;
-use crate::types::{
+use chickadee_base::types::{
     BlocksMut, BlocksRef, ChangeRef, Kind, OwnBlocks, PartRef, Splice, Splices, WallMillis,
 };
+use chickadee_command::collections::HashMut;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Partial changes of values.
 
-use crate::types::ChangeRef;
+use chickadee_base::types::ChangeRef;
 
 use super::*;
 

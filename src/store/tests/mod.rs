@@ -13,9 +13,8 @@ mod shifts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chickadee_base::types::{Body, BodyRef, Key, Record, RecordRef, Version, WallMillis};
 use proptest::prelude::*;
-
-use crate::types::{Body, BodyRef, Key, Record, RecordRef, Version, WallMillis};
 
 use super::queue::Queue;
 use super::table::KeyReader;

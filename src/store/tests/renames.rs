@@ -1,6 +1,6 @@
 //! Moves of values to other keys, and the tally of keys.
 
-use crate::types::{Kind, OwnBlocks, RenameRef};
+use chickadee_base::types::{Kind, OwnBlocks, RenameRef};
 
 use super::*;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::source::{Source, is_word, word_positions};
 
-/// The functions that each file calls in each other file. Paths are relative to `src/`.
+/// The functions that each file calls in each other file. Paths are those of the flat tree.
 type Calls = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
 /// The word that replaces a field access such as `.cache`, so that calls on the field are found
@@ -44,8 +44,7 @@ pub(crate) fn call_faults(files: &[&Source]) -> Vec<String> {
         for (to, names) in called {
             if reached.get(to).is_some_and(|back| back.contains(from)) {
                 let names: Vec<&str> = names.iter().map(String::as_str).collect();
-                faults
-                    .push(format!("src/{from}: a circle of calls by {} of {to}", names.join(", ")));
+                faults.push(format!("{from}: a circle of calls by {} of {to}", names.join(", ")));
             }
         }
     }
@@ -57,7 +56,7 @@ fn calls(files: &[&Source]) -> Calls {
     for file in files {
         for (object, body) in objects(&file.code) {
             for name in functions(body) {
-                methods.insert((object.to_owned(), name), file.below_src());
+                methods.insert((object.to_owned(), name), file.flat_path());
             }
         }
     }
@@ -76,10 +75,10 @@ fn calls(files: &[&Source]) -> Calls {
     let types: BTreeSet<&String> = methods.keys().map(|(object, _)| object).collect();
     let mut calls = Calls::new();
     for file in files {
-        let own = calls.entry(file.below_src().to_owned()).or_default();
+        let own = calls.entry(file.flat_path().to_owned()).or_default();
         let mut note = |object: &str, name: String| {
             let there = methods.get(&(object.to_owned(), name.clone()));
-            if let Some(there) = there.filter(|there| **there != file.below_src()) {
+            if let Some(there) = there.filter(|there| **there != file.flat_path()) {
                 own.entry((*there).to_owned()).or_default().insert(name);
             }
         };
@@ -161,12 +160,12 @@ fn imported(file: &Source, defined: &[(&Source, BTreeSet<String>)]) -> Vec<(Stri
     let imports: Vec<&str> =
         file.code.split("\nuse ").skip(1).filter_map(|rest| rest.split(';').next()).collect();
     for (other, functions) in defined.iter().filter(|(other, _)| other.path != file.path) {
-        let path = other.below_src().trim_end_matches(".rs").trim_end_matches("/mod");
+        let path = other.module_path();
         let module = path.rsplit('/').next().unwrap_or(path);
         let here = format!("crate::{}::", path.replace('/', "::"));
         let folder = |path: &str| path.rsplit_once('/').map(|(folder, _)| folder.to_owned());
         let beside = format!("super::{module}::");
-        let is_beside = folder(path) == folder(file.below_src());
+        let is_beside = folder(path) == folder(file.flat_path());
         for import in &imports {
             let names = import.strip_prefix(&*here);
             let names = names.or_else(|| import.strip_prefix(&*beside).filter(|_| is_beside));
@@ -175,7 +174,7 @@ fn imported(file: &Source, defined: &[(&Source, BTreeSet<String>)]) -> Vec<(Stri
                 let is_function = functions.contains(name);
                 let is_called = || file.code.contains(&format!("{name}("));
                 if is_function && is_called() {
-                    found.push((other.below_src().to_owned(), name.to_owned()));
+                    found.push((other.flat_path().to_owned(), name.to_owned()));
                 }
             }
         }

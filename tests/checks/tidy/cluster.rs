@@ -67,7 +67,7 @@ fn faults(file: &Source) -> Vec<String> {
         }
     }
     if path == module {
-        let fault = |line| format!("{}:{line}: write {PREFIX}…, not super::", file.path);
+        let fault = |line| format!("{}:{line}: write crate::…, not super::", file.path);
         faults.extend(file.lines_with("super::").into_iter().map(fault));
     }
     faults
@@ -81,10 +81,10 @@ fn the_modules_of_cluster_import_only_from_below() {
 #[test]
 fn an_upward_or_hidden_import_is_found() {
     let count = |path, text| faults(&Source::read(&format!("src/cluster/{path}"), text)).len();
-    assert_eq!(count("coordinator/send.rs", "use crate::cluster::primary::Primary;"), 0);
-    assert_eq!(count("primary/execute.rs", "use crate::cluster::coordinator::Coordinator;"), 1);
-    assert_eq!(count("primary/execute.rs", "use crate::cluster::ClusterState;"), 1);
-    assert_eq!(count("primary/execute.rs", "use crate::cluster::{state, view};"), 1);
+    assert_eq!(count("coordinator/send.rs", "use crate::primary::Primary;"), 0);
+    assert_eq!(count("primary/execute.rs", "use crate::coordinator::Coordinator;"), 1);
+    assert_eq!(count("primary/execute.rs", "use crate::ClusterState;"), 1);
+    assert_eq!(count("primary/execute.rs", "use crate::{state, view};"), 1);
     assert_eq!(count("primary/mod.rs", "use super::coordinator::Coordinator;"), 1);
     assert_eq!(count("unlisted.rs", ""), 1);
 }

@@ -23,6 +23,7 @@ use source::{Source, is_word, word_positions};
 mod calls;
 mod cluster;
 mod commands;
+mod crates;
 mod proof;
 mod source;
 
@@ -32,12 +33,14 @@ const CYCLES_ALLOWED: &[&str] =
     &["script/lua", "membership/service", "membership/swim", "store", "peer/quic"];
 
 /// The modules that each module may import, lowest layer first. A row names only earlier rows, so
-/// no cycle is possible.
+/// no cycle is possible. The rows are stricter than the manifests: `store` may use `base`, but not
+/// its clock. Wiring has no row, because the compiler checks all its bounds.
 const LAYERS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("runtime", &[]),
     ("membership", &[]),
     ("limits", &[]),
+    ("log", &[]),
     ("runtime/rng", &[]),
     ("runtime/stripe", &[]),
     ("runtime/buffer_pool", &[]),
@@ -150,32 +153,6 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "node",
-        &[
-            VOCABULARY,
-            "runtime/platform",
-            "hlc",
-            "ring",
-            "store",
-            "resp",
-            "command",
-            "peer/wire",
-            "membership/swim",
-            "membership/service",
-            "peer",
-            "pubsub",
-            "cluster",
-            "tls",
-            "membership/socket",
-            "peer/quic",
-            "persist",
-            "server",
-            "admin",
-            "overview",
-            "usage",
-        ],
-    ),
-    (
         "cli",
         &[
             "types",
@@ -197,23 +174,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "admin",
             "node",
             "overview",
-        ],
-    ),
-    ("manual", &[]),
-    ("examples", &[]),
-    ("internals", &["limits", "membership", "peer", "pubsub", "runtime", "script"]),
-    (
-        "released_paths",
-        &[
-            "collections",
-            "membership/service",
-            "peer/quic",
-            "peer/wire",
-            "pubsub",
-            "runtime/clock",
-            "runtime/net",
-            "runtime/rng",
-            "runtime/tasks",
         ],
     ),
 ];
@@ -275,7 +235,7 @@ const IMPURE: &[&str] = &[
     "thread_local",
 ];
 
-/// Names that only some files may use. `files` holds prefixes of paths below `src/`.
+/// Names that only some files may use. `files` holds prefixes of paths in the flat tree.
 struct Restriction {
     message: &'static str,
     names: &'static [&'static str],
@@ -322,6 +282,11 @@ const RESTRICTIONS: &[Restriction] = &[
         message: "only platform/ depends on the operating system",
         names: &["target_os"],
         files: &["runtime/platform/", "limits.rs"],
+    },
+    Restriction {
+        message: "an internal crate logs through log.rs, which sets the target",
+        names: &["tracing"],
+        files: &["log.rs", "cli/"],
     },
     Restriction {
         message: "a queue has a bound",
@@ -432,18 +397,19 @@ fn may_import(from: &str, to: &str) -> bool {
         return false;
     };
     from == to
+        || to == "log"
         || allowed.contains(&to)
         || (allowed.contains(&VOCABULARY) && VOCABULARY_MODULES.contains(&to))
 }
 
 fn layer_faults(file: &Source) -> Vec<String> {
     let mut faults = Vec::new();
-    if file.is_root() {
+    if file.is_wiring() {
         return faults;
     }
     let module = file.module();
     for (line, name) in imports(file) {
-        let exported_macro = file.code.contains(&format!("macro_rules! {name}"));
+        let exported_macro = module == "log";
         if !may_import(module, &name) && !exported_macro {
             faults.push(format!("{}:{line}: {module} must not import {name}", file.path));
         }
@@ -472,7 +438,7 @@ fn purity_faults(file: &Source) -> Vec<String> {
 fn restriction_faults(file: &Source) -> Vec<String> {
     let mut faults = Vec::new();
     for rule in RESTRICTIONS {
-        if rule.files.iter().any(|prefix| file.below_src().starts_with(prefix)) {
+        if rule.files.iter().any(|prefix| file.flat_path().starts_with(prefix)) {
             continue;
         }
         for name in rule.names {
@@ -493,7 +459,11 @@ fn name_faults(file: &Source, settings: &BTreeSet<&str>) -> Vec<String> {
     let mut faults = Vec::new();
     for (line, text) in &file.strings {
         let metric = text.starts_with("chickadee_") && file.module() != FIELDS_LIKE_METRICS;
-        if metric && file.module() != "metrics" {
+        if metric
+            && !text.starts_with("chickadee_base")
+            && !text.contains("::")
+            && file.module() != "metrics"
+        {
             faults.push(format!("{}:{line}: only metrics/ names metrics", file.path));
         }
         let setting = settings.contains(text.as_str()) || text.starts_with("CHICKADEE_");
@@ -578,7 +548,7 @@ fn folder_faults<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
 
 #[test]
 fn the_layer_table_has_no_upward_arrow() {
-    let mut seen = BTreeSet::from([VOCABULARY]);
+    let mut seen = BTreeSet::from([VOCABULARY, "node"]);
     for (module, allowed) in LAYERS {
         for name in *allowed {
             assert!(seen.contains(name), "{module} → {name} points upward");
@@ -586,7 +556,7 @@ fn the_layer_table_has_no_upward_arrow() {
         assert!(seen.insert(module), "{module} is listed twice");
     }
     let modules: BTreeSet<String> =
-        product().iter().filter(|f| !f.is_root()).map(|f| f.module().to_owned()).collect();
+        product().iter().filter(|f| !f.is_wiring()).map(|f| f.module().to_owned()).collect();
     let listed: BTreeSet<String> = LAYERS.iter().map(|(module, _)| (*module).to_owned()).collect();
     assert!(modules.is_subset(&listed), "not in the table: {:?}", modules.difference(&listed));
 }

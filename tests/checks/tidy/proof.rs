@@ -22,18 +22,26 @@ fn code_is_separated_from_comments_literals_and_tests() {
 
 #[test]
 fn an_upward_import_is_found() {
-    assert_eq!(layer_faults(&file("src/store/x.rs", "use crate::types::Key;\n")).len(), 0);
-    let faults = |path, text| layer_faults(&file(path, text)).len();
-    assert_eq!(faults("src/membership/socket.rs", "use crate::runtime::clock::Clock;\n"), 0);
-    assert_eq!(faults("src/membership/swim/x.rs", "use crate::membership::service::A;\n"), 1);
-    assert_eq!(faults("src/peer/wire/mod.rs", "use super::Peers;\n"), 1);
-    assert_eq!(faults("src/cluster/x.rs", "use crate::peer::{Peers, quic};\n"), 1);
-    assert_eq!(layer_faults(&file("src/store/x.rs", "use crate::node::Node;\n")).len(), 1);
-    assert_eq!(layer_faults(&file("src/hlc.rs", "fn f(_: crate::store::Store) {}")).len(), 1);
-    assert_eq!(layer_faults(&file("src/ring/x.rs", "use crate::{types, store};\n")).len(), 1);
-    assert_eq!(layer_faults(&file("src/ring/mod.rs", "use super::store;\n")).len(), 1);
-    assert_eq!(layer_faults(&file("src/a/b/c.rs", "use super::super::store;\n")).len(), 1);
-    assert_eq!(layer_faults(&file("src/novel.rs", "use crate::types::Key;\n")).len(), 1);
+    for (path, text, count) in [
+        ("store/x.rs", "use chickadee_base::types::Key;", 0),
+        ("store/x.rs", "use chickadee_base::runtime::clock::Clock;", 1),
+        ("peer/membership/socket.rs", "use chickadee_base::runtime::clock::Clock;", 0),
+        ("peer/membership/swim/x.rs", "use crate::membership::service::A;", 1),
+        ("peer/wire/mod.rs", "use super::Peers;", 1),
+        ("cluster/x.rs", "use chickadee_peer::{Peers, quic};", 1),
+        ("node/server/x.rs", "use crate::Node;", 1),
+        ("base/hlc.rs", "fn f(_: crate::ring::Placement) {}", 1),
+        ("base/ring/x.rs", "use crate::{types, tls};", 1),
+        ("base/ring/mod.rs", "use super::tls;", 1),
+        ("a/b/c.rs", "use super::super::store;", 1),
+        ("base/novel.rs", "use crate::types::Key;", 1),
+    ] {
+        assert_eq!(
+            layer_faults(&file(&format!("src/{path}"), text)).len(),
+            count,
+            "{path}: {text}"
+        );
+    }
 }
 
 #[test]
@@ -52,9 +60,9 @@ fn a_cycle_of_calls_is_found() {
 
 #[test]
 fn io_in_a_core_is_found() {
-    assert_eq!(purity_faults(&file("src/ring/x.rs", "use tokio::time;\n")).len(), 1);
-    assert_eq!(purity_faults(&file("src/config/load.rs", "std::fs::read(p)\n")).len(), 1);
-    assert_eq!(purity_faults(&file("src/server/x.rs", "use tokio::time;\n")).len(), 0);
+    assert_eq!(purity_faults(&file("src/base/ring/x.rs", "use tokio::time;\n")).len(), 1);
+    assert_eq!(purity_faults(&file("src/base/config/load.rs", "std::fs::read(p)\n")).len(), 1);
+    assert_eq!(purity_faults(&file("src/node/server/x.rs", "use tokio::time;\n")).len(), 0);
 }
 
 #[test]
@@ -66,11 +74,12 @@ fn a_restricted_name_in_another_file_is_found() {
         "let r = rand::rng();",
         "metrics::counter!(n);",
         "mpsc::unbounded_channel();",
+        "tracing::info!(x);",
         "unsafe { f() }",
     ] {
-        assert_eq!(restriction_faults(&file("src/server/x.rs", line)).len(), 1, "{line}");
+        assert_eq!(restriction_faults(&file("src/node/server/x.rs", line)).len(), 1, "{line}");
     }
-    assert_eq!(restriction_faults(&file("src/runtime/clock.rs", "Instant::now()")).len(), 0);
+    assert_eq!(restriction_faults(&file("src/base/runtime/clock.rs", "Instant::now()")).len(), 0);
 }
 
 #[test]
@@ -79,16 +88,16 @@ fn a_metric_or_setting_named_elsewhere_is_found() {
     for text in ["\"chickadee_keys\"", "\"node.name\"", "\"CHICKADEE_NODE_NAME\""] {
         assert_eq!(name_faults(&file("src/store/x.rs", text), &settings).len(), 1, "{text}");
     }
-    let fine = file("src/server/x.rs", "\"chickadee_version\" \"node.other\"");
+    let fine = file("src/node/server/x.rs", "\"chickadee_version\" \"node.other\"");
     assert_eq!(name_faults(&fine, &settings).len(), 0);
 }
 
 #[test]
 fn an_unbiased_select_is_found() {
     let good = "tokio::select! {\n    biased;\n    _ = a => {}\n}";
-    assert_eq!(select_faults(&file("src/server/x.rs", good)).len(), 0);
+    assert_eq!(select_faults(&file("src/node/server/x.rs", good)).len(), 0);
     let bad = "fn f() {}\ntokio::select! {\n    _ = a => {}\n}";
-    let faults = select_faults(&file("src/server/x.rs", bad));
+    let faults = select_faults(&file("src/node/server/x.rs", bad));
     assert!(faults.len() == 1 && faults[0].contains(":2:"), "{faults:?}");
 }
 

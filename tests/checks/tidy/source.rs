@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use super::crates::{flatten, with_flat_paths};
+
 /// A lexed source file.
 pub(crate) struct Source {
     /// The path relative to the repository, with `/` as the separator.
@@ -20,18 +22,19 @@ impl Source {
     pub(crate) fn read(path: &str, text: &str) -> Self {
         let (code, strings) = lex(text);
         let (code, test_lines, test_children) = without_tests(&code);
+        let code = with_flat_paths(path, &code);
         let strings = strings.into_iter().filter(|(line, _)| !test_lines.contains(line)).collect();
         Self { path: path.to_owned(), text: text.to_owned(), code, strings, test_children }
     }
 
-    /// Returns the path relative to `src/`.
-    pub(crate) fn below_src(&self) -> &str {
-        self.path.strip_prefix("src/").unwrap_or(&self.path)
+    /// Returns the file's path in the flat tree of modules.
+    pub(crate) fn flat_path(&self) -> &str {
+        flatten(self.path.strip_prefix("src/").unwrap_or(&self.path), "/")
     }
 
     /// Returns the path of the file's module, with `/` between its parts.
     pub(crate) fn module_path(&self) -> &str {
-        self.below_src().trim_end_matches(".rs").trim_end_matches("/mod")
+        self.flat_path().trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib")
     }
 
     /// Returns the layer that the file belongs to.
@@ -39,8 +42,9 @@ impl Source {
         super::layer_of(self.module_path())
     }
 
-    pub(crate) fn is_root(&self) -> bool {
-        matches!(self.below_src(), "lib.rs" | "main.rs")
+    /// Returns whether the file may import all that its crate's manifest allows.
+    pub(crate) fn is_wiring(&self) -> bool {
+        matches!(self.module(), "lib" | "main" | "node" | "exports" | "manual" | "examples")
     }
 
     /// Returns the numbers of the code lines that contain `name` as a whole path or word.
@@ -163,7 +167,9 @@ fn without_tests(code: &str) -> (String, BTreeSet<usize>, Vec<String>) {
             }
             marked = trimmed.is_empty();
         }
-        marked |= trimmed.starts_with("#[cfg(test)]") && depth_inside.is_none();
+        marked |=
+            ["#[cfg(test)]", "#[cfg(any(test, feature"].iter().any(|it| trimmed.starts_with(it))
+                && depth_inside.is_none();
         let test_line = depth_inside.is_some() || marked;
         if let Some(depth) = depth_inside {
             let opened = line.matches('{').count();

@@ -14,10 +14,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-use serde_json::Value;
-
 use contents::Contents;
 use real_server::{RealServer, run};
+use serde_json::Value;
 use workload::{Writer, fill, library};
 
 use crate::support::resp::{Reply, bulk};

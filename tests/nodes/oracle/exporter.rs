@@ -7,7 +7,6 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use super::Pair;
-
 use crate::support::skip::skip;
 
 /// Series for which a node has no meaningful value, because its memory comes from the system's

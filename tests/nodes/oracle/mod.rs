@@ -22,11 +22,10 @@ use std::time::Duration;
 
 use chickadee::command::table;
 use chickadee::resp::Reply;
-
-use crate::support::servers::Server;
-
 use embedded::EmbeddedNode;
 use modes::{BATCH, Mode, in_each_mode, run};
+
+use crate::support::servers::Server;
 
 mod bits;
 mod channels;

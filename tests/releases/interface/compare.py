@@ -1,15 +1,16 @@
-"""Lists the promises of a released library that the current one breaks.
+"""Lists the promises of a released library that the current one breaks, and its new items.
 
-    compare.py RELEASED.json CURRENT.json
+    compare.py RELEASED CURRENT [ADDED]
 
-The files are rustdoc's JSON output. A promise is a line of text: a path exists, a function has a
-signature, an enum has no further variants. Every promise of the release must still be made.
-Structs may gain named fields. Lifetimes and the values of constants are not compared.
+The two folders have rustdoc's JSON output, one file for each crate. A promise is a line of text: a
+path exists, a function has a signature, an enum has no further variants. Every promise of the
+release must still be made. Structs may gain named fields. Lifetimes and the values of constants are
+not compared. If the file ADDED is given, it must name each new item.
 """
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -29,18 +30,63 @@ def tagged(value: Json) -> tuple[str, Json]:
     return (value, None) if isinstance(value, str) else next(iter(value.items()))
 
 
+def renumbered(value: Json, number: Callable[[int], int]) -> Json:
+    """Replaces the ids in the contents of an item, which have no other integers."""
+    if isinstance(value, dict):
+        return {key: renumbered(part, number) for key, part in value.items()}
+    if isinstance(value, list):
+        return [renumbered(part, number) for part in value]
+    return number(value) if type(value) is int else value
+
+
+def is_hidden(item: Json) -> bool:
+    """Returns whether an item has the attribute `doc(hidden)`."""
+    return "doc(hidden)" in str(item["attrs"])
+
+
 class Library:
     """The public items of one version of the library."""
 
-    def __init__(self, file: str) -> None:
-        crate = json.loads(Path(file).read_bytes())
-        self.items: dict[int, Json] = {int(id): item for id, item in crate["index"].items()}
-        self.origins: dict[int, Json] = {int(id): path for id, path in crate["paths"].items()}
-        self.paths = dict(self.walk(crate["root"], "chickadee", ()))
+    def __init__(self, folder: str) -> None:
+        self.crates = sorted(file.stem for file in Path(folder).glob("*.json"))
+        self.items: dict[int, Json] = {}
+        self.origins: dict[int, Json] = {}
+        self.numbers: dict[tuple[object, ...], int] = {}
+        roots = [self.load(Path(folder, f"{name}.json")) for name in self.crates]
+        self.link_implementations()
+        # The name of the main crate is a prefix of the others, so it sorts first.
+        self.paths = dict(self.walk(roots[0], "chickadee", ()))
+        self.has_hidden_members = True
         # A type has one name in all signatures, however many paths lead to it.
         self.names: dict[int, str] = {}
         self.mentioned: set[int] = set()
         self.self_name = "Self"
+
+    def load(self, file: Path) -> int:
+        """Adds the items of a crate, with ids that hold in all crates. Returns that of its root."""
+        crate = json.loads(file.read_bytes())
+
+        def number(id: int) -> int:
+            origin = crate["paths"].get(str(id))
+            key = (origin["kind"], *origin["path"]) if origin else (file, id)
+            return self.numbers.setdefault(key, len(self.numbers))
+
+        for id, origin in crate["paths"].items():
+            self.origins[number(int(id))] = origin
+        for item in crate["index"].values():
+            id = number(item["id"])
+            if item["crate_id"] == 0 or id not in self.items:
+                self.items[id] = item | {"id": id, "inner": renumbered(item["inner"], number)}
+        return number(crate["root"])
+
+    def link_implementations(self) -> None:
+        """Adds to each type the traits that other crates implement for it."""
+        for id, item in self.items.items():
+            target = item["inner"].get("impl", {}).get("for", {}).get("resolved_path")
+            if target and target["id"] in self.items:
+                known = tagged(self.items[target["id"]]["inner"])[1].setdefault("impls", [])
+                if id not in known:
+                    known.append(id)
 
     def exports(self, module: int) -> Iterator[tuple[str, int]]:
         """Yields the names that a module exports, with their items."""
@@ -88,7 +134,7 @@ class Library:
         """Returns the name of a type or trait in signatures."""
         id = self.unaliased(id)
         origin = self.origins.get(id)
-        if origin and origin["crate_id"] != 0:
+        if origin and origin["path"][0] not in self.crates:
             return f"{origin['path'][0]}::{origin['path'][-1]}"
         if id not in self.items:
             return "(private)"
@@ -134,8 +180,10 @@ class Library:
         where = f" where {generics}" if generics else ""
         return " ".join([*words, f"fn({inputs}) -> {output}{where}"])
 
-    def promises(self) -> set[str]:
+    def promises(self, with_hidden_members: bool) -> set[str]:
         """Returns the promises of all paths, and of the types that their signatures mention."""
+        self.has_hidden_members = with_hidden_members
+        self.mentioned.clear()
         found: set[str] = set()
         for (path, kind), id in self.paths.items():
             if kind in TYPES:
@@ -152,6 +200,11 @@ class Library:
                 found.update(self.definition(self.self_name, self.items[id]))
                 self.self_name = "Self"
         return found
+
+    def members(self, ids: list[int | None]) -> list[Json]:
+        """Returns the fields or methods with these ids that are part of the interface."""
+        items = [self.items[id] for id in ids if id is not None]
+        return [item for item in items if self.has_hidden_members or not is_hidden(item)]
 
     def member(self, path: str, item: Json) -> Iterator[str]:
         """Yields the promises of a function, constant, field or associated type."""
@@ -197,10 +250,10 @@ class Library:
         ids = contents or []
         if isinstance(contents, dict):
             ids = contents["fields"] + [None] * contents["has_stripped_fields"]
-        fields = [self.items[id] for id in ids if id is not None]
+        fields = self.members(ids)
         for field in fields:
             yield from self.member(f"{path}.{field['name']}", field)
-        if is_exhaustive and None not in ids:
+        if is_exhaustive and len(fields) == len(ids):
             yield f"{path} has only the {shape} fields {sorted(it['name'] for it in fields)}"
 
     def trait(self, path: str, trait: Json) -> Iterator[str]:
@@ -216,25 +269,46 @@ class Library:
         if trait["is_dyn_compatible"]:
             yield f"{path} is dyn compatible"
 
+    def is_internal(self, value: Json) -> bool:
+        """Returns whether a type or trait names an item of the library that has no public path."""
+        ids: set[int] = set()
+
+        def note(id: int) -> int:
+            ids.add(id)
+            return id
+
+        renumbered(value, note)
+        own = {self.unaliased(id) for id in ids if self.items.get(id, {}).get("crate_id") == 0}
+        return not self.has_hidden_members and not own <= set(self.paths.values())
+
     def implementation(self, path: str, block: Json) -> Iterator[str]:
         """Yields the promises of an `impl` block."""
         trait = block["trait"]
         if trait is None:
-            for item in (self.items[id] for id in block["items"]):
+            for item in self.members(block["items"]):
                 yield from self.member(f"{path}::{item['name']}", item)
+        elif self.is_internal(trait) or self.is_internal(block["for"]):
+            return
         elif not (block["blanket_impl"] or block["is_negative"]) and (
             not block["is_synthetic"] or trait["path"] in AUTO_TRAITS
         ):
             yield f"{self.text(block['for'])} implements {self.text(trait)}"
 
 
+def item_names(promises: set[str]) -> set[str]:
+    """Returns the items that the promises are about."""
+    return {it.split()[0].rstrip(":") for it in promises if " implements " not in it}
+
+
 def main() -> int:
     """Prints each broken promise, with the current ones about the same item."""
-    release, current = map(Library, sys.argv[1:])
+    release, current = map(Library, sys.argv[1:3])
     release.name_types_as(release)
     current.name_types_as(release)
-    promised = release.promises()
-    kept = current.promises()
+    # In a workspace, hidden methods and fields exist for the other crates.
+    promised = release.promises(with_hidden_members=len(release.crates) == 1)
+    offered = current.promises(with_hidden_members=False)
+    kept = current.promises(with_hidden_members=True)
     broken = sorted(promised - kept)
     added = sorted(kept - promised)
     for promise in broken:
@@ -243,7 +317,13 @@ def main() -> int:
             if other.split()[0] == promise.split()[0]:
                 print(f"     now: {other}")
     print(f"interface: {len(broken)} of {len(promised)} promises are broken")
-    return 1 if broken or not promised else 0
+    unlisted: set[str] = set()
+    for file in sys.argv[3:]:
+        listed = set(Path(file).read_text().splitlines())
+        unlisted = item_names(offered) - item_names(promised) - listed
+        for name in sorted(unlisted):
+            print(f"new, but not in {Path(file).name}: {name}")
+    return 1 if broken or unlisted or not promised else 0
 
 
 if __name__ == "__main__":

@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::support::resp::{Client, Reply, bulk, ok};
-use crate::support::{Cluster, wait_for};
-
 use super::load::sleep;
 use super::scenario::env_number;
+use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::{Cluster, wait_for};
 
 const CLIENTS: usize = 12;
 /// The sets of keys that a client uses in turn, so that every node is the primary of some.

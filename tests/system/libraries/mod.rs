@@ -10,9 +10,10 @@ mod application;
 use std::path::PathBuf;
 use std::{env, thread};
 
+use application::{Application, Jobs, Mode};
+
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, PROGRAM, free_port, manual_page};
-use application::{Application, Jobs, Mode};
 
 /// Adds a node that keeps its ports when it restarts.
 fn add_node(cluster: &mut Cluster) {

@@ -4,15 +4,16 @@
 //! over all nodes shows whether every slot was counted exactly once. During a handover or a
 //! failover it may not be, and the coordinator then asks for the slots by name.
 
-use crate::cluster::call::plan::Port;
-use crate::cluster::keyspace::KeyspaceCommands;
-use crate::peer::wire::message::{Request, Response};
-use crate::store::KeyCount;
-use crate::types::Db;
+use chickadee_base::types::Db;
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_store::KeyCount;
+
+use crate::call::plan::Port;
+use crate::keyspace::KeyspaceCommands;
 
 impl KeyspaceCommands {
     /// Answers a peer's `CountKeys`.
-    pub(in crate::cluster) fn answer_count(&self, db: Db) -> Response<'static> {
+    pub(crate) fn answer_count(&self, db: Db) -> Response<'static> {
         let KeyCount { keys, slots } = self.own_count(db);
         Response::KeyCount { keys, slots }
     }

@@ -13,7 +13,7 @@
 //! cluster port a scan covers only the slots whose primary is this node.
 
 mod count;
-pub(in crate::cluster) mod page;
+pub(crate) mod page;
 #[cfg(test)]
 mod tests;
 
@@ -22,26 +22,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, StartResult, error_reply};
-use crate::cluster::view::View;
-use crate::command::KeyspaceCommand;
-use crate::command::glob::GlobMatcher;
-use crate::command::key::scan::{Scan, SlotKeysCommand, keys_reply};
-use crate::limits::SCAN_COUNT_MAX;
-use crate::peer::wire::message::{KeyNameFilter, KeysRequest, Request, Response};
-use crate::peer::wire::raw::Raw;
-use crate::peer::{Answer, Call};
-use crate::resp::{Encoder, errors};
-use crate::store::Cursor;
-use crate::types::{Db, Instant, NodeId, Slot, SlotSet};
-
-use super::KeyspaceCommands;
+use chickadee_base::resp::{Encoder, errors};
+use chickadee_base::types::{Db, Instant, NodeId, Slot, SlotSet};
+use chickadee_command::KeyspaceCommand;
+use chickadee_command::glob::GlobMatcher;
+use chickadee_command::key::scan::{Scan, SlotKeysCommand, keys_reply};
+use chickadee_peer::wire::message::{KeyNameFilter, KeysRequest, Request, Response};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::{Answer, Call};
+use chickadee_store::Cursor;
 use page::Page;
 
+use super::KeyspaceCommands;
+use crate::call::plan::Port;
+use crate::call::{CommandCall, StartResult, error_reply};
+use crate::limits::SCAN_COUNT_MAX;
+use crate::view::View;
+
 /// The pause before retrying after no node has made progress.
-pub(in crate::cluster) const PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 /// The number of keys to visit in one round of `KEYS`, however few match. It is divided among the
 /// nodes, and each may visit up to about twice its share.
 const KEYS_VISIT_LIMIT: u32 = 64 * 1024;
@@ -56,30 +55,30 @@ const SCAN_SLOTS_IF_SPARSE: usize = 512;
 /// The maximum number of rounds in a `SCAN` call.
 const SCAN_ROUNDS_MAX: usize = 3;
 /// The number of pattern-matching steps between yields: a tenth of a millisecond.
-pub(in crate::cluster) const MATCH_STEP: usize = 64 * 1024;
+pub(crate) const MATCH_STEP: usize = 64 * 1024;
 
 /// The state of a scan over the keys of a database.
-pub(in crate::cluster) struct KeyScan<'a> {
+pub(crate) struct KeyScan<'a> {
     keyspace: &'a Arc<KeyspaceCommands>,
     port: Port,
     db: Db,
     /// The slots that are not finished.
-    pub(in crate::cluster) remaining: SlotSet,
+    pub(crate) remaining: SlotSet,
     /// The key hash to resume at, for each partly scanned slot.
-    pub(in crate::cluster) resume_at: BTreeMap<Slot, u64>,
+    pub(crate) resume_at: BTreeMap<Slot, u64>,
     /// The remaining slots whose last request was refused or not answered.
-    pub(in crate::cluster) refused: SlotSet,
+    pub(crate) refused: SlotSet,
     /// The number of rounds that ended with refused slots.
-    pub(in crate::cluster) tries: usize,
+    pub(crate) tries: usize,
     /// The time at which the scan fails, unless it makes progress first.
-    pub(in crate::cluster) deadline: Instant,
+    pub(crate) deadline: Instant,
 }
 
 /// The result of one `SCAN` call.
-pub(in crate::cluster) struct ScanResult {
+pub(crate) struct ScanResult {
     /// The cursor for the next call, or 0 at the end.
-    pub(in crate::cluster) cursor: u64,
-    pub(in crate::cluster) names: Vec<Vec<u8>>,
+    pub(crate) cursor: u64,
+    pub(crate) names: Vec<Vec<u8>>,
 }
 
 /// Slots, grouped by the node to ask and by whether it is to answer as a replica.
@@ -87,7 +86,7 @@ type Routes = BTreeMap<(NodeId, bool), SlotSet>;
 
 impl KeyspaceCommands {
     /// Starts a command over the whole keyspace or, on the cluster port, over this node's part.
-    pub(in crate::cluster) fn start_keyspace_command(
+    pub(crate) fn start_keyspace_command(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
@@ -247,7 +246,7 @@ impl KeyspaceCommands {
     /// The first round asks only the node that has the next slots. Later rounds cover as many
     /// further slots as should hold the keys still needed to reach `COUNT`, estimated from the
     /// number of keys per slot so far.
-    pub(in crate::cluster) async fn scan(
+    pub(crate) async fn scan(
         self: &Arc<Self>,
         db: Db,
         options: &Scan<'_>,
@@ -308,7 +307,7 @@ impl KeyspaceCommands {
 }
 
 /// Returns whether a name matches a pattern. Yields whenever `steps` is used up.
-pub(in crate::cluster) async fn matches(pattern: &[u8], name: &[u8], steps: &mut usize) -> bool {
+pub(crate) async fn matches(pattern: &[u8], name: &[u8], steps: &mut usize) -> bool {
     let mut search = GlobMatcher::new(pattern, name);
     loop {
         if let Some(matched) = search.resume(steps) {
@@ -320,7 +319,7 @@ pub(in crate::cluster) async fn matches(pattern: &[u8], name: &[u8], steps: &mut
 }
 
 impl<'a> KeyScan<'a> {
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         keyspace: &'a Arc<KeyspaceCommands>,
         db: Db,
         port: Port,
@@ -345,7 +344,7 @@ impl<'a> KeyScan<'a> {
     }
 
     /// Returns the first position that has not been scanned.
-    pub(in crate::cluster) fn position(&self) -> Option<Cursor> {
+    pub(crate) fn position(&self) -> Option<Cursor> {
         let slot = self.remaining.iter().next()?;
         let start = Cursor { slot, ..Cursor::start(self.db) };
         Some(self.resume_at.get(&slot).map_or(start, |hash| Cursor { slot, hash: *hash }))
@@ -452,7 +451,7 @@ impl<'a> KeyScan<'a> {
     }
 
     /// Returns the request for the next page of `slots` from their primary.
-    pub(in crate::cluster) fn request<'n>(
+    pub(crate) fn request<'n>(
         &self,
         slots: SlotSet,
         names: Option<KeyNameFilter<'n>>,
@@ -471,7 +470,7 @@ impl<'a> KeyScan<'a> {
     }
 
     /// Records the progress of a page, and returns whether there was any.
-    pub(in crate::cluster) fn record_page(
+    pub(crate) fn record_page(
         &mut self,
         node: NodeId,
         slots: &SlotSet,
@@ -507,7 +506,7 @@ impl<'a> KeyScan<'a> {
 
     /// Groups `slots` by the node to ask: the primary or, for refused slots, each responsive member
     /// of the replica set in turn. On the cluster port, all slots go to this node.
-    pub(in crate::cluster) fn routes(&self, slots: &SlotSet) -> Routes {
+    pub(crate) fn routes(&self, slots: &SlotSet) -> Routes {
         if self.port == Port::Cluster {
             return BTreeMap::from([((self.keyspace.context.options.me, false), slots.clone())]);
         }

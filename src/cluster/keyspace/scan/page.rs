@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::context::NodeContext;
-use crate::cluster::keyspace::KeyspaceCommands;
-use crate::cluster::observers::field_expiry::is_visible;
-use crate::command::glob::GlobMatcher;
-use crate::limits::KEYS_PAGE_BYTES;
-use crate::peer::ServerAnswer;
-use crate::peer::wire::message::{
+use chickadee_base::types::{Kind, Slot, SlotSet, WallMillis};
+use chickadee_command::glob::GlobMatcher;
+use chickadee_peer::ServerAnswer;
+use chickadee_peer::wire::message::{
     KeyNameFilter, KeysPage, KeysRequest, Request, Response, SlotReport,
 };
-use crate::peer::wire::raw::{Args, Raw};
-use crate::store::{Cursor, SlotHeader, Store};
-use crate::types::{Kind, Slot, SlotSet, WallMillis};
+use chickadee_peer::wire::raw::{Args, Raw};
+use chickadee_store::{Cursor, SlotHeader, Store};
+
+use crate::context::NodeContext;
+use crate::keyspace::KeyspaceCommands;
+use crate::limits::KEYS_PAGE_BYTES;
+use crate::observers::field_expiry::is_visible;
 
 /// The number of entries visited per acquisition of a shard lock.
 const ENTRIES_AT_ONCE: usize = 1024;
@@ -32,16 +32,16 @@ const PAGE_TIME: Duration = Duration::from_millis(20);
 
 /// One page of a scan.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Page {
+pub(crate) struct Page {
     /// Names that match, or may match: costly matches are left to the coordinator.
-    pub(in crate::cluster) names: Vec<Vec<u8>>,
+    pub(crate) names: Vec<Vec<u8>>,
     /// The number of keys visited, whether they match or not. For a request that asks for no names,
     /// the number of all keys in the requested slots that the node serves.
-    pub(in crate::cluster) count: u64,
+    pub(crate) count: u64,
     /// The position to resume at, unless the end was reached.
-    pub(in crate::cluster) next: Option<(Slot, u64)>,
+    pub(crate) next: Option<(Slot, u64)>,
     /// Slots that this node does not serve.
-    pub(in crate::cluster) refused: SlotSet,
+    pub(crate) refused: SlotSet,
     /// The size of the names, in bytes.
     bytes: usize,
 }
@@ -76,7 +76,7 @@ struct ScanPosition {
 
 impl KeyspaceCommands {
     /// Answers a peer's request for keys.
-    pub(in crate::cluster) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> ServerAnswer {
+    pub(crate) fn serve_keys(self: &Arc<Self>, request: &[u8]) -> ServerAnswer {
         let keyspace = Arc::clone(self);
         let request = Bytes::copy_from_slice(request);
         ServerAnswer::Later(Box::pin(async move {
@@ -90,7 +90,7 @@ impl KeyspaceCommands {
     }
 
     /// Returns the next page of the requested keys.
-    pub(in crate::cluster) async fn keys_page(&self, request: &KeysRequest<'_>) -> Page {
+    pub(crate) async fn keys_page(&self, request: &KeysRequest<'_>) -> Page {
         let NodeContext { store, clock, .. } = &*self.context;
         let now = clock.wall();
         let end = clock.now() + PAGE_TIME;

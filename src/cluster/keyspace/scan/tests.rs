@@ -5,18 +5,18 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
-use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::cluster::tests::{cache_beside, node, put, table_of};
-use crate::command::key::scan::Scan;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::Proto;
-use crate::ring::slot_of;
-use crate::runtime::clock::within;
-use crate::store::SlotCopy;
-use crate::types::{Key, Phase, Version};
+use chickadee_base::resp::Proto;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Key, Phase, Version};
+use chickadee_command::key::scan::Scan;
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::SlotCopy;
 
 use super::*;
+use crate::state::{ClusterHandle, ClusterState};
+use crate::tests::{cache_beside, node, put, table_of};
 
 /// Returns the reply to `DBSIZE`.
 async fn dbsize(cache: &ClusterHandle, db: Db, port: Port) -> String {

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::ownership::Ownership;
-use crate::cluster::roles::reports::PeerReport;
-use crate::cluster::view::View;
-use crate::peer::wire::message::SlotReport;
-use crate::store::SlotHeader;
-use crate::types::{NodeId, SlotSet};
+use chickadee_base::types::{NodeId, SlotSet};
+use chickadee_peer::wire::message::SlotReport;
+use chickadee_store::SlotHeader;
 
 use super::{Plan, PlanInput, plan};
+use crate::fault_injection::Rule;
+use crate::ownership::Ownership;
+use crate::roles::reports::PeerReport;
+use crate::view::View;
 
 impl Ownership {
     /// Plans this node's next syncs and role changes from these slot reports.
@@ -19,7 +19,7 @@ impl Ownership {
     /// the snapshot is still valid. It also has no promotions while a node that was a member before
     /// this node's restart may return with a newer copy. If this node has declined custody for lack
     /// of memory, the plan does not sync the slots of which it is the custodian.
-    pub(in crate::cluster) fn plan(
+    pub(crate) fn plan(
         &self,
         view: &View,
         own: &SlotReport,

@@ -9,56 +9,56 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::roles::reports::{PeerReport, any_sees_more_members};
-use crate::cluster::roles::warm_restart::LOADING;
-use crate::cluster::view::{Placed, View};
-use crate::peer::wire::message::SlotReport;
-use crate::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Phase, SLOTS, Slot, SlotSet};
+use chickadee_peer::wire::message::SlotReport;
 
 use super::progress::Progress;
+use crate::fault_injection::Rule;
+use crate::link::peer_health::Liveness;
+use crate::roles::reports::{PeerReport, any_sees_more_members};
+use crate::roles::warm_restart::LOADING;
+use crate::view::{Placed, View};
 
 /// The input of a plan.
-pub(in crate::cluster) struct PlanInput<'a> {
+pub(crate) struct PlanInput<'a> {
     /// Members and placement.
-    pub(in crate::cluster) view: &'a View,
+    pub(crate) view: &'a View,
     /// This node's own slot report.
-    pub(in crate::cluster) own: &'a SlotReport,
+    pub(crate) own: &'a SlotReport,
     /// The slot reports of the others.
-    pub(in crate::cluster) peers: &'a BTreeMap<NodeId, PeerReport>,
+    pub(crate) peers: &'a BTreeMap<NodeId, PeerReport>,
     /// Members that answered neither direct nor indirect pings. Their slots fail over.
-    pub(in crate::cluster) unreachable: &'a BTreeSet<NodeId>,
+    pub(crate) unreachable: &'a BTreeSet<NodeId>,
     /// Slots for which this node has requested a handover that is still pending.
-    pub(in crate::cluster) asking: &'a SlotSet,
+    pub(crate) asking: &'a SlotSet,
     /// Slots that are being synced already.
-    pub(in crate::cluster) syncing: &'a SlotSet,
+    pub(crate) syncing: &'a SlotSet,
     /// Slots of which this node has entries, or a copy that it restored after a restart.
-    pub(in crate::cluster) stored: &'a SlotSet,
+    pub(crate) stored: &'a SlotSet,
     /// This node's primary slots in which a replica still lacks writes.
-    pub(in crate::cluster) lagging: &'a SlotSet,
+    pub(crate) lagging: &'a SlotSet,
 }
 
 /// The syncs and role changes that this node should start next.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct Plan {
+pub(crate) struct Plan {
     /// Slots to sync, by source.
-    pub(in crate::cluster) syncs: BTreeMap<NodeId, SlotSet>,
+    pub(crate) syncs: BTreeMap<NodeId, SlotSet>,
     /// Slots whose handover to request, by current primary.
-    pub(in crate::cluster) handovers: BTreeMap<NodeId, SlotSet>,
+    pub(crate) handovers: BTreeMap<NodeId, SlotSet>,
     /// Slots that have no primary, and that this node should take.
-    pub(in crate::cluster) takes: SlotSet,
+    pub(crate) takes: SlotSet,
     /// Slots without any in-sync copy, for which this node declares its own copy in sync.
-    pub(in crate::cluster) promotes: SlotSet,
+    pub(crate) promotes: SlotSet,
     /// Slots that are not assigned to this node, and of which it has an out-of-sync copy.
-    pub(in crate::cluster) drops: SlotSet,
+    pub(crate) drops: SlotSet,
     /// The sync progress of this node's slots.
-    pub(in crate::cluster) progress: Progress,
+    pub(crate) progress: Progress,
 }
 
 impl Plan {
     /// Returns whether nothing needs to move.
-    pub(in crate::cluster) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.syncs.is_empty()
             && self.handovers.is_empty()
             && self.takes.is_empty()
@@ -84,7 +84,7 @@ struct ReportSummary<'a> {
 }
 
 /// Plans this node's next syncs and role changes.
-pub(in crate::cluster) fn plan(known: &PlanInput<'_>) -> Plan {
+pub(crate) fn plan(known: &PlanInput<'_>) -> Plan {
     let summary = ReportSummary::new(known);
     let mut plan = Plan::default();
     // Only the slots that are assigned to this node, or of which it has a copy, need a decision.

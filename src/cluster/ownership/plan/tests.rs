@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::cluster::tests::table_of;
-use crate::membership::service::MemberTable;
-use crate::types::{Generation, MemberState, NodeId};
+use chickadee_base::types::{Generation, MemberState, NodeId};
+use chickadee_peer::membership::service::MemberTable;
 
 use super::*;
+use crate::tests::table_of;
 
 const GENERATION: Generation = Generation(1);
 

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::TaskGroup;
+use chickadee_base::types::{FigureId, Figures, NodeId, Phase, Slot};
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::SlotCopy;
 use tokio::time::sleep;
 
-use crate::cluster::context::MemberPort;
-use crate::cluster::roles::fence::FenceReason;
-use crate::cluster::serve::PeerService;
-use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, table_of};
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::runtime::tasks::TaskGroup;
-use crate::store::SlotCopy;
-use crate::types::{FigureId, Figures, NodeId, Phase, Slot};
+use crate::context::MemberPort;
+use crate::roles::fence::FenceReason;
+use crate::serve::PeerService;
+use crate::state::{ClusterHandle, ClusterState};
+use crate::tests::{FixedMembers, cache_beside, clock, node_by, table_of};
 
 /// Serves a node's peers, and counts their calls.
 struct CountingService {

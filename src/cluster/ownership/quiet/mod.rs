@@ -14,24 +14,23 @@
 
 #[cfg(test)]
 mod cluster_tests;
-pub(in crate::cluster) mod schedule;
+pub(crate) mod schedule;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
+use chickadee_peer::wire::message::{Request, RoundNotice, SlotReport};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-
-use crate::cluster::roles::electorate::Attendance;
-use crate::cluster::roles::reports::PeerReport;
-use crate::cluster::view::View;
-use crate::limits::REPORT_TIMEOUT;
-use crate::peer::wire::message::{Request, RoundNotice, SlotReport};
-use crate::runtime::tasks::lock;
-use crate::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
+use schedule::{Revisions, RoundKind, RoundStart};
 
 use super::{Ownership, Reconciler};
-use schedule::{Revisions, RoundKind, RoundStart};
+use crate::limits::REPORT_TIMEOUT;
+use crate::roles::electorate::Attendance;
+use crate::roles::reports::PeerReport;
+use crate::view::View;
 
 /// The requests of a round.
 pub(super) struct RoundScope {
@@ -43,12 +42,12 @@ pub(super) struct RoundScope {
 
 impl Ownership {
     /// Returns whether this node runs quiet rounds: no role or copy is moving in the cluster.
-    pub(in crate::cluster) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         lock(&self.schedule).is_quiet()
     }
 
     /// Handles the notice in a peer's request for this node's slot report.
-    pub(in crate::cluster) fn handle_notice(&self, from: NodeId, notice: Option<RoundNotice>) {
+    pub(crate) fn handle_notice(&self, from: NodeId, notice: Option<RoundNotice>) {
         match notice {
             Some(RoundNotice::Alarm) => {
                 // An alarm starts a round at once only if this node was running quiet rounds. If
@@ -206,9 +205,10 @@ fn is_settled(view: &View, own: &SlotReport, peers: &BTreeMap<NodeId, PeerReport
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::Slot;
+
     use super::*;
-    use crate::cluster::tests::table_of;
-    use crate::types::Slot;
+    use crate::tests::table_of;
 
     #[test]
     fn any_irregularity_in_one_report_unsettles_the_cluster() {

@@ -8,8 +8,9 @@
 
 use std::time::Duration;
 
+use chickadee_base::types::{Instant, NodeId};
+
 use crate::limits::SMALL_CLUSTER;
-use crate::types::{Instant, NodeId};
 
 /// The number of full rounds in a row that must find the cluster settled before quiet rounds begin.
 /// A round during which an alarm arrives may count as the first of them. Requiring three ensures
@@ -61,7 +62,7 @@ pub(super) enum RoundKind {
 
 /// The state from which the kind of each round follows.
 #[derive(Debug, Default)]
-pub(in crate::cluster::ownership) struct RoundSchedule {
+pub(in crate::ownership) struct RoundSchedule {
     /// The revisions at the start of the current round.
     current: Option<Revisions>,
     /// The revisions at the start of the last round, if that round found the cluster settled.

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::ownership::attempt::ClaimAttempt;
-use crate::limits::PULLS_PER_ROUND_MAX;
-use crate::peer::wire::message::{CopyDescription, Terms};
-use crate::types::{NodeId, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Slot, SlotSet};
+use chickadee_peer::wire::message::{CopyDescription, Terms};
 
 use super::Action;
 use super::effect::{ClaimedRoles, CopyComparison, PeerCopy};
+use crate::limits::PULLS_PER_ROUND_MAX;
+use crate::ownership::attempt::ClaimAttempt;
 
 /// The slots that this node claims in a round.
 #[derive(Debug)]

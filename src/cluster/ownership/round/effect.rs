@@ -3,22 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::link::ToDrive;
-use crate::cluster::ownership::attempt::ClaimAttempt;
-use crate::cluster::ownership::plan::Plan;
-use crate::cluster::roles::reports::PeerReport;
-use crate::membership::service::MemberTable;
-use crate::peer::Answer;
-use crate::peer::wire::message::{CopyDescription, Terms};
-use crate::peer::wire::split::ExclusionNotice;
-use crate::types::{NodeId, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{NodeId, Slot, SlotSet, WallMillis};
+use chickadee_peer::Answer;
+use chickadee_peer::membership::service::MemberTable;
+use chickadee_peer::wire::message::{CopyDescription, Terms};
+use chickadee_peer::wire::split::ExclusionNotice;
+
+use crate::link::ToDrive;
+use crate::ownership::attempt::ClaimAttempt;
+use crate::ownership::plan::Plan;
+use crate::roles::reports::PeerReport;
 
 /// A read or a change of this node's own state. It never waits.
 ///
 /// The result of an effect goes to the method of [`Round`](super::Round) that is named in the
 /// variant's documentation.
 #[derive(Debug)]
-pub(in crate::cluster) enum Effect {
+pub(crate) enum Effect {
     /// Record that a member answered a ping, which ends its exclusion.
     NoteAnswered(NodeId),
     /// Read how many calls each of these members has answered so far, for `handle_answer_counts`. A
@@ -65,73 +66,73 @@ pub(in crate::cluster) enum Effect {
 
 /// The member table and the number of fences. A round is outdated once either has changed.
 #[derive(Debug)]
-pub(in crate::cluster) struct Epoch {
-    pub(in crate::cluster) table: Arc<MemberTable>,
-    pub(in crate::cluster) fences: u64,
+pub(crate) struct Epoch {
+    pub(crate) table: Arc<MemberTable>,
+    pub(crate) fences: u64,
 }
 
 /// A member that is unresponsive at the start of a round.
 #[derive(Debug)]
-pub(in crate::cluster) struct SilentMember {
-    pub(in crate::cluster) node: NodeId,
+pub(crate) struct SilentMember {
+    pub(crate) node: NodeId,
     /// The number of this node's calls that it has answered so far.
-    pub(in crate::cluster) answers: u64,
+    pub(crate) answers: u64,
     /// The members through which it is pinged; `None` if it is not pinged at all, because its peer
     /// address is unknown.
-    pub(in crate::cluster) witnesses: Option<Vec<NodeId>>,
+    pub(crate) witnesses: Option<Vec<NodeId>>,
     /// The notice that the ping carries if the member is excluded.
-    pub(in crate::cluster) notice: Option<ExclusionNotice>,
+    pub(crate) notice: Option<ExclusionNotice>,
 }
 
 /// A plan, with the slot reports from which it was made.
 #[derive(Debug)]
-pub(in crate::cluster) struct RoundPlan {
-    pub(in crate::cluster) plan: Plan,
+pub(crate) struct RoundPlan {
+    pub(crate) plan: Plan,
     /// The slots of which this node was the primary when it made the plan.
-    pub(in crate::cluster) primary: SlotSet,
-    pub(in crate::cluster) peers: BTreeMap<NodeId, PeerReport>,
+    pub(crate) primary: SlotSet,
+    pub(crate) peers: BTreeMap<NodeId, PeerReport>,
 }
 
 /// The result of [`Effect::StartPlan`].
 #[derive(Debug)]
-pub(in crate::cluster) struct PlanStart {
+pub(crate) struct PlanStart {
     /// The replication queues that have something to send.
-    pub(in crate::cluster) to_drive: ToDrive,
+    pub(crate) to_drive: ToDrive,
     /// Whether a former replica of one of this node's primary slots may drop its copy as soon as
     /// queued writes or repairs complete. The round then does not count as idle.
-    pub(in crate::cluster) is_settling: bool,
+    pub(crate) is_settling: bool,
     /// The handovers that are now registered as pending.
-    pub(in crate::cluster) handovers: Vec<(NodeId, Arc<SlotSet>)>,
+    pub(crate) handovers: Vec<(NodeId, Arc<SlotSet>)>,
     /// Whether this node should now announce the phase *active*.
-    pub(in crate::cluster) turns_active: bool,
+    pub(crate) turns_active: bool,
     /// The attempt to take the slots that have no primary.
-    pub(in crate::cluster) attempt: ClaimAttempt,
+    pub(crate) attempt: ClaimAttempt,
 }
 
 /// Another node's copy of a claimed slot.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct PeerCopy {
-    pub(in crate::cluster) node: NodeId,
-    pub(in crate::cluster) slot: Slot,
-    pub(in crate::cluster) held: CopyDescription,
+pub(crate) struct PeerCopy {
+    pub(crate) node: NodeId,
+    pub(crate) slot: Slot,
+    pub(crate) held: CopyDescription,
 }
 
 /// The relation of another node's copy to this node's.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cluster) struct CopyComparison {
-    pub(in crate::cluster) copy: PeerCopy,
+pub(crate) struct CopyComparison {
+    pub(crate) copy: PeerCopy,
     /// Whether both have the same digest.
-    pub(in crate::cluster) is_equal: bool,
+    pub(crate) is_equal: bool,
     /// Whether both copies have the same term, and this node was the primary under that term.
-    pub(in crate::cluster) is_own_term: bool,
+    pub(crate) is_own_term: bool,
 }
 
 /// The slots whose primary this node is about to become.
 #[derive(Debug)]
-pub(in crate::cluster) struct ClaimedRoles {
-    pub(in crate::cluster) attempt: ClaimAttempt,
+pub(crate) struct ClaimedRoles {
+    pub(crate) attempt: ClaimAttempt,
     /// The slots of which this node has a copy in sync.
-    pub(in crate::cluster) takes: SlotSet,
+    pub(crate) takes: SlotSet,
     /// The slots of which no copy is in sync.
-    pub(in crate::cluster) promotes: SlotSet,
+    pub(crate) promotes: SlotSet,
 }

@@ -22,7 +22,7 @@
 //! loses a slot.
 
 mod claim;
-pub(in crate::cluster) mod effect;
+pub(crate) mod effect;
 mod ping;
 #[cfg(test)]
 mod tests;
@@ -32,25 +32,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::ToDrive;
-use crate::cluster::ownership::vote::Ballot;
-use crate::cluster::roles::reports::{PeerReport, any_sees_more_members};
-use crate::cluster::roles::standing::VoteStart;
-use crate::cluster::view::View;
-use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
-use crate::peer::Answer;
-use crate::peer::wire::message::{Request, Response, RoundNotice, Terms};
-use crate::types::{Generation, NodeId, Phase, Quorum, SLOTS, Slot, SlotSet, Trailer, WallMillis};
-
+use chickadee_base::types::{
+    Generation, NodeId, Phase, Quorum, SLOTS, Slot, SlotSet, Trailer, WallMillis,
+};
+use chickadee_peer::Answer;
+use chickadee_peer::wire::message::{Request, Response, RoundNotice, Terms};
 use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
 use ping::PingState;
 
+use crate::fault_injection::Rule;
+use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
+use crate::link::ToDrive;
+use crate::ownership::vote::Ballot;
+use crate::roles::reports::{PeerReport, any_sees_more_members};
+use crate::roles::standing::VoteStart;
+use crate::view::View;
+
 /// An action for the driver of a round.
 #[derive(Debug)]
-pub(in crate::cluster) enum Action {
+pub(crate) enum Action {
     /// Send a request to a node. The answer goes to [`Round::handle_answer`].
     Ask {
         /// The node to ask.
@@ -91,7 +92,7 @@ pub(in crate::cluster) enum Action {
 
 /// The subject of a request, which routes its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster) enum Subject {
+pub(crate) enum Subject {
     /// A direct ping.
     Presence,
     /// An indirect ping of this member.
@@ -124,7 +125,7 @@ enum Step {
 
 /// A round in progress.
 #[derive(Debug)]
-pub(in crate::cluster) struct Round {
+pub(crate) struct Round {
     view: Arc<View>,
     ballot: Ballot,
     /// Whether the vote has found a quorum.
@@ -177,19 +178,19 @@ impl Round {
     }
 
     /// Returns the next action. All effects must have been carried out.
-    pub(in crate::cluster) fn poll(&mut self) -> Option<Action> {
+    pub(crate) fn poll(&mut self) -> Option<Action> {
         debug_assert!(self.effects.is_empty(), "effects come before actions");
         self.actions.pop_front()
     }
 
     /// Returns whether the round has finished.
-    pub(in crate::cluster) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.actions.is_empty() && matches!(self.step, Step::Over)
     }
 
     /// Returns whether the round found nothing that had to be done, and no reason to run another
     /// round soon.
-    pub(in crate::cluster) const fn is_idle(&self) -> bool {
+    pub(crate) const fn is_idle(&self) -> bool {
         self.is_idle
     }
 

@@ -3,20 +3,18 @@
 
 use std::sync::Arc;
 
-use crate::cluster::observers::event_handover::FinalExpiries;
-use crate::cluster::ownership::attempt::ClaimAttempt;
-use crate::cluster::ownership::round_effects::{
-    begin_round, compare_copies, differing_slots, run_effects,
-};
-use crate::cluster::state::ClusterState;
-use crate::cluster::tests::{clock, node_by, table_of};
-use crate::peer::CallError;
-use crate::peer::wire::message::{CopyDescription, SlotHandover, SlotReport};
-use crate::runtime::rng::Randomness;
-use crate::store::SlotCopy;
-use crate::types::{MemberState, Term};
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::types::{MemberState, Term};
+use chickadee_peer::CallError;
+use chickadee_peer::wire::message::{CopyDescription, SlotHandover, SlotReport};
+use chickadee_store::SlotCopy;
 
 use super::*;
+use crate::observers::event_handover::FinalExpiries;
+use crate::ownership::attempt::ClaimAttempt;
+use crate::ownership::round_effects::{begin_round, compare_copies, differing_slots, run_effects};
+use crate::state::ClusterState;
+use crate::tests::{clock, node_by, table_of};
 
 const NODES: u128 = 3;
 

@@ -1,16 +1,15 @@
 //! Edits a collection in place, and records the edits for the replicas.
 
-use crate::cluster::observers::field_expiry::is_visible;
-use crate::collections;
-use crate::command::{CommandError, Property};
-use crate::peer::wire::replication::ReplicationOp;
-use crate::store::{EditOutcome, EntryRef, KeyPlace, Shard};
-use crate::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
+use chickadee_base::types::{BLOCK, BlocksMut, BlocksRef, ChangeRef, Kind, Splice, Splices};
+use chickadee_command::{CommandError, Property, collections};
+use chickadee_peer::wire::replication::ReplicationOp;
+use chickadee_store::{EditOutcome, EntryRef, KeyPlace, Shard};
 
 use super::{DELTA_VALUE_MIN, SlotKeyspace};
+use crate::observers::field_expiry::is_visible;
 
 /// A wrapper that records the edits to a collection.
-pub(in crate::cluster) struct SpliceRecorder<'n> {
+pub(crate) struct SpliceRecorder<'n> {
     blocks: &'n mut dyn BlocksMut,
     /// The encoded edits, if they are to be replicated.
     splices: Option<&'n mut Vec<u8>>,
@@ -20,21 +19,18 @@ pub(in crate::cluster) struct SpliceRecorder<'n> {
 
 /// The causes of the edits to a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::cluster) struct Causes {
-    pub(in crate::cluster) command: bool,
+pub(crate) struct Causes {
+    pub(crate) command: bool,
     /// Whether expired fields were removed.
-    pub(in crate::cluster) expiry: bool,
+    pub(crate) expiry: bool,
 }
 
 impl<'n> SpliceRecorder<'n> {
-    pub(in crate::cluster) fn new(
-        blocks: &'n mut dyn BlocksMut,
-        splices: Option<&'n mut Vec<u8>>,
-    ) -> Self {
+    pub(crate) fn new(blocks: &'n mut dyn BlocksMut, splices: Option<&'n mut Vec<u8>>) -> Self {
         Self { blocks, splices, is_expiring: false, causes: Causes::default() }
     }
 
-    pub(in crate::cluster) const fn causes(&self) -> Causes {
+    pub(crate) const fn causes(&self) -> Causes {
         self.causes
     }
 }

@@ -5,41 +5,41 @@
 //! operation runs again after eviction, provided that `may_repeat` is set. The submodule `change`
 //! edits collections, and `rename` moves values.
 
-pub(in crate::cluster) mod change;
+pub(crate) mod change;
 mod provisional;
 mod receipt;
 mod rename;
 
 use std::borrow::Cow;
 
-use crate::cluster::call::operation::{Operation, ReplyTo};
-use crate::cluster::call::proto_of;
-use crate::cluster::fault_injection::{Rule, inject_into};
-use crate::cluster::link::group::Group;
-use crate::cluster::locks::snapshot_read::ledger_age;
-use crate::cluster::observers::field_expiry::is_visible;
-use crate::cluster::roles::watermarks;
-use crate::cluster::transient_memory::MemoryPermit;
-use crate::cluster::view::View;
-use crate::collections;
-use crate::command::lookups::Lookups;
-use crate::command::{
-    self, CommandError, CommandSpec, DROP_EXPIRED_FIELDS, EntryStats, EntryView, Flags, Id,
-    Keyspace, Property, Value, WatchedState, blocking,
-};
-use crate::limits::{REPLY_LIMIT_MIN, SLOT_REPLY_MAX};
-use crate::peer::quarantine::thread::{Stage, begin_stage};
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::replication::{Item, ReplicationOp};
-use crate::resp::Encoder;
-use crate::store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
-use crate::types::{
+use change::ChangeOutcome;
+use chickadee_base::limits::REPLY_LIMIT_MIN;
+use chickadee_base::resp::Encoder;
+use chickadee_base::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis, WriterTag,
 };
+use chickadee_command::limits::SLOT_REPLY_MAX;
+use chickadee_command::lookups::Lookups;
+use chickadee_command::{
+    self as command, CommandError, CommandSpec, DROP_EXPIRED_FIELDS, EntryStats, EntryView, Flags,
+    Id, Keyspace, Property, Value, WatchedState, blocking, collections,
+};
+use chickadee_peer::quarantine::thread::{Stage, begin_stage};
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::replication::{Item, ReplicationOp};
+use chickadee_store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
 
 use super::{Primary, watch};
-use change::ChangeOutcome;
+use crate::call::operation::{Operation, ReplyTo};
+use crate::call::proto_of;
+use crate::fault_injection::{Rule, inject_into};
+use crate::link::group::Group;
+use crate::locks::snapshot_read::ledger_age;
+use crate::observers::field_expiry::is_visible;
+use crate::roles::watermarks;
+use crate::transient_memory::MemoryPermit;
+use crate::view::View;
 
 /// The size of the smallest value whose edits are replicated as deltas. A *delta* has only the
 /// changed bytes, and applies to one version of the value, its *base version*. Smaller values are
@@ -51,7 +51,7 @@ const LARGE_VALUE: usize = 16 * 1024;
 
 /// The kind of memory that an operation lacked.
 #[derive(Clone, Copy)]
-pub(in crate::cluster) enum MemoryShortage {
+pub(crate) enum MemoryShortage {
     /// The store lacks capacity for this many more bytes.
     Store(usize),
     /// Other commands hold the transient memory.
@@ -59,7 +59,7 @@ pub(in crate::cluster) enum MemoryShortage {
 }
 
 /// One slot of one database under its shard lock.
-pub(in crate::cluster) struct SlotKeyspace<'a> {
+pub(crate) struct SlotKeyspace<'a> {
     primary: &'a Primary,
     shard: &'a mut Shard,
     /// The store location of the first key, if that was already computed.
@@ -89,13 +89,13 @@ pub(in crate::cluster) struct SlotKeyspace<'a> {
     is_listed: bool,
     /// A shortage that occurred before the first write. All further writes are then skipped, and
     /// the operation runs again.
-    pub(in crate::cluster) shortage: Option<MemoryShortage>,
+    pub(crate) shortage: Option<MemoryShortage>,
     /// Whether the operation may run again after eviction.
-    pub(in crate::cluster) may_repeat: bool,
+    pub(crate) may_repeat: bool,
     /// Whether the writes belong to a committed transaction, and so cannot be refused.
     is_committed: bool,
     /// The transient memory that the records of large values occupy.
-    pub(in crate::cluster) permit: Option<MemoryPermit>,
+    pub(crate) permit: Option<MemoryPermit>,
     /// The total size of the values written, in bytes.
     written: usize,
     /// The writes, encoded for replication.
@@ -106,7 +106,7 @@ impl<'a> SlotKeyspace<'a> {
     /// Creates the keyspace for an operation. Its writes are not replicated until
     /// [`Self::enable_replication`] is called.
     #[inline]
-    pub(in crate::cluster) fn new(
+    pub(crate) fn new(
         primary: &'a Primary,
         shard: &'a mut Shard,
         operation: Operation<'a, '_>,
@@ -125,7 +125,7 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Creates the keyspace for the writes of a committed transaction. `now` is the transaction's
     /// time.
-    pub(in crate::cluster) fn for_transaction(
+    pub(crate) fn for_transaction(
         primary: &'a Primary,
         shard: &'a mut Shard,
         slot: Slot,
@@ -165,7 +165,7 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Determines whether other nodes must receive the writes, which have about `bytes` bytes.
-    pub(in crate::cluster) fn enable_replication(&mut self, view: &'a View, bytes: usize) {
+    pub(crate) fn enable_replication(&mut self, view: &'a View, bytes: usize) {
         self.view = Some(view);
         self.is_replicated = !self.shard.header(self.slot).followers.is_empty()
             || view.table.members.len() > 1
@@ -178,13 +178,13 @@ impl<'a> SlotKeyspace<'a> {
     /// Tags the operation's key events with the `WriterTag` of its client, if the operation carries
     /// such a tag.
     #[inline]
-    pub(in crate::cluster) const fn tag_events(&mut self, writer: Option<WriterTag>) {
+    pub(crate) const fn tag_events(&mut self, writer: Option<WriterTag>) {
         self.writer = writer;
     }
 
     /// Runs the operation and appends its reply, within the operation's reply limit.
     #[inline]
-    pub(in crate::cluster) fn run(
+    pub(crate) fn run(
         &mut self,
         row: &CommandSpec,
         run: &SlotOperation<'_>,
@@ -216,7 +216,7 @@ impl<'a> SlotKeyspace<'a> {
     /// Returns the writes for replication, or `None` if nothing was written.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "a call copies the keyspace")]
-    pub(in crate::cluster) fn end(mut self) -> Option<Group> {
+    pub(crate) fn end(mut self) -> Option<Group> {
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
             self.count_if_provisional();
@@ -278,7 +278,7 @@ impl<'a> SlotKeyspace<'a> {
     }
 
     /// Reports that expired fields of a hash were removed. No client counts as the writer.
-    pub(in crate::cluster) fn note_fields_expired(&self, name: &[u8]) {
+    pub(crate) fn note_fields_expired(&self, name: &[u8]) {
         self.primary.observers.events.note(Event::HExpired, self.place(name).stored());
     }
 
@@ -334,7 +334,7 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Replaces the slot's ledger; `None` removes it. A removal always leaves a tombstone, so that
     /// the entry's version still tells when the ledger last changed.
-    pub(in crate::cluster) fn write_ledger(&mut self, ledger: Option<&[u8]>) {
+    pub(crate) fn write_ledger(&mut self, ledger: Option<&[u8]>) {
         self.db = Db::default();
         let place = KeyPlace::of_ledger(self.slot);
         let body = ledger.map_or(BodyRef::Tombstone, BodyRef::String);
@@ -349,7 +349,7 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Gives the value under a stored key a version of this primary's term, unless it has one. This
     /// is a silent write, and sends no keyspace event. Returns the version that the key then has.
-    pub(in crate::cluster) fn renew_version(&mut self, stored_key: &[u8]) -> Option<Version> {
+    pub(crate) fn renew_version(&mut self, stored_key: &[u8]) -> Option<Version> {
         let (db, name) = stored_key.split_first()?;
         self.db = Db::new(*db)?;
         let entry = self.look(name)?;
@@ -365,7 +365,7 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Makes each replica that lacks a key's current version fetch it before it acknowledges the
     /// group.
-    pub(in crate::cluster) fn require_at_replicas(&mut self, key: &[u8]) {
+    pub(crate) fn require_at_replicas(&mut self, key: &[u8]) {
         let Some(entry) = self.shard.find(self.slot, key).filter(|it| !it.is_tombstone()) else {
             return;
         };

@@ -1,7 +1,8 @@
 //! Enters an operation's writes into the journal of a node that serves without a majority.
 
-use crate::cluster::primary::keyspace::SlotKeyspace;
-use crate::command::{Id, Property};
+use chickadee_command::{Id, Property};
+
+use crate::primary::keyspace::SlotKeyspace;
 
 impl SlotKeyspace<'_> {
     /// Lists a key that the current command has set or removed, unless the result depends on the

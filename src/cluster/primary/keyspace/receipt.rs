@@ -1,16 +1,16 @@
 //! Adds the items that make a write run exactly once to an operation's group.
 
-use crate::cluster::link::group::Group;
-use crate::limits::REPLICATION_BATCH_MAX;
-use crate::peer::wire::replication::ReplicationOp;
-use crate::types::{BodyRef, CallId, Db, Receipt};
+use chickadee_base::types::{BodyRef, CallId, Db, Receipt};
+use chickadee_peer::wire::replication::ReplicationOp;
 
 use super::SlotKeyspace;
+use crate::limits::REPLICATION_BATCH_MAX;
+use crate::link::group::Group;
 
 impl SlotKeyspace<'_> {
     /// Like [`Self::end`]. If anything was written, stores the receipt and adds it to the group.
     #[inline]
-    pub(in crate::cluster) fn end_with(mut self, receipt: Option<Receipt<'_>>) -> Option<Group> {
+    pub(crate) fn end_with(mut self, receipt: Option<Receipt<'_>>) -> Option<Group> {
         if let Some(receipt) = receipt {
             self.add_receipt(receipt);
         }
@@ -28,13 +28,13 @@ impl SlotKeyspace<'_> {
     }
 
     /// Tells the replicas that a call must not run any more.
-    pub(in crate::cluster) fn add_cancellation(&mut self, call: CallId) {
+    pub(crate) fn add_cancellation(&mut self, call: CallId) {
         self.record_write(ReplicationOp::Cancelled(call), 0);
     }
 
     /// Gives a key's value, or its absence, a version of this primary's term. A write that only a
     /// deposed primary has can then not return through a repair.
-    pub(in crate::cluster) fn overrule_earlier_terms(&mut self, stored_key: &[u8]) {
+    pub(crate) fn overrule_earlier_terms(&mut self, stored_key: &[u8]) {
         let Some((db, name)) = stored_key.split_first() else { return };
         let Some(db) = Db::new(*db) else { return };
         self.db = db;

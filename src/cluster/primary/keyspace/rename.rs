@@ -1,9 +1,9 @@
 //! Moves a value to another key of its slot, and replicates the move instead of the value.
 
-use crate::collections::HashRef;
-use crate::peer::wire::replication::ReplicationOp;
-use crate::store::EditOutcome;
-use crate::types::{BodyRef, Db, Kind, RenameRef, Version};
+use chickadee_base::types::{BodyRef, Db, Kind, RenameRef, Version};
+use chickadee_command::collections::HashRef;
+use chickadee_peer::wire::replication::ReplicationOp;
+use chickadee_store::EditOutcome;
 
 use super::SlotKeyspace;
 

@@ -11,20 +11,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::runtime::clock::{sleep_until, within};
+use chickadee_base::runtime::tasks::{self, BoxFuture, Stop, lock};
+use chickadee_base::types::{Instant, NodeId, Phase};
+use chickadee_peer::limits::{SUMMARY_LEASE, SUMMARY_LEASE_GRANTED};
+use chickadee_peer::pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
+use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::summary::{SummaryEntry, SummaryVersion};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
-use crate::cluster::view::View;
-use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER, SUMMARY_LEASE, SUMMARY_LEASE_GRANTED};
-use crate::peer::wire::message::{Request, Response};
-use crate::peer::wire::summary::{SummaryEntry, SummaryVersion};
-use crate::pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
-use crate::runtime::clock::{sleep_until, within};
-use crate::runtime::tasks::{self, BoxFuture, Stop, lock};
-use crate::types::{Instant, NodeId, Phase};
-
 use super::Publisher;
+use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
+use crate::view::View;
 
 /// The pause before a failed announcement is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -32,7 +32,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// This node's state as a holder of leases, and the time until which peers may still skip it
 /// because it has just started.
 #[derive(Debug)]
-pub(in crate::cluster) struct Summaries {
+pub(crate) struct Summaries {
     peers: Mutex<PeerSummaries>,
     /// The time until which publishers may skip this node after its start: they hold leases from
     /// its previous run, or do not know it yet.
@@ -41,13 +41,13 @@ pub(in crate::cluster) struct Summaries {
 
 impl Summaries {
     /// Creates the state of a node that starts at `now`.
-    pub(in crate::cluster) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { peers: Mutex::default(), skipped_until: Mutex::new(now + SUMMARY_LEASE_GRANTED) }
     }
 
     /// Notes a change of the view. The members of a large cluster add new members in batches, up to
     /// `JOIN_WINDOW_MAX` late, so they publish to a new node only some time after it has joined.
-    pub(in crate::cluster) fn note_view(&self, last: &View, view: &View, now: Instant) {
+    pub(crate) fn note_view(&self, last: &View, view: &View, now: Instant) {
         let has_joined = !last.table.formed && view.table.formed && view.phase == Phase::Joining;
         if has_joined && view.table.members.len() > SMALL_CLUSTER {
             *lock(&self.skipped_until) = now + JOIN_WINDOW_MAX + SUMMARY_LEASE_GRANTED;
@@ -55,11 +55,7 @@ impl Summaries {
     }
 
     /// Adds the entries that a peer has announced, and returns the answer.
-    pub(in crate::cluster) fn add(
-        &self,
-        peer: NodeId,
-        entries: &[SummaryEntry],
-    ) -> Response<'static> {
+    pub(crate) fn add(&self, peer: NodeId, entries: &[SummaryEntry]) -> Response<'static> {
         lock(&self.peers).add(peer, entries);
         Response::Present(true)
     }
@@ -105,7 +101,7 @@ impl Publisher {
 
     /// Answers a request for a lease. An unresponsive peer gets no lease: announcements might not
     /// reach it, and new subscribers would wait for it to confirm them.
-    pub(in crate::cluster) fn serve_summary(
+    pub(crate) fn serve_summary(
         &self,
         peer: NodeId,
         known: Option<SummaryVersion>,
@@ -125,7 +121,7 @@ impl Publisher {
     /// Returns a future that waits until no peer skips this node for any of its current
     /// subscriptions; `None` if none does. Except just after this node has joined, the wait takes
     /// at most the length of a lease.
-    pub(in crate::cluster) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+    pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
         let skipped_until = *lock(&self.summaries.skipped_until);
         let is_starting = self.context.clock.now() < skipped_until && self.may_have_had_peers();
         let announced = self.observers.channels.pending_announcement();
@@ -153,7 +149,7 @@ impl Publisher {
     }
 
     /// Announces new subscriptions to the holders of leases, until the node stops.
-    pub(in crate::cluster) async fn run_announcer(self: Arc<Self>, mut stop: Stop) {
+    pub(crate) async fn run_announcer(self: Arc<Self>, mut stop: Stop) {
         let channels = &self.observers.channels;
         let announcing = async {
             loop {

@@ -3,24 +3,23 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use chickadee_base::resp::Proto;
+use chickadee_base::runtime::clock::{Clock, SimulatedClock};
+use chickadee_base::runtime::tasks::TaskGroup;
+use chickadee_base::types::channel::ChannelKind;
+use chickadee_base::types::{Generation, Phase};
+use chickadee_command::table::parse::resolve;
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::pubsub::{Mail, Mailbox};
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use tokio::time::sleep;
 
-use crate::cluster::call::CommandCall;
-use crate::cluster::serve::PeerService;
-use crate::cluster::state::ClusterHandle;
-use crate::cluster::tests::{FixedMembers, cache_beside, clock, node_by, node_with, table_of};
-use crate::command::table::parse::resolve;
-use crate::limits::{MESSAGE_TIMEOUT, SILENT_PEER_WAIT, SUBSCRIBER_WAIT};
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::pubsub::{Mail, Mailbox};
-use crate::resp::Proto;
-use crate::runtime::clock::{Clock, SimulatedClock};
-use crate::runtime::tasks::TaskGroup;
-use crate::types::channel::ChannelKind;
-use crate::types::{Generation, Phase};
-
 use super::*;
+use crate::call::CommandCall;
+use crate::limits::{MESSAGE_TIMEOUT, SILENT_PEER_WAIT, SUBSCRIBER_WAIT};
+use crate::serve::PeerService;
+use crate::state::ClusterHandle;
+use crate::tests::{FixedMembers, cache_beside, clock, node_by, node_with, table_of};
 
 const PUBLISHER: usize = 0;
 const SUBSCRIBER: usize = 1;

@@ -16,14 +16,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cluster::roles::reports::PeerReport;
-use crate::cluster::roles::warm_restart::{LOADING, UNKNOWN_CLOCK};
-use crate::hlc;
-use crate::limits::{FORMER_MEMBERS_WAIT_MAX, TOMBSTONE_AGE_MIN};
-use crate::peer::wire::message::SlotReport;
-use crate::types::{NodeId, Slot, WallMillis};
+use chickadee_base::hlc;
+use chickadee_base::types::{NodeId, Slot, WallMillis};
+use chickadee_peer::wire::message::SlotReport;
 
 use super::Recovery;
+use crate::limits::{FORMER_MEMBERS_WAIT_MAX, TOMBSTONE_AGE_MIN};
+use crate::roles::reports::PeerReport;
+use crate::roles::warm_restart::{LOADING, UNKNOWN_CLOCK};
 
 /// The timing of an outdated snapshot.
 #[derive(Clone, Copy, Debug)]
@@ -107,10 +107,7 @@ impl Evidence<'_> {
 impl Recovery {
     /// Judges an outdated snapshot from the last round's reports; `None` if that is not possible
     /// yet.
-    pub(in crate::cluster) fn judge_outdated(
-        &self,
-        snapshot: OutdatedSnapshot,
-    ) -> Option<SnapshotFate> {
+    pub(crate) fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
         let view = self.context.view();
         let facts = &view.table.facts;
         let wait = facts.tombstone_grace.min(FORMER_MEMBERS_WAIT_MAX).max(facts.ring_grace);
@@ -127,7 +124,7 @@ impl Recovery {
     }
 
     /// Waits until an outdated snapshot can be judged.
-    pub(in crate::cluster) async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
+    pub(crate) async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
         let mut rounds = self.roles.completed_rounds();
         loop {
             rounds.changed().await.expect("the sender is a field of self");
@@ -138,7 +135,7 @@ impl Recovery {
     }
 
     /// Carries out the decision on the outdated snapshot that was loaded.
-    pub(in crate::cluster) fn settle_outdated(&self, fate: SnapshotFate) {
+    pub(crate) fn settle_outdated(&self, fate: SnapshotFate) {
         if fate == SnapshotFate::Usable {
             self.roles.warm_restart().accept_outdated();
         } else {

@@ -1,7 +1,7 @@
 //! Tests of the decision whether a node may use an *outdated* snapshot: one that is older than
 //! `tombstone_grace`, or whose time is ahead of the node's clock. The slot reports are synthetic.
 
-use crate::types::SlotSet;
+use chickadee_base::types::SlotSet;
 
 use super::SnapshotFate::{Superseded, Unproved, Usable};
 use super::*;

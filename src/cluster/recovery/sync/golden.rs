@@ -1,7 +1,7 @@
-//! Pins the encoding of a sync target's messages (see `crate::golden`). The source's messages are
-//! not pinned here, because they consist of ordinary replication items.
+//! Pins the encoding of a sync target's messages (see `chickadee_base::golden`). The source's
+//! messages are not pinned here, because they consist of ordinary replication items.
 
-use crate::golden::Golden;
+use chickadee_base::golden::Golden;
 
 use super::*;
 

@@ -33,31 +33,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::metrics::{GaugeGuard, Metrics};
+use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::types::{Instant, NodeId, Slot, SlotSet, Term};
+use chickadee_peer::wire::message::{ApplyOutcome, PrimaryHint};
+use chickadee_peer::wire::replication::{self, Item, ReplicationOp, put_item};
+use chickadee_peer::{BulkMessage, BulkStream, CallError, Caller};
+use chickadee_store::{SlotHeader, Store};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::link::Link;
-use crate::cluster::link::group::{Group, is_large};
-use crate::cluster::link::peer_health::Liveness;
-use crate::cluster::replication::apply::Delivery;
-use crate::cluster::replication::compression::sync_items;
-use crate::cluster::roles::watermarks;
-use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
-use crate::metrics::{GaugeGuard, Metrics};
-use crate::peer::wire::message::{ApplyOutcome, PrimaryHint};
-use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
-use crate::peer::{BulkMessage, BulkStream, CallError, Caller};
-use crate::runtime::tasks::{self, BoxFuture};
-use crate::store::{SlotHeader, Store};
-use crate::types::{Instant, NodeId, Slot, SlotSet, Term};
+use verify::Verifier;
 
 use super::chunked::TransferPurpose;
 use super::{CopyTransfer, Recovery};
-use verify::Verifier;
+use crate::fault_injection::Rule;
+use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
+use crate::link::Link;
+use crate::link::group::{Group, is_large};
+use crate::link::peer_health::Liveness;
+use crate::replication::apply::Delivery;
+use crate::replication::compression::sync_items;
+use crate::roles::watermarks;
 
 /// The age of a message's oldest data at which the message is sent, even if it is not full. This
 /// limit is needed because the target aborts the stream if it receives a message whose data was
@@ -118,7 +118,7 @@ enum SyncScope {
 
 impl CopyTransfer {
     /// Syncs `slots` from `source`. Returns when each slot is in sync, declined or given up.
-    pub(in crate::cluster) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
+    pub(crate) async fn sync_from(&self, source: NodeId, slots: SlotSet) {
         let mut left = self.roles.syncs().begin(&slots);
         let metrics = &self.context.metrics.cluster;
         let admission = &self.recovery.admission;
@@ -131,7 +131,7 @@ impl CopyTransfer {
             Ok(()) => metrics.sync_received.increment(1),
             Err(error) => {
                 metrics.sync_received_failed.increment(1);
-                tracing::warn!(node = %self.context.name(source), slots = left.len(), %error, "sync was interrupted");
+                log::warn!(node = %self.context.name(source), slots = left.len(), %error, "sync was interrupted");
             }
         }
         drop((turn, in_flight));
@@ -184,7 +184,7 @@ impl CopyTransfer {
     }
 
     /// Serves a sync that a peer asked for.
-    pub(in crate::cluster) fn serve_sync(self: &Arc<Self>, from: Caller, stream: BulkStream) {
+    pub(crate) fn serve_sync(self: &Arc<Self>, from: Caller, stream: BulkStream) {
         let transfer = Arc::clone(self);
         tasks::spawn("sync source", async move {
             let metrics = &transfer.context.metrics.cluster;
@@ -193,7 +193,7 @@ impl CopyTransfer {
                 Ok(()) => metrics.sync_sent.increment(1),
                 Err(error) => {
                     metrics.sync_sent_failed.increment(1);
-                    tracing::warn!(node = %transfer.context.name(from.node), %error, "sync to a peer was interrupted");
+                    log::warn!(node = %transfer.context.name(from.node), %error, "sync to a peer was interrupted");
                 }
             }
         });

@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::cluster::link::OutgoingGroup;
-use crate::cluster::roles::active_syncs::TRIES_MAX;
-use crate::cluster::serve::PeerService;
-use crate::cluster::state::{ClusterHandle, ClusterState};
-use crate::cluster::tests::{
-    FixedMembers, cache_beside, clock, node, node_by, put, table, table_of,
-};
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::{Serve, ServerAnswer};
-use crate::runtime::clock::within;
-use crate::store::SlotCopy;
-use crate::types::{Phase, Version};
+use chickadee_base::runtime::clock::within;
+use chickadee_base::types::{Phase, Version};
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::{Serve, ServerAnswer};
+use chickadee_store::SlotCopy;
 
 use super::*;
+use crate::link::OutgoingGroup;
+use crate::roles::active_syncs::TRIES_MAX;
+use crate::serve::PeerService;
+use crate::state::{ClusterHandle, ClusterState};
+use crate::tests::{FixedMembers, cache_beside, clock, node, node_by, put, table, table_of};
 
 const SOURCE: NodeId = NodeId(0);
 const TARGET: NodeId = NodeId(1);

@@ -11,19 +11,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chickadee_base::types::{Instant, NodeId, Slot, Term};
+use chickadee_peer::CallError;
+use chickadee_peer::wire::message::{ListedEntry, Request, Response};
+use chickadee_peer::wire::replication::{Item, ReplicationOp, put_item};
+use chickadee_store::{LEDGER_HASH, SlotHeader};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::recovery::CopyTransfer;
-use crate::cluster::recovery::repair::{DIGESTS_AT_ONCE, list};
-use crate::cluster::replication::apply::drop_hash;
-use crate::peer::CallError;
-use crate::peer::wire::message::{ListedEntry, Request, Response};
-use crate::peer::wire::replication::{Item, ReplicationOp, put_item};
-use crate::store::{LEDGER_HASH, SlotHeader};
-use crate::types::{Instant, NodeId, Slot, Term};
-
 use super::ExistingCopy;
+use crate::fault_injection::Rule;
+use crate::recovery::CopyTransfer;
+use crate::recovery::repair::{DIGESTS_AT_ONCE, list};
+use crate::replication::apply::drop_hash;
 
 /// How long slots are collected, so that they share the calls of one verification.
 const COLLECTING_TIME: Duration = Duration::from_millis(250);

@@ -4,29 +4,29 @@
 //! were set or deleted unconditionally, are then *carried over*. The other writes are counted as
 //! dropped. `restart` keeps the journal over a restart.
 
-pub(in crate::cluster) mod restart;
+pub(crate) mod restart;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{BodyRef, Db, Key, Slot, SlotSet};
+use chickadee_peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite};
+use chickadee_store::{Shard, Store};
+use restart::SavedJournal;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::context::NodeContext;
+use crate::context::NodeContext;
 use crate::limits::{PROVISIONAL_BYTES_MAX, PROVISIONAL_BYTES_MIN, PROVISIONAL_DIVISOR};
-use crate::peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite};
-use crate::runtime::tasks::lock;
-use crate::store::{Shard, Store};
-use crate::types::{BodyRef, Db, Key, Slot, SlotSet};
-
-use restart::SavedJournal;
 
 /// The memory of a listed key beside its name.
 const KEY_OVERHEAD: u64 = 64;
 
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct ProvisionalWrites {
+pub(crate) struct ProvisionalWrites {
     is_open: AtomicBool,
     /// Whether the absent members could only become a majority with new nodes.
     is_exact_half: AtomicBool,
@@ -65,14 +65,14 @@ struct SlotJournal {
 
 /// A write that has yet to reach the primary of its slot.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::cluster) struct PendingCarry {
-    pub(in crate::cluster) slot: Slot,
-    pub(in crate::cluster) write: CarriedWrite,
-    pub(in crate::cluster) purpose: CarryPurpose,
+pub(crate) struct PendingCarry {
+    pub(crate) slot: Slot,
+    pub(crate) write: CarriedWrite,
+    pub(crate) purpose: CarryPurpose,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::cluster) enum CarryPurpose {
+pub(crate) enum CarryPurpose {
     /// Repeats a write whose copy was replaced.
     Repeat,
     /// Deletes older values, because the written ones cannot be sent.
@@ -89,7 +89,7 @@ fn capacity(store: &Store) -> u64 {
 /// the key's state.
 fn add_value(shard: &Shard, slot: Slot, key: &mut CarriedKey, free_bytes: &mut u64) -> bool {
     let stored = Key::new(key.db, &key.name);
-    let record = shard.find(slot, stored.stored()).map(crate::store::EntryRef::record);
+    let record = shard.find(slot, stored.stored()).map(chickadee_store::EntryRef::record);
     key.expires_at = record.and_then(|record| record.expires_at);
     match record.map(|record| record.body) {
         Some(BodyRef::String(value)) if value.len() as u64 <= *free_bytes => {
@@ -105,13 +105,13 @@ fn add_value(shard: &Shard, slot: Slot, key: &mut CarriedKey, free_bytes: &mut u
 impl ProvisionalWrites {
     /// Returns whether this node has served without a majority since it last had one.
     #[inline]
-    pub(in crate::cluster) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 
     /// Returns whether writes must be refused, because the list is full.
     #[inline]
-    pub(in crate::cluster) fn refuses_writes(&self, store: &Store) -> bool {
+    pub(crate) fn refuses_writes(&self, store: &Store) -> bool {
         self.is_open() && self.is_full(store) && !self.may_overflow(store)
     }
 
@@ -160,7 +160,7 @@ impl ProvisionalWrites {
 
     /// Lists a key that was set or deleted unconditionally. Returns `false` if it does not fit. A
     /// node that refuses further writes exceeds the capacity, to finish the current one.
-    pub(in crate::cluster) fn list(&self, store: &Store, slot: Slot, db: Db, name: &[u8]) -> bool {
+    pub(crate) fn list(&self, store: &Store, slot: Slot, db: Db, name: &[u8]) -> bool {
         let overflows = self.is_full(store) && self.may_overflow(store);
         let key = (db, Box::from(name));
         self.update(slot, |journal| {
@@ -177,13 +177,13 @@ impl ProvisionalWrites {
     }
 
     /// Lists a flush. It needs no capacity, because the numbers of slots and databases are fixed.
-    pub(in crate::cluster) fn list_flush(&self, slot: Slot, db: Option<Db>) {
+    pub(crate) fn list_flush(&self, slot: Slot, db: Option<Db>) {
         self.update(slot, |journal| journal.flushes.insert(db));
     }
 
     /// Counts a write that cannot be carried over.
     #[cold]
-    pub(in crate::cluster) fn count_unlisted(&self, slot: Slot) {
+    pub(crate) fn count_unlisted(&self, slot: Slot) {
         self.update(slot, |journal| journal.other_writes += 1);
     }
 
@@ -252,15 +252,15 @@ impl ProvisionalWrites {
         taken
     }
 
-    pub(in crate::cluster) fn take_outbox(&self) -> Vec<PendingCarry> {
+    pub(crate) fn take_outbox(&self) -> Vec<PendingCarry> {
         std::mem::take(&mut lock(&self.outbox))
     }
 
-    pub(in crate::cluster) fn count_dropped(&self, context: &NodeContext, writes: u64) {
+    pub(crate) fn count_dropped(&self, context: &NodeContext, writes: u64) {
         if writes > 0 {
             self.dropped.fetch_add(writes, Ordering::Relaxed);
             context.metrics.cluster.provisional_dropped.increment(writes);
-            tracing::warn!(writes, "provisional writes dropped: a majority has served meanwhile");
+            log::warn!(writes, "provisional writes dropped: a majority has served meanwhile");
         }
     }
 

@@ -7,26 +7,26 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Slot, SlotSet};
+use chickadee_peer::wire::split::CarriedWrite;
+use chickadee_store::Store;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::context::NodeContext;
-use crate::peer::wire::split::CarriedWrite;
-use crate::runtime::tasks::lock;
-use crate::store::Store;
-use crate::types::{Slot, SlotSet};
-
 use super::{CarryPurpose, PendingCarry, ProvisionalWrites};
+use crate::context::NodeContext;
 
 /// Provisional writes that no longer depend on the store. This is a stored format.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct SavedJournal {
+pub struct SavedJournal {
     pub(super) writes: Vec<PendingCarry>,
     /// The number of writes that cannot be carried over.
     pub(super) other_writes: BTreeMap<Slot, u64>,
 }
 
 impl SavedJournal {
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns whether there is no write to save.
+    pub fn is_empty(&self) -> bool {
         self.writes.is_empty() && self.other_writes.is_empty()
     }
 
@@ -45,12 +45,12 @@ impl SavedJournal {
 
 impl ProvisionalWrites {
     /// Returns a number that changes whenever [`Self::summary`] may.
-    pub(in crate::cluster) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
 
     /// Returns the number of provisional writes in each slot, without their keys.
-    pub(in crate::cluster) fn summary(&self) -> SavedJournal {
+    pub(crate) fn summary(&self) -> SavedJournal {
         let inherited = lock(&self.inherited);
         let mut summary =
             SavedJournal { writes: Vec::new(), other_writes: inherited.other_writes.clone() };
@@ -64,7 +64,7 @@ impl ProvisionalWrites {
     }
 
     /// Removes and returns all provisional writes, because the node stops.
-    pub(in crate::cluster) fn take_all(&self, store: &Store) -> SavedJournal {
+    pub(crate) fn take_all(&self, store: &Store) -> SavedJournal {
         let mut all = self.take(store, &SlotSet::full(), CarryPurpose::Repeat);
         let inherited = std::mem::take(&mut *lock(&self.inherited));
         // Writes are sent from the end, and the later of two on one key must arrive first.
@@ -73,13 +73,13 @@ impl ProvisionalWrites {
         all
     }
 
-    pub(in crate::cluster) fn inherit(&self, saved: SavedJournal) {
+    pub(crate) fn inherit(&self, saved: SavedJournal) {
         *lock(&self.inherited) = saved;
     }
 
     /// Keeps the inherited writes of slots whose copies this node has promoted. They remain
     /// provisional while it lacks a majority.
-    pub(in crate::cluster) fn keep_inherited(&self, store: &Store, slots: &SlotSet) {
+    pub(crate) fn keep_inherited(&self, store: &Store, slots: &SlotSet) {
         let kept = lock(&self.inherited).extract(slots);
         if !kept.is_empty() {
             self.revision.fetch_add(1, Ordering::Release);
@@ -112,7 +112,7 @@ impl ProvisionalWrites {
     }
 
     /// Settles the remaining inherited writes, once this node has synced its slots from others.
-    pub(in crate::cluster) fn settle_inherited(&self, context: &NodeContext) {
+    pub(crate) fn settle_inherited(&self, context: &NodeContext) {
         if lock(&self.inherited).is_empty() {
             return;
         }

@@ -1,8 +1,7 @@
 //! Transactions without a common key that share their calls.
 
+use chickadee_base::runtime::clock::within;
 use futures_util::future::join_all;
-
-use crate::runtime::clock::within;
 
 use super::groups::ticking;
 use super::*;

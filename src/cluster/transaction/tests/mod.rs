@@ -8,28 +8,30 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::config::AcksShortfall;
+use chickadee_base::resp::Proto;
+use chickadee_base::ring::slot_of;
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::types::{
+    BodyRef, Db, Key, NodeId, Phase, RecordRef, Slot, SlotSet, Term, Version,
+};
+use chickadee_command::Id;
+use chickadee_command::table::parse::resolve;
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::wire::envelope::Envelope;
+use chickadee_peer::wire::message::{Request, SlotReport};
+use chickadee_peer::wire::operation::NO_CONTEXT;
+use chickadee_peer::wire::transaction::SlotRequest;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::SlotCopy;
 
-use crate::cluster::call::plan::Port;
-use crate::cluster::call::{CommandCall, operation_of};
-use crate::cluster::coordinator::multi::{Queued, Transaction};
-use crate::cluster::fault_injection::Rule;
-use crate::cluster::serve::PeerService;
-use crate::cluster::state::ClusterHandle;
-use crate::cluster::tests::{FixedMembers, clock, node_with, table_of};
-use crate::command::Id;
-use crate::command::table::parse::resolve;
-use crate::config::AcksShortfall;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::wire::envelope::Envelope;
-use crate::peer::wire::message::{Request, SlotReport};
-use crate::peer::wire::operation::NO_CONTEXT;
-use crate::peer::wire::transaction::SlotRequest;
-use crate::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use crate::resp::Proto;
-use crate::ring::slot_of;
-use crate::runtime::tasks::{self, lock};
-use crate::store::SlotCopy;
-use crate::types::{BodyRef, Db, Key, NodeId, Phase, RecordRef, Slot, SlotSet, Term, Version};
+use crate::call::plan::Port;
+use crate::call::{CommandCall, operation_of};
+use crate::coordinator::multi::{Queued, Transaction};
+use crate::fault_injection::Rule;
+use crate::serve::PeerService;
+use crate::state::ClusterHandle;
+use crate::tests::{FixedMembers, clock, node_with, table_of};
 
 /// Node 0 coordinates. Nodes 1 and 2 are the primaries of the two keys, 3 and 4 their replicas.
 const NODES: u128 = 5;
@@ -232,7 +234,7 @@ impl Cluster {
     /// Starts [`Self::increment`], and drops its future after `lifetime`, which simulates a crash
     /// of the coordinator.
     async fn increment_and_crash(&self, lifetime: Duration) {
-        crate::runtime::clock::within(lifetime, self.increment()).await;
+        chickadee_base::runtime::clock::within(lifetime, self.increment()).await;
     }
 
     /// Heals the network, waits for recovery, and returns the two values.
@@ -249,7 +251,7 @@ impl Cluster {
         };
         let is_clean = |cache: &ClusterHandle| {
             let is_guarded =
-                |it: &crate::store::SlotHeader| it.is_guarded() && it.copy.is_primary();
+                |it: &chickadee_store::SlotHeader| it.is_guarded() && it.copy.is_primary();
             cache.shared.context.store.slots_where(is_guarded).is_empty()
         };
         self.values().await == expected.map(encoded) && self.nodes.iter().all(is_clean)
@@ -369,7 +371,7 @@ macro_rules! scenarios {
             assert!($scenario($cluster().await).await);
             #[cfg(feature = "simulation")]
             {
-                crate::cluster::fault_injection::break_rule(Some(Rule::$rule));
+                crate::fault_injection::break_rule(Some(Rule::$rule));
                 assert!(!$scenario($cluster().await).await, "it holds without its rule");
             }
         }
@@ -421,7 +423,11 @@ async fn flush_beside_an_intent(db: u8, key_db: u8) -> Bytes {
     cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
     let select = format!("redis.call('select', {key_db})");
     let write = format!("{select} redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], 1)");
-    crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", &write, "2", "A", "B"])).await;
+    chickadee_base::runtime::clock::within(
+        MOMENT,
+        cluster.run(0, &["eval", &write, "2", "A", "B"]),
+    )
+    .await;
     let slots = [cluster.slot(PARTICIPANT)].into_iter().collect();
     let db = Db::new(db);
     assert_eq!(
@@ -449,7 +455,8 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_ledger() {
     cluster.run(0, &["rpush", "B", "first"]).await;
     cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
     let write = "redis.call('set', KEYS[1], 1) redis.call('rpush', KEYS[2], 'second')";
-    crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"])).await;
+    chickadee_base::runtime::clock::within(MOMENT, cluster.run(0, &["eval", write, "2", "A", "B"]))
+        .await;
     let participant = &cluster.nodes[PARTICIPANT];
     let slot = cluster.slot(PARTICIPANT);
     assert_eq!(participant.shared.context.store.lock(slot).header(slot).keys(), 1);
@@ -555,7 +562,7 @@ async fn an_intent_outranks_an_unacknowledged_write_of_a_deposed_primary() {
         cluster.filter(|_, _, it| if is_commit(it) { Fate::Unanswered } else { Fate::Delivered });
         let script = "redis.call('incr', KEYS[1]) return redis.call('rpush', KEYS[2], 'second')";
         let transaction = cluster.run(0, &["eval", script, "2", "A", "B"]);
-        crate::runtime::clock::within(MOMENT, transaction).await;
+        chickadee_base::runtime::clock::within(MOMENT, transaction).await;
         if is_failover {
             cluster.set_copy(PARTICIPANT, PARTICIPANT, SlotCopy::IN_SYNC, 2);
             cluster.set_primary(PARTICIPANT + TO_REPLICA, PARTICIPANT, 3);

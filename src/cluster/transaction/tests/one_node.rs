@@ -1,8 +1,7 @@
 //! The joint commit of a cluster of one node.
 
-use crate::cluster::locks::snapshot_read::ledger_age;
-
 use super::*;
+use crate::locks::snapshot_read::ledger_age;
 
 fn one_node() -> Cluster {
     let table = Arc::new(table_of(NodeId(0), &[(0, Phase::Active)]));
@@ -37,9 +36,9 @@ async fn a_refusal_for_lack_of_memory_changes_no_slot() {
     let cluster = one_node();
     assert_eq!(cluster.increment().await, ":1\r\n");
     let store = &cluster.nodes[0].shared.context.store;
-    store.set_limit(crate::types::ByteSize(1));
+    store.set_limit(chickadee_base::types::ByteSize(1));
     let reply = cluster.increment().await;
-    store.set_limit(crate::types::ByteSize(1 << 20));
+    store.set_limit(chickadee_base::types::ByteSize(1 << 20));
     assert!(reply.starts_with(b"-OOM"), "{reply:?}");
     assert_eq!(cluster.increment().await, ":2\r\n");
 }

@@ -1,11 +1,11 @@
 //! Scenarios in which members are excluded.
 
-use crate::cluster::transaction::rounds::Messenger;
-use crate::peer::wire::message::PrimaryHint;
-use crate::peer::wire::split::Severity;
-use crate::peer::wire::transaction::SlotResponse;
+use chickadee_peer::wire::message::PrimaryHint;
+use chickadee_peer::wire::split::Severity;
+use chickadee_peer::wire::transaction::SlotResponse;
 
 use super::*;
+use crate::transaction::rounds::Messenger;
 
 const REPLICA: usize = HOME + TO_REPLICA;
 

@@ -1,8 +1,7 @@
 //! Intents that move a large value to another key of its slot.
 
-use crate::cluster::locks::ledger;
-
 use super::*;
+use crate::locks::ledger;
 
 const REPLICA: usize = PARTICIPANT + TO_REPLICA;
 /// The start of a script on three keys of the slot of its first key.
@@ -19,7 +18,7 @@ async fn commit_without_finish(cluster: &Cluster, command: &str) -> String {
     cluster.filter(|_, _, request| lost_if(has(request, |it| *it == SlotRequest::Finish)));
     let script = format!("redis.call('incr', KEYS[1]) redis.call({command})");
     let commit = cluster.run(0, &["eval", &script, "3", "A", "B", &new]);
-    assert!(crate::runtime::clock::within(MOMENT, commit).await.is_none());
+    assert!(chickadee_base::runtime::clock::within(MOMENT, commit).await.is_none());
     new
 }
 
@@ -39,7 +38,7 @@ async fn a_rename_leaves_a_later_value_of_its_source() {
     let source = Key::new(Db::default(), cluster.keys[1].as_bytes());
     let later = Version { term: 2, clock: 1, origin: 1 };
     let shared = &cluster.nodes[PARTICIPANT].shared;
-    crate::cluster::tests::put(shared, cluster.slot(PARTICIPANT), source.stored(), later);
+    crate::tests::put(shared, cluster.slot(PARTICIPANT), source.stored(), later);
     assert!(cluster.has_values(["1", "value"]).await);
     assert_eq!(cluster.run(HOME, &["exists", &new]).await, ZERO);
 }

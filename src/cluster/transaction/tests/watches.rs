@@ -1,8 +1,7 @@
 //! Tests of `WATCH` where versions alone give the wrong answer.
 
-use crate::cluster::coordinator::watch::WatchedKey;
-
 use super::*;
+use crate::coordinator::watch::WatchedKey;
 
 /// The results of [`Cluster::commits`].
 const COMMITTED: [bool; 3] = [true; 3];
@@ -58,7 +57,7 @@ impl Cluster {
 
     /// Returns whether a transaction with one command commits.
     async fn exec(&self, watched: &[WatchedKey], words: &[&str]) -> bool {
-        let row = crate::command::table::lookup(words[0].as_bytes()).unwrap();
+        let row = chickadee_command::table::lookup(words[0].as_bytes()).unwrap();
         let args = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let transaction = Transaction {
             commands: vec![Queued::Command { row, db: Db::default(), args }],
@@ -129,7 +128,11 @@ async fn an_aborted_attempt_after_a_failover_is_no_change() {
     cluster.fail_over(PARTICIPANT);
     cluster.filter(|_, _, request| lost_if(is_commit(request)));
     let script = "redis.call('incr', KEYS[1]) return redis.call('expire', KEYS[2], 9)";
-    crate::runtime::clock::within(MOMENT, cluster.run(0, &["eval", script, "2", "A", "B"])).await;
+    chickadee_base::runtime::clock::within(
+        MOMENT,
+        cluster.run(0, &["eval", script, "2", "A", "B"]),
+    )
+    .await;
     cluster.values().await;
     assert_ne!(cluster.watch_key().await[0].seen, watched[0].seen);
     assert_eq!(cluster.commits(&watched).await, COMMITTED);
@@ -170,7 +173,7 @@ async fn a_watch_does_not_follow_a_wrong_clock() {
     let cluster = Cluster::new();
     let slot = cluster.slot(PARTICIPANT);
     let context = &cluster.nodes[PARTICIPANT].shared.context;
-    let future = crate::hlc::reading_at(context.wall().saturating_add(3_600_000));
+    let future = chickadee_base::hlc::reading_at(context.wall().saturating_add(3_600_000));
     context.store.lock(slot).header_mut(slot).forget(future);
     let watched = cluster.watch_key().await;
     assert!(context.store.lock(slot).clock_mut().newest() < future);

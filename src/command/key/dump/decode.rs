@@ -1,13 +1,14 @@
 //! Builds a value from a `DUMP` payload in the format of Redis or Valkey.
 
+use chickadee_base::types::{Kind, OwnBlocks, WallMillis};
+
 use crate::collections::{
     EntryId, Group, HashMut, ListMut, Pending, SetMut, SortedMut, StreamHead, StreamMut,
 };
-use crate::command::error::CommandError;
-use crate::command::memory_keyspace::OwnedEntry;
+use crate::error::CommandError;
 use crate::limits::RESTORE_SIZE_FACTOR;
+use crate::memory_keyspace::OwnedEntry;
 use crate::rdb::{self, Fault, Item, Payload, StreamId, ValueKind};
-use crate::types::{Kind, OwnBlocks, WallMillis};
 
 const DAMAGED: CommandError =
     CommandError::Refused("ERR DUMP payload version or checksum are wrong");

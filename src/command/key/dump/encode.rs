@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use chickadee_base::types::{Kind, WallMillis};
+
 use crate::collections::{EntryId, HashRef, ListRef, SetRef, SortedRef, StreamRef, texts};
-use crate::command::keyspace::Value;
+use crate::keyspace::Value;
 use crate::rdb::format::{TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STREAM_2, TYPE_STRING};
 use crate::rdb::write::{
     ConsumerState, Delivery, Dialect, GroupState, StreamCounters, StreamWriter, put_length,
     put_scored, put_string, wide_length,
 };
 use crate::rdb::{StreamId, seal_payload};
-use crate::types::{Kind, WallMillis};
 
 /// A payload that is being written.
 struct Body {

@@ -7,11 +7,11 @@
 //! version (1) │ type (1) │ items, each after its length (4) │ hash of all preceding bytes (8)
 //! ```
 
+use chickadee_base::types::{BlocksMut, BlocksRef, Kind, OwnBlocks, WallMillis};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::collections::{HashMut, ListMut, SetMut, SortedMut};
-use crate::command::memory_keyspace::OwnedEntry;
-use crate::types::{BlocksMut, BlocksRef, Kind, OwnBlocks, WallMillis};
+use crate::memory_keyspace::OwnedEntry;
 
 /// The version of the format.
 const VERSION: u8 = 1;

@@ -11,14 +11,15 @@ mod level_one;
 #[cfg(test)]
 mod tests;
 
+use chickadee_base::types::{Kind, WallMillis};
+
+use crate::call::{Args, Call, CommandResult};
 use crate::collections::HashMut;
-use crate::command::call::{Args, Call, CommandResult};
-use crate::command::error::CommandError;
-use crate::command::key::transfer::store;
-use crate::command::memory_keyspace::OwnedEntry;
-use crate::command::number::parse_integer;
-use crate::command::table::Id;
-use crate::types::{Kind, WallMillis};
+use crate::error::CommandError;
+use crate::key::transfer::store;
+use crate::memory_keyspace::OwnedEntry;
+use crate::number::parse_integer;
+use crate::table::Id;
 
 const BUSY: CommandError = CommandError::Refused("BUSYKEY Target key name already exists.");
 
@@ -32,7 +33,7 @@ struct RestoreOptions {
 
 /// Converts a payload of cluster level 1 to the format of Redis. Returns `None` if the payload is
 /// not in the format of level 1.
-pub(crate) fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
+pub fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
     // Use time 0, at which no field has expired. The hash seed does not matter, because the value
     // is not stored.
     payload_of(&level_one::decode(payload, 0, WallMillis(0))?, 0)
@@ -40,11 +41,11 @@ pub(crate) fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the payload of a value that was built with the hash seed `seed`. It includes the fields
 /// that have expired.
-pub(crate) fn payload_of(owned: &OwnedEntry, seed: u64) -> Option<Vec<u8>> {
+pub fn payload_of(owned: &OwnedEntry, seed: u64) -> Option<Vec<u8>> {
     encode::encode(owned.view().value, seed, WallMillis(0), usize::MAX)
 }
 
-pub(in crate::command) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     let seed = call.keyspace.seed();
     let now = call.keyspace.now();
@@ -105,7 +106,7 @@ impl RestoreOptions {
 }
 
 /// RESTORE and RESTORE-ASKING.
-pub(in crate::command) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
+pub(crate) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key, ttl, payload], options) = call.first()?;
     let options = RestoreOptions::parse(options)?;
     // Name the command `RESTORE`, so that `RESTORE-ASKING` sends the same keyspace notification.

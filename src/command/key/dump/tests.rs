@@ -1,15 +1,15 @@
 //! Tests of `DUMP` and `RESTORE`: format versions, size limits, and payloads that no real server
 //! would write. `tests/nodes/export.rs` tests ordinary payloads against real servers.
 
+use chickadee_base::resp::{Encoder, Proto, Reply};
+use chickadee_base::types::{BlocksMut as _, Db, WallMillis, put_block};
+
+use super::*;
 use crate::collections::ListRef;
-use crate::command::{MemoryKeyspace, OwnedEntries, execute, table};
 use crate::rdb::format::{TYPE_HASH, TYPE_LIST, TYPE_SET, TYPE_SORTED, TYPE_STRING};
 use crate::rdb::seal_payload;
 use crate::rdb::write::{Dialect, put_length, put_scored, put_string};
-use crate::resp::{Encoder, Proto, Reply};
-use crate::types::{BlocksMut as _, Db, WallMillis, put_block};
-
-use super::*;
+use crate::{MemoryKeyspace, OwnedEntries, execute, table};
 
 const NOW: WallMillis = WallMillis(5_000);
 const MAX_VALUE_SIZE: usize = 1024;

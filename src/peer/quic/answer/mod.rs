@@ -15,18 +15,15 @@ use std::task::{Context as Polling, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::runtime::wake::when_woken;
+use chickadee_base::types::Instant;
+use outbox::{Outbox, PendingGuard};
+use shipments::Shipments;
 use tokio::sync::Semaphore;
-
-use crate::limits::{
-    BATCH_TIME, LANE_PAYLOAD_MAX, LANE_READ_BUFFER, READ_AHEAD_MAX, REQUEST_STALE,
-};
-use crate::peer::shipment::LaneSession;
-use crate::peer::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
-use crate::peer::{Caller, Serve, ServerAnswer};
-use crate::runtime::clock::within;
-use crate::runtime::tasks::{self, BoxFuture};
-use crate::runtime::wake::when_woken;
-use crate::types::Instant;
 
 use super::Context;
 use super::driver::{Connection, RecvStream, SendStream};
@@ -35,8 +32,10 @@ use super::freshness::Freshness;
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::roll_call::RollCall;
 use super::stream::{self, ReadError};
-use outbox::{Outbox, PendingGuard};
-use shipments::Shipments;
+use crate::limits::{BATCH_TIME, LANE_READ_BUFFER, REQUEST_STALE};
+use crate::shipment::LaneSession;
+use crate::wire::frame::{FrameHeader, FrameKind, HEADER_LEN, encode_frame};
+use crate::{Caller, Serve, ServerAnswer};
 
 /// The number of requests between two clock reads within one batch.
 const CLOCK_EVERY: usize = 4;
@@ -157,17 +156,17 @@ impl LaneServer {
         self.fall_back(&mut reader);
         if let ReadError::Frame(broken) = &error {
             let reason = broken.to_string();
-            tracing::warn!(node = %from.node, reason, "peer broke the protocol");
+            log::warn!(node = %from.node, reason, "peer broke the protocol");
             connection.close(close::PROTOCOL, reason.as_bytes());
         } else if matches!(error, ReadError::Stale) {
             // A request is *stale* if it is too old to be executed. Its age is estimated as its
             // delay minus the connection's *baseline*, the smallest recent delay on the connection.
             // If the baseline is wrong, later requests would appear too old as well. So close the
             // connection: the next one gets a new baseline.
-            tracing::info!(node = %from.node, "peer's lane closed: its requests are stale");
+            log::info!(node = %from.node, "peer's lane closed: its requests are stale");
             connection.close(close::DONE, b"stale");
         } else {
-            tracing::debug!(node = %from.node, %error, "peer's lane ended");
+            log::debug!(node = %from.node, %error, "peer's lane ended");
         }
     }
 
@@ -373,7 +372,7 @@ impl LaneServer {
             tasks::spawn("large request", async move {
                 let served = serve_stream(send, recv, from, &*serve, &timer, &freshness).await;
                 if let Err(error) = served {
-                    tracing::debug!(node = %from.node, %error, "large request was not answered");
+                    log::debug!(node = %from.node, %error, "large request was not answered");
                 }
             });
         }
@@ -421,7 +420,7 @@ fn send_large(timer: Arc<PeerTimer>, id: u64, answer: Bytes, guard: PendingGuard
         {
             let header = FrameHeader::answer(id, answer.len());
             if let Err(error) = stream::write_frame(&timer, &mut send, header, answer).await {
-                tracing::debug!(%error, "large answer was not sent");
+                log::debug!(%error, "large answer was not sent");
             }
         }
         drop(guard);

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::{Bytes, BytesMut};
+use chickadee_base::runtime::tasks::lock;
 use tokio::sync::Notify;
 
 use crate::limits::{DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX};
-use crate::peer::quic::driver::{SendStream, StreamError};
-use crate::peer::wire::frame::{FrameHeader, FrameKind, encode_frame};
-use crate::runtime::tasks::lock;
+use crate::quic::driver::{SendStream, StreamError};
+use crate::wire::frame::{FrameHeader, FrameKind, encode_frame};
 
 /// The unsent frames. Outlives the lane while deferred answers are pending.
 #[derive(Default)]

@@ -5,15 +5,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
-
-use crate::limits::CONFIRMATION_TIMEOUT;
-use crate::peer::ServerAnswer;
-use crate::peer::shipment::Shipment;
-use crate::peer::wire::frame::{FrameHeader, FrameKind, encode_frame};
-use crate::runtime::clock::{Alarm, Clock};
-use crate::types::Instant;
+use chickadee_base::runtime::clock::{Alarm, Clock};
+use chickadee_base::types::Instant;
 
 use super::outbox::Outbox;
+use crate::ServerAnswer;
+use crate::limits::CONFIRMATION_TIMEOUT;
+use crate::shipment::Shipment;
+use crate::wire::frame::{FrameHeader, FrameKind, encode_frame};
 
 /// The unconfirmed shipments with their deadlines, oldest first. Each occupies a replication queue,
 /// which bounds their number.

@@ -7,10 +7,9 @@ use std::sync::{Arc, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::lock;
 use quinn_proto::crypto::Session;
 use quinn_proto::{ConnectionError, ConnectionStats, Dir, StreamId, VarInt};
-
-use crate::runtime::tasks::lock;
 
 use super::state::{ConnectionOwner, ConnectionState, Interest, SharedConnection};
 use super::streams::{RecvStream, SendStream};

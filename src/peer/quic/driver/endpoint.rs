@@ -5,15 +5,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::runtime::clock::timer_now;
+use chickadee_base::runtime::tasks::{AbortOnDrop, lock};
 use quinn::AsyncUdpSocket;
 use quinn_proto::{
     ClientConfig, ConnectError, ConnectionError, ConnectionHandle, EndpointConfig, EndpointEvent,
     ServerConfig, VarInt,
 };
 use tokio::sync::Notify;
-
-use crate::runtime::clock::timer_now;
-use crate::runtime::tasks::{AbortOnDrop, lock};
 
 use super::connection::Connection;
 use super::reader;

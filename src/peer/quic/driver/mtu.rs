@@ -10,11 +10,11 @@
 
 use std::time::{Duration, Instant};
 
+use chickadee_base::log;
 use quinn_proto::{Connection, Transmit};
 
-use crate::peer::quic::endpoint::MTU_MIN;
-
 use super::router::{Router, SendOutcome};
+use crate::quic::endpoint::MTU_MIN;
 
 /// How long after a loss short packets are sent separately. It costs a system call for each batch.
 const SEPARATION_PERIOD: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ impl MtuGuard {
         };
         if outcome == SendOutcome::TooLarge && disproves(protocol.current_mtu(), segment) {
             let peer = batch.destination;
-            tracing::info!(%peer, bytes = segment, "MTU has dropped: discovery restarted");
+            log::info!(%peer, bytes = segment, "MTU has dropped: discovery restarted");
             protocol.path_changed(now);
         }
         outcome
@@ -75,8 +75,9 @@ fn disproves(mtu: u16, refused: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::runtime::clock::timer_now;
+
     use super::*;
-    use crate::runtime::clock::timer_now;
 
     #[test]
     fn only_a_refused_packet_of_a_discovered_size_restarts_discovery() {

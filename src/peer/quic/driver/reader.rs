@@ -6,11 +6,11 @@ use std::io::IoSliceMut;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
+use chickadee_base::log;
+use chickadee_base::runtime::clock::timer_now;
+use chickadee_base::runtime::tasks::{self, AbortOnDrop};
 use quinn::AsyncUdpSocket;
 use quinn::udp::RecvMeta;
-
-use crate::runtime::clock::timer_now;
-use crate::runtime::tasks::{self, AbortOnDrop};
 
 use super::router::Router;
 
@@ -48,7 +48,7 @@ fn poll_socket(
     for _ in 0..READS_PER_TURN {
         // A connected socket reports ICMP errors, which anyone can forge.
         let count = ready!(socket.poll_recv(context, &mut messages, &mut metas))
-            .inspect_err(|error| tracing::debug!(%error, "peer socket reported an error"))
+            .inspect_err(|error| log::debug!(%error, "peer socket reported an error"))
             .unwrap_or(0);
         let now = timer_now().into_std();
         for (meta, message) in metas.iter().zip(&messages).take(count) {

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::BytesMut;
+use chickadee_base::log;
+use chickadee_base::runtime::quic_socket::is_too_large;
+use chickadee_base::runtime::tasks::{AbortOnDrop, lock};
 use quinn::AsyncUdpSocket;
 use quinn::udp::{self, RecvMeta};
 use quinn_proto::{ConnectionHandle, DatagramEvent, EcnCodepoint, EndpointEvent, Transmit};
 use tokio::sync::Notify;
-
-use crate::runtime::quic_socket::is_too_large;
-use crate::runtime::tasks::{AbortOnDrop, lock};
 
 use super::state::SharedConnection;
 
@@ -98,7 +98,7 @@ impl Router {
             }
             Err(error) if is_too_large(&error) => return SendOutcome::TooLarge,
             // QUIC detects and counts the loss.
-            Err(error) => tracing::debug!(%error, "datagram was not sent"),
+            Err(error) => log::debug!(%error, "datagram was not sent"),
             Ok(()) => {}
         }
         SendOutcome::Done

@@ -4,9 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use chickadee_base::runtime::clock::timer_now;
 use quinn_proto::{ConnectionError, ConnectionEvent, Dir, Event, StreamEvent, StreamId, VarInt};
-
-use crate::runtime::clock::timer_now;
 
 use super::schedule::Schedule;
 
@@ -147,7 +146,7 @@ pub(super) struct ConnectionOwner(pub(super) SharedConnection);
 
 impl Drop for ConnectionOwner {
     fn drop(&mut self) {
-        let mut state = crate::runtime::tasks::lock(&self.0);
+        let mut state = chickadee_base::runtime::tasks::lock(&self.0);
         if state.error.is_none() {
             state.close(VarInt::from_u32(0), b"");
         }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
+use chickadee_base::runtime::tasks::lock;
 use quinn_proto::{
     ClosedStream, ConnectionError, FinishError, ReadError, StreamId, VarInt, WriteError,
 };
-
-use crate::runtime::tasks::lock;
 
 use super::state::{ConnectionOwner, Interest};
 

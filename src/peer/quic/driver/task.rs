@@ -8,18 +8,17 @@ use std::task::{Context, Poll};
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
+use chickadee_base::runtime::clock::{Alarm, timer_now};
+use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::runtime::wake::WakeFilter;
 use quinn_proto::{ConnectionError, ConnectionHandle, Transmit};
 use tokio::sync::mpsc;
-
-use crate::limits::PEER_CONNECTIONS_MAX;
-use crate::runtime::clock::{Alarm, timer_now};
-use crate::runtime::tasks::{self, lock};
-use crate::runtime::wake::WakeFilter;
 
 use super::mtu::MtuGuard;
 use super::router::{Router, SendOutcome};
 use super::schedule::Schedule;
 use super::state::{ConnectionState, SharedConnection};
+use crate::limits::PEER_CONNECTIONS_MAX;
 
 /// The datagrams of one system call. Their total must stay below the size limit of UDP.
 const SEGMENTS_MAX: usize = 10;

@@ -3,15 +3,15 @@
 use std::sync::Weak;
 
 use bytes::{Buf, Bytes, BytesMut};
-
-use crate::limits::{CONFIRMATION_DELAY, LANE_PAYLOAD_MAX, LANE_READ_BUFFER};
-use crate::peer::Serve;
-use crate::peer::quic::driver::RecvStream;
-use crate::peer::quic::stream::ReadError;
-use crate::peer::wire::frame::{FrameError, FrameHeader, FrameKind, HEADER_LEN};
-use crate::types::Instant;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::types::Instant;
 
 use super::Lane;
+use crate::Serve;
+use crate::limits::{CONFIRMATION_DELAY, LANE_READ_BUFFER};
+use crate::quic::driver::RecvStream;
+use crate::quic::stream::ReadError;
+use crate::wire::frame::{FrameError, FrameHeader, FrameKind, HEADER_LEN};
 
 /// The confirmations and refusals of shipments, which wait for the lane's next packet.
 #[derive(Default)]

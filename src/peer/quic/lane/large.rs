@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::peer::quic::answer_table::Waiter;
-use crate::peer::quic::driver::{Connection, RecvStream};
-use crate::peer::quic::freshness::stamp;
-use crate::peer::quic::liveness::PeerTimer;
-use crate::peer::quic::stream::{self, ReadError};
-use crate::peer::wire::frame::FrameHeader;
-use crate::peer::{Answer, CallError};
-
 use super::{Lane, QueuedCall, unsent};
+use crate::quic::answer_table::Waiter;
+use crate::quic::driver::{Connection, RecvStream};
+use crate::quic::freshness::stamp;
+use crate::quic::liveness::PeerTimer;
+use crate::quic::stream::{self, ReadError};
+use crate::wire::frame::FrameHeader;
+use crate::{Answer, CallError};
 
 /// A call that a task of its own ends. The call is lost if that task is aborted.
 struct DetachedCall {

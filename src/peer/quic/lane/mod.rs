@@ -27,18 +27,13 @@ use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::{Alarm, sleep_until};
+use chickadee_base::runtime::wake::when_woken;
+use chickadee_base::types::{Instant, NodeId};
+use queue::{CallQueue, QueuedCall};
 use tokio::sync::{Notify, Semaphore};
-
-use crate::limits::{
-    BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX,
-    REQUEST_STALE,
-};
-use crate::peer::wire::frame::{FrameHeader, HEADER_LEN, encode_frame};
-use crate::peer::wire::hello::Purpose;
-use crate::peer::{Answer, AnswerPlaces, AnswerSource, Call, CallClass, CallError};
-use crate::runtime::clock::{Alarm, sleep_until};
-use crate::runtime::wake::when_woken;
-use crate::types::{Instant, NodeId};
 
 use super::Context;
 use super::answer_table::{AnswerTable, Waiter};
@@ -48,7 +43,12 @@ use super::freshness::stamp;
 use super::in_flight::InFlight;
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::stream::ReadError;
-use queue::{CallQueue, QueuedCall};
+use crate::limits::{
+    BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, REQUEST_STALE,
+};
+use crate::wire::frame::{FrameHeader, HEADER_LEN, encode_frame};
+use crate::wire::hello::Purpose;
+use crate::{Answer, AnswerPlaces, AnswerSource, Call, CallClass, CallError};
 
 /// A lane without a call for this long is closed. The time is long because the rounds of a large,
 /// idle cluster call each member only rarely, and a failover must not wait for handshakes with all
@@ -338,9 +338,9 @@ impl Lane {
         state.failures = 0;
         state.dial_error = None;
         if let Some(relay) = relay {
-            tracing::warn!(node = %self.node, %relay, "link to a peer is broken: using a relay");
+            log::warn!(node = %self.node, %relay, "link to a peer is broken: using a relay");
         } else {
-            tracing::debug!(node = %self.node, "lane came up");
+            log::debug!(node = %self.node, "lane came up");
         }
     }
 
@@ -360,7 +360,7 @@ impl Lane {
             state.fail_waiting(&error);
             until
         };
-        tracing::debug!(node = %self.node, %error, "lane could not be dialled");
+        log::debug!(node = %self.node, %error, "lane could not be dialled");
         tokio::select! {
             biased;
             // The peer may be reachable again. End the backoff, so that the next call really tries
@@ -398,7 +398,7 @@ impl Lane {
             () = when_woken(self.idle_timeout()) => Err(ReadError::CutOff),
         };
         if let Err(error) = ended {
-            tracing::debug!(node = %self.node, %error, "lane ended");
+            log::debug!(node = %self.node, %error, "lane ended");
             connection.close(close::DONE, b"");
             self.lock().fail_in_flight();
         } else {

@@ -8,13 +8,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::types::Instant;
 
-use crate::limits::{
-    LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX, LARGE_CALLS_MAX, TRANSPORT_STREAMS,
-};
-use crate::peer::CallClass;
-use crate::peer::quic::answer_table::Waiter;
-use crate::types::Instant;
+use crate::CallClass;
+use crate::limits::{LANE_IN_FLIGHT_MAX, LANE_QUEUED_MAX, LARGE_CALLS_MAX, TRANSPORT_STREAMS};
+use crate::quic::answer_table::Waiter;
 
 const CLASSES: usize = CallClass::Message as usize + 1;
 const _: () = assert!(CLASSES * LARGE_CALLS_MAX < TRANSPORT_STREAMS as usize);

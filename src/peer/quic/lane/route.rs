@@ -5,18 +5,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use chickadee_base::types::NodeId;
 use tokio::time::timeout;
 
-use crate::peer::quic::driver::{Connection, SendStream};
-use crate::peer::quic::endpoint::OutgoingConnection;
-use crate::peer::quic::freshness::stamp;
-use crate::peer::quic::liveness::{SIGN_HOLDS, answers_echoes};
-use crate::peer::quic::stream::ReadError;
-use crate::peer::wire::frame::FrameHeader;
-use crate::peer::wire::hello::Purpose;
-use crate::types::NodeId;
-
 use super::Lane;
+use crate::quic::driver::{Connection, SendStream};
+use crate::quic::endpoint::OutgoingConnection;
+use crate::quic::freshness::stamp;
+use crate::quic::liveness::{SIGN_HOLDS, answers_echoes};
+use crate::quic::stream::ReadError;
+use crate::wire::frame::FrameHeader;
+use crate::wire::hello::Purpose;
 
 /// The interval at which a relayed lane tries the direct link.
 const RETURN_INTERVAL: Duration = Duration::from_secs(2);

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use crate::peer::CallError;
-use crate::peer::quic::driver::Connection;
-use crate::peer::quic::freshness::stamp;
-use crate::peer::quic::liveness::{CHECK_LEAD, LivenessCheck, SIGN_HOLDS, URGENT};
-use crate::peer::quic::roll_call::encode_answer;
-use crate::peer::quic::stream::ReadError;
-use crate::runtime::clock::sleep_until;
-use crate::types::Instant;
+use chickadee_base::runtime::clock::sleep_until;
+use chickadee_base::types::Instant;
 
 use super::{Lane, unsent};
+use crate::CallError;
+use crate::quic::driver::Connection;
+use crate::quic::freshness::stamp;
+use crate::quic::liveness::{CHECK_LEAD, LivenessCheck, SIGN_HOLDS, URGENT};
+use crate::quic::roll_call::encode_answer;
+use crate::quic::stream::ReadError;
 
 /// The shortest interval between two sweeps for expired calls.
 const SWEEP_MIN: Duration = Duration::from_millis(1);

@@ -78,7 +78,7 @@ impl BlockedPeer {
         peer
     }
 
-    fn call(&self, request: &'static str, budget: Duration) -> crate::peer::Call {
+    fn call(&self, request: &'static str, budget: Duration) -> crate::Call {
         self.caller.peers(0).unwrap().call(PEER, request.into(), budget)
     }
 

@@ -10,28 +10,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::metrics::TransportMetrics;
+use chickadee_base::runtime::clock::{Clock, SystemClock};
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{self, TaskGroup};
+use chickadee_base::tls::{Credentials, Secret};
+use chickadee_base::types::{Generation, Instant, NodeId};
 use tokio::sync::oneshot;
-
-use crate::limits::{
-    CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX, LANE_PAYLOAD_MAX, LANE_QUEUED_MAX, LARGE_CALLS_MAX,
-};
-use crate::metrics::TransportMetrics;
-use crate::peer::CallClass;
-use crate::peer::memory::MemoryNetwork;
-use crate::peer::vitals::Vitals;
-use crate::peer::wire::hello::Protocols;
-use crate::peer::{
-    BulkMessage, BulkStream, CallError, Caller, Directory, Peers, Serve, ServerAnswer,
-};
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::runtime::net::Net;
-use crate::runtime::rng::Randomness;
-use crate::runtime::tasks::{self, TaskGroup};
-use crate::tls::{Credentials, Secret};
-use crate::types::{Generation, Instant, NodeId};
 
 use super::connections::Traffic;
 use super::{Transport, TransportError, TransportOptions, lane};
+use crate::limits::{CALL_PAYLOAD_MAX, LANE_IN_FLIGHT_MAX, LANE_QUEUED_MAX, LARGE_CALLS_MAX};
+use crate::memory::MemoryNetwork;
+use crate::vitals::Vitals;
+use crate::wire::hello::Protocols;
+use crate::{
+    BulkMessage, BulkStream, CallClass, CallError, Caller, Directory, Peers, Serve, ServerAnswer,
+};
 
 const CALLER: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
@@ -691,10 +688,11 @@ mod simulated {
     use std::cell::RefCell;
     use std::rc::Rc;
 
+    use chickadee_base::runtime::clock::SimulatedClock;
+    use chickadee_base::runtime::net::simulated::{Fate, set_hook};
+    use chickadee_base::types::WallMillis;
+
     use super::*;
-    use crate::runtime::clock::SimulatedClock;
-    use crate::runtime::net::simulated::{Fate, set_hook};
-    use crate::types::WallMillis;
 
     const PEER_PORT: u16 = 7401;
 

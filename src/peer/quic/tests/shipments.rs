@@ -4,9 +4,8 @@ use std::task::Waker;
 
 use tokio::sync::mpsc;
 
-use crate::peer::shipment::{LaneSession, Shipment};
-
 use super::*;
+use crate::shipment::{LaneSession, Shipment};
 
 /// Both ends. It reports each event to `log`.
 #[derive(Clone)]

@@ -5,21 +5,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::BytesMut;
-
-use crate::golden::{Golden, SampleNames};
-use crate::peer::wire::bundle;
-use crate::peer::wire::compressed::{compress, decompress};
-use crate::peer::wire::frame::{FrameError, FrameHeader, FrameKind, HEADER_LEN, encode_frame};
-use crate::peer::wire::message::SlotOperation;
-use crate::peer::wire::replication::{self, Item, ReplicationOp, put_item};
-use crate::peer::wire::snapshot::{DecodeError, Reader, put_record};
-use crate::types::{
+use chickadee_base::golden::{Golden, SampleNames};
+use chickadee_base::types::{
     BlocksRef, BodyRef, ChangeRef, Kind, PartRef, Receipt, RecordRef, Splice, Splices, Version,
     WallMillis,
 };
 
 use super::messages::run;
 use super::{TERM, VERSION, WRITE, db, slot};
+use crate::wire::bundle;
+use crate::wire::compressed::{compress, decompress};
+use crate::wire::frame::{FrameError, FrameHeader, FrameKind, HEADER_LEN, encode_frame};
+use crate::wire::message::SlotOperation;
+use crate::wire::replication::{self, Item, ReplicationOp, put_item};
+use crate::wire::snapshot::{DecodeError, Reader, put_record};
 
 const EXPIRY: Option<WallMillis> = Some(WallMillis(0x4142_4344_4546));
 const BLOCKS: BlocksRef<'static> = BlocksRef::Encoded(b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three");
@@ -126,7 +125,7 @@ fn operations() -> Vec<ReplicationOp<'static>> {
         ReplicationOp::Dismissed,
         ReplicationOp::Receipt(Receipt { id: WRITE, reply: b":1\r\n" }),
         ReplicationOp::Cancelled(WRITE.call),
-        ReplicationOp::Renamed(crate::types::RenameRef {
+        ReplicationOp::Renamed(chickadee_base::types::RenameRef {
             from: b"\x03old",
             base: Version { term: 1, ..change.base },
             key: b"\x04new",

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use crate::golden::Golden;
-use crate::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use crate::peer::wire::member::{Attachment, JoinRefusal, MembershipState};
-use crate::types::{
+use chickadee_base::golden::Golden;
+use chickadee_base::types::{
     ClusterFacts, ClusterId, Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta,
     Phase, Trailer, Weight,
 };
 
 use super::{NODE, OTHER_NODE};
+use crate::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
+use crate::wire::member::{Attachment, JoinRefusal, MembershipState};
 
 #[test]
 fn the_hello_and_its_acknowledgement_keep_their_bytes() {

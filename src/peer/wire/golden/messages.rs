@@ -2,34 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use crate::golden::{Golden, SampleNames, assert_all_variants};
-use crate::peer::wire::clients::{ClientAnswer, ClientRequest};
-use crate::peer::wire::compressed::{COMPRESSED_ITEMS, decompress};
-use crate::peer::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
-use crate::peer::wire::member::{MemberAnswer, MemberRequest};
-use crate::peer::wire::message::*;
-use crate::peer::wire::operation::{OperationContext, OperationReply};
-use crate::peer::wire::raw::{Args, Raw};
-use crate::peer::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
-use crate::peer::wire::registry::{
-    EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
-};
-use crate::peer::wire::split::{
-    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, Severity,
-};
-use crate::peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
-use crate::peer::wire::transaction::{Round, SlotRequest, SlotResponse};
-use crate::peer::wire::usage::{
-    HotKeyReport, KeyLoad, MissCurve, PrefixCounts, PrefixReport, PrefixRow, PrefixTable,
-    UsageQuery, UsageReport, ValueSize,
-};
-use crate::types::channel::ChannelKind;
-use crate::types::eviction::{Nominee, NomineeState, UseCount};
-use crate::types::{Figures, Generation, Key, SlotSet, Span, Trailer, WallMillis};
+use chickadee_base::golden::{Golden, SampleNames, assert_all_variants};
+use chickadee_base::types::channel::ChannelKind;
+use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
+use chickadee_base::types::{Figures, Generation, Key, SlotSet, Span, Trailer, WallMillis};
 
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, WRITE, db, slot, slots};
+use crate::wire::clients::{ClientAnswer, ClientRequest};
+use crate::wire::compressed::{COMPRESSED_ITEMS, decompress};
+use crate::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
+use crate::wire::member::{MemberAnswer, MemberRequest};
+use crate::wire::message::*;
+use crate::wire::operation::{OperationContext, OperationReply};
+use crate::wire::raw::{Args, Raw};
+use crate::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
+use crate::wire::registry::{
+    EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
+};
+use crate::wire::split::{
+    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, Severity,
+};
+use crate::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
+use crate::wire::transaction::{Round, SlotRequest, SlotResponse};
+use crate::wire::usage::{
+    HotKeyReport, KeyLoad, MissCurve, PrefixCounts, PrefixReport, PrefixRow, PrefixTable,
+    UsageQuery, UsageReport, ValueSize,
+};
 
 fn nominees() -> Vec<Nominee> {
     let states = [NomineeState::Held, NomineeState::Unconfirmed, NomineeState::Dropped];
@@ -52,7 +52,7 @@ pub(super) fn run(resp3: bool) -> SlotOperation<'static> {
 const TICKET: Ticket = Ticket { since: WallMillis(1_795_000_000_001), node: NODE, number: 301 };
 
 fn registry_entries() -> Vec<RegistryEntry> {
-    let version = EntryVersion { clock: 395, origin: crate::types::NodeId(396) };
+    let version = EntryVersion { clock: 395, origin: chickadee_base::types::NodeId(396) };
     let entry = |subject, value| RegistryEntry { subject, version, value };
     vec![
         entry(Subject::Setting("s".to_owned()), Some("on".into())),
@@ -61,7 +61,7 @@ fn registry_entries() -> Vec<RegistryEntry> {
 }
 
 fn requests_about_masters() -> Vec<Request<'static>> {
-    let node = crate::types::NodeId;
+    let node = chickadee_base::types::NodeId;
     let version = EntryVersion { clock: 430, origin: node(431) };
     let entry = |subject, value| RegistryEntry { subject, version, value };
     let master =
@@ -142,7 +142,7 @@ fn reported_read() -> ReportedRead {
         hash: 5,
         is_use: true,
         sample: Some(Box::new(ReadSample {
-            db: crate::types::Db::default(),
+            db: chickadee_base::types::Db::default(),
             name: b"key".to_vec(),
             is_hit: true,
             weight: 6,

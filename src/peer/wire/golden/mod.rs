@@ -1,5 +1,5 @@
 //! Golden tests of everything that travels between nodes over QUIC: they compare the encodings of
-//! sample values with recorded bytes (see `crate::golden`).
+//! sample values with recorded bytes (see `chickadee_base::golden`).
 //!
 //! Neighbouring fields of a sample have different values, so that a test fails if two fields are
 //! swapped.
@@ -10,7 +10,7 @@ mod messages;
 mod operations;
 mod transactions;
 
-use crate::types::{CallId, Db, NodeId, Slot, SlotSet, Term, Version, WriteId};
+use chickadee_base::types::{CallId, Db, NodeId, Slot, SlotSet, Term, Version, WriteId};
 
 const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 const OTHER_NODE: NodeId = NodeId(0xf1f2_f3f4_f5f6_f7f8_f9fa_fbfc_fdfe_ff11);

@@ -1,21 +1,19 @@
 //! Pins how contexts and reply details travel.
 
 use bytes::Bytes;
-
-use crate::command::lookups::Lookups;
-use crate::command::script_trace::ScriptTrace;
-use crate::command::{Id, table, transaction};
-use crate::peer::wire::envelope::{
-    Envelope, PART_CONTEXT_MAX, REPLY, add_details, decode_reply, part_reply, put_part,
-};
-use crate::peer::wire::message::{Request, SlotOperation};
-use crate::peer::wire::operation::ReceiptRequest;
-use crate::peer::wire::operation::*;
-use crate::peer::wire::raw::Args;
-use crate::resp::errors;
-use crate::types::WriterTag;
+use chickadee_base::resp::errors;
+use chickadee_base::types::WriterTag;
+use chickadee_command::lookups::Lookups;
+use chickadee_command::script_trace::ScriptTrace;
+use chickadee_command::{Id, table, transaction};
 
 use super::db;
+use crate::wire::envelope::{
+    Envelope, PART_CONTEXT_MAX, REPLY, add_details, decode_reply, part_reply, put_part,
+};
+use crate::wire::message::{Request, SlotOperation};
+use crate::wire::operation::{ReceiptRequest, *};
+use crate::wire::raw::Args;
 
 pub(super) fn full_context() -> OperationContext {
     OperationContext {
@@ -39,7 +37,8 @@ fn trace() -> ReplyDetails {
     for _ in 0..2 {
         trace.record(Id::Get.row(), db(0), &[b"get", b"k"]);
     }
-    let trace = Some(Box::new(ScriptTrace { room: 0, ..trace }));
+    trace.room = 0;
+    let trace = Some(Box::new(trace));
     ReplyDetails { lookups: Lookups { hits: 0, misses: 2 }, trace, ..ReplyDetails::default() }
 }
 

@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::golden::{Golden, SampleNames, assert_all_variants};
-use crate::peer::wire::message::PrimaryHint;
-use crate::peer::wire::raw::Raw;
-use crate::peer::wire::transaction::*;
-use crate::types::{Key, WallMillis, ledger_key};
+use chickadee_base::golden::{Golden, SampleNames, assert_all_variants};
+use chickadee_base::types::{Key, WallMillis, ledger_key};
 
 use super::{NODE, VERSION, WRITE, db, slot};
+use crate::wire::message::PrimaryHint;
+use crate::wire::raw::Raw;
+use crate::wire::transaction::*;
 
 pub(super) const ID: TransactionId = TransactionId { origin: u64::MAX - 3, number: 401 };
 const TIME: WallMillis = WallMillis(1_795_000_000_402);

@@ -2,12 +2,11 @@
 
 use std::rc::Rc;
 
-use crate::script::lua::code::{BinaryOperands, Code, OPEN, Op, Operand, Register};
-use crate::script::lua::syntax::{Binary, Expression, Field, FunctionTree, Suffix, Unary};
-use crate::script::lua::text::Text;
-use crate::script::lua::value::Value;
-
 use super::{Compiler, Jumps, Result, compile};
+use crate::lua::code::{BinaryOperands, Code, OPEN, Op, Operand, Register};
+use crate::lua::syntax::{Binary, Expression, Field, FunctionTree, Suffix, Unary};
+use crate::lua::text::Text;
+use crate::lua::value::Value;
 
 /// The number of items that a table constructor stores with one instruction.
 const LIST_BATCH: u8 = 50;

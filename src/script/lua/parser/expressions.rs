@@ -1,9 +1,8 @@
 //! Parsing of expressions: operator precedence, table constructors, indexing and calls.
 
-use crate::script::lua::lexer::Token;
-use crate::script::lua::syntax::{Binary, Expression, Field, Suffix, Unary};
-
 use super::{Parser, Result};
+use crate::lua::lexer::Token;
+use crate::lua::syntax::{Binary, Expression, Field, Suffix, Unary};
 
 /// The precedence of `not`, `#` and unary `-`.
 const UNARY_PRECEDENCE: u8 = 8;

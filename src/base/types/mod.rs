@@ -1,0 +1,59 @@
+//! Plain value types that all layers share.
+//!
+//! Everything that crosses a boundary between modules, the network or a file has a type here, so
+//! that a slot is never mistaken for a count, or a generation for a clock.
+//!
+//! - Data: `slot`, `key`, `version`, `record`, `blocks`.
+//! - Cluster: `node`, `member`, `cluster_id`, `level`, `figures`, `trailer`.
+//! - Pub/sub: `channel`, `event`, `notices`.
+//! - Time and text: `time`, `units`, `text`, `text_file`.
+//! - Sampling: `draws`.
+
+pub mod blocks;
+pub mod channel;
+mod cluster_id;
+mod draws;
+pub mod event;
+#[doc(hidden)]
+pub mod eviction;
+pub mod figures;
+pub mod key;
+pub mod ledger_index;
+pub mod level;
+pub mod member;
+pub mod node;
+pub mod notices;
+pub mod queue_share;
+pub mod receipt;
+pub mod record;
+pub mod slot;
+pub mod text;
+pub mod text_file;
+pub mod time;
+pub mod trailer;
+pub mod units;
+pub mod version;
+pub mod watch;
+
+pub use blocks::{
+    BLOCK, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer, LayerMut, OwnBlocks,
+    Splice, Splices, put_block,
+};
+pub use cluster_id::ClusterId;
+pub use draws::Draws;
+pub use event::{Event, WriterTag};
+pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
+pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
+pub use level::LevelReport;
+pub use member::{
+    ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase, Quorum,
+};
+pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
+pub use notices::Notices;
+pub use receipt::{CallId, Receipt, WriteId};
+pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef, RenameRef};
+pub use slot::{SLOTS, Slot, SlotSet};
+pub use time::{Instant, WallMillis};
+pub use trailer::Trailer;
+pub use units::ByteSize;
+pub use version::{Term, Version};

@@ -1,0 +1,156 @@
+//! The distributed cache: routes commands, replicates writes and moves slots between nodes.
+//!
+//! This crate is internal to `chickadee`, and promises no interface. It may use `base`, `store`,
+//! `command`, `script` and `peer`, but opens no socket or file. Start reading at `facade`, then
+//! `dispatch`. [`overview`] summarizes the cluster's health.
+//!
+//! ```text
+//!  server, library, admin                              peers
+//!          │ ClusterHandle::start                        │ serve
+//!          ▼                                             ▼
+//!      dispatch ─► coordinator ── this node ──►      executor ─► primary
+//!                       │                                           │ under the shard lock
+//!                       └── another node ──► that peer              ▼
+//!                                                              replication ──► replicas
+//! ```
+//!
+//! The coordinator chooses the node that runs an operation. The primary executes it under the shard
+//! lock. A peer never forwards an operation. No lock is held across an await or a call to a peer.
+//!
+//! Each module is a layer, and the manual's architecture page lists them in order. A *subsystem* is
+//! a struct that owns its state and its methods, and holds the lower subsystems that it needs.
+//! Those that call peers exist once for each thread, and the others once for the node. `assemble`
+//! builds them, and `facade` forwards the calls of the rest of the program.
+//!
+//! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
+//! replicated bytes.
+
+mod aliases;
+mod assemble;
+mod call;
+mod context;
+mod coordinator;
+#[cfg(test)]
+mod cost_tests;
+mod dispatch;
+mod executor;
+mod facade;
+pub mod fault_injection;
+#[cfg(test)]
+mod golden;
+mod key_events;
+mod keyspace;
+pub mod limits;
+mod link;
+mod links;
+mod locks;
+mod maintenance;
+mod observers;
+pub mod overview;
+mod ownership;
+mod peer_calls;
+mod primary;
+mod program;
+mod publisher;
+mod recovery;
+mod registry;
+mod remote_clients;
+mod replica_reads;
+mod replication;
+mod roles;
+mod script;
+mod serve;
+mod snapshot_requests;
+mod state;
+mod status;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod transient_memory;
+mod usage;
+mod view;
+
+use std::sync::Arc;
+
+#[expect(deprecated, reason = "the aliases stay public")]
+pub use aliases::SlotReport;
+pub use assemble::ClusterParts;
+pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBundle};
+pub use call::class::RequestClass;
+pub use call::ordering::{CommandOrder, LockWait, ReadScope};
+pub use call::plan::Port;
+pub use call::{CommandCall, StartResult};
+use chickadee_base::runtime::tasks::TaskGroup;
+pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
+pub use chickadee_peer::wire::operation::{
+    OperationContext, OperationOutcome, OperationReply, ReplyDetails, outcome_of,
+};
+pub use chickadee_peer::wire::registry::MasterAssignment;
+/// The kind of access that [`ClusterHandle::warm`] prefetches for.
+pub use chickadee_store::Access;
+/// The location of a key. The server gets it from [`ClusterHandle::warm`] and passes it with the
+/// command.
+pub use chickadee_store::KeyPlace;
+pub use context::{ClusterOptions, MemberPort};
+pub use coordinator::multi::{Queued, Transaction};
+pub use coordinator::watch::WatchedKey;
+pub use keyspace::explain::CopyFacts;
+pub use link::peer_health::Liveness;
+pub use link::quorum::PendingWrite;
+pub use link::waits::WaitSample;
+pub use ownership::agreement::{Agreement, MemberProblem};
+pub use ownership::progress::Progress;
+use ownership::reconcile;
+pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
+use recovery::repair;
+pub use recovery::snapshot::Loaded;
+pub use registry::{Registry, Revisions};
+pub use remote_clients::RemoteClients;
+use roles::fence;
+pub use roles::fence::FenceReason;
+pub use roles::provisional::restart::SavedJournal;
+pub use roles::warm_restart::{SnapshotLag, UNKNOWN_CLOCK};
+pub use serve::PeerService;
+pub use snapshot_requests::{SaveMode, SnapshotRequests};
+/// The name under which earlier releases exported [`ClusterState`].
+#[doc(hidden)]
+pub use state::ClusterState as Shared;
+pub use state::{ClusterHandle, ClusterState};
+pub use status::facts::{GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
+pub use transaction::recovery::StalledIntent;
+pub use view::{Placed, View};
+
+/// The name under which earlier releases exported [`Liveness`].
+#[doc(hidden)]
+pub use self::Liveness as Standing;
+
+impl ClusterHandle {
+    /// Spawns the background tasks of the cluster layer: the reconciler (which runs the rounds of
+    /// `ownership`), repair, the timer that detects stalls and fences the node, and maintenance.
+    /// They run until the task group stops.
+    pub fn spawn_workers(&self, tasks: &TaskGroup, members: &Arc<dyn MemberPort>) {
+        tasks.spawn(
+            "reconcile",
+            reconcile::run(
+                Arc::clone(&self.services.reconciler),
+                Arc::clone(members),
+                tasks.clone(),
+                tasks.stop_signal(),
+            ),
+        );
+        tasks
+            .spawn("repair", repair::run(Arc::clone(&self.services.transfer), tasks.stop_signal()));
+        tasks.spawn("tick", fence::run(Arc::clone(&self.shared.roles), tasks.stop_signal()));
+        tasks.spawn(
+            "carry-over",
+            maintenance::carry_over::run(
+                Arc::clone(&self.services.maintenance),
+                tasks.stop_signal(),
+            ),
+        );
+        tasks.spawn(
+            "upkeep",
+            maintenance::run(Arc::clone(&self.services.maintenance), tasks.stop_signal()),
+        );
+    }
+}

@@ -1,0 +1,266 @@
+//! The fixed limits of this crate, each with its reason.
+
+use std::time::Duration;
+
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_peer::limits::{
+    CALL_PAYLOAD_MAX, CONNECTION_WINDOW, DEFERRED_REQUESTS_MAX, REQUEST_STALE, TRANSFER_STALL,
+};
+
+// --- peers and lanes ----------------------------------------------------------------------------
+
+/// Maximum scripts that wait for other scripts to finish, or for a free script thread. Further ones
+/// fail as *busy*.
+pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
+
+/// How often a node checks whether a member's copy of the registry (the values of `CONFIG SET` and
+/// the function libraries) may differ from its own.
+pub(crate) const REGISTRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Maximum bytes of all function libraries. Every node holds them, and they must fit in one call.
+pub(crate) const LIBRARIES_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Maximum tombstones in the registry. A node that has missed more deletions than this may bring a
+/// deleted library back.
+pub(crate) const REGISTRY_TOMBSTONES_MAX: usize = 4096;
+
+/// The duration of a replica's read lease. It is shorter than the detection of a silent node, so it
+/// adds nothing to a failover. All nodes must agree on it.
+pub(crate) const READ_LEASE: Duration = Duration::from_millis(300);
+/// The time for which a primary honours a read lease after its end. It covers the resolution of the
+/// replica's clock, and the drift between the two clocks.
+pub(crate) const READ_LEASE_MARGIN: Duration = Duration::from_millis(25);
+
+/// Maximum bytes of a bundle: the commands that are sent to one node together.
+pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
+/// Maximum bytes of one command in a bundle.
+pub(crate) const BUNDLE_PART_MAX: usize = 4 * 1024;
+
+const _: () = assert!(BUNDLE_MAX + 2 * BUNDLE_PART_MAX < LANE_PAYLOAD_MAX);
+
+// --- replication, syncs and repair --------------------------------------------------------------
+
+/// The size in bytes at which a replication batch is full. A larger item is sent alone.
+pub(crate) const REPLICATION_BATCH_MAX: usize = 30 * 1024;
+
+/// Maximum bytes in one replication queue. Above it, the queue is dropped and its slots become
+/// dirty. Each peer has as many queues as the store has shards. While few are busy, this limit and
+/// that of a batch are multiplied.
+pub const REPLICATION_QUEUE_MAX: usize = 4 * 1024 * 1024;
+
+/// The size in bytes above which a collection is sent in chunks to a copy that lacks it.
+pub(crate) const UNCHUNKED_MAX: usize = 256 * 1024;
+
+/// The size in bytes at which a chunk is full. One chunk is in flight at a time.
+pub(crate) const CHUNK_BYTES: usize = 128 * 1024;
+
+/// Maximum writes waiting for a replica to receive all chunks of a collection.
+pub(crate) const CHUNK_WAITERS_MAX: usize = 4_096;
+
+/// How long a batch is retried to a peer that is not known to be gone: longer than a lost packet or
+/// a reconnect, shorter than a client's timeout.
+pub(crate) const REPLICATION_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The size in bytes at which a sync message is full.
+pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
+
+/// Entries that a sync or a repair reads each time it locks a shard.
+pub(crate) const WALK_STEP: usize = 256;
+
+/// Maximum entries in one response to a peer's `List` request, which asks for the key hashes and
+/// versions of a slot.
+pub(crate) const LIST_MAX: usize = 2048;
+
+/// The number of members above which a cluster counts as large. In a large cluster, joins are
+/// batched into one placement change, and joining nodes avoid calling each other, because those
+/// calls would slow down the nodes that serve their syncs.
+pub const SMALL_CLUSTER: usize = 8;
+
+/// The longest time for which a node collects joins before it applies them as one placement change.
+pub const JOIN_WINDOW_MAX: Duration = Duration::from_secs(3);
+
+/// Maximum syncs that a node receives at once, and that it sends at once. Others wait their turn.
+pub(crate) const SYNCS_MAX: usize = 8;
+
+/// How long nodes wait for each other's slot reports.
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Like `TICK_LATE`, for a node with peers. It is shorter than a failover,
+/// which takes the default `peer.call_timeout` and then [`PROBE_TIMEOUT`].
+pub(crate) const TICK_LATE_AMONG_PEERS: Duration = Duration::from_millis(400);
+/// The largest reply that a receipt keeps.
+pub(crate) const RECEIPT_REPLY_MAX: usize = 1024 * 1024;
+/// The most bytes of receipts that a store shard retains in a compaction. They can double until the
+/// next one.
+pub(crate) const RECEIPT_LOG_MAX: usize = 2 * RECEIPT_REPLY_MAX;
+/// Once a second, a node cuts all its receipts to its memory limit divided by this number.
+pub(crate) const RECEIPTS_DIVISOR: usize = 16;
+
+/// How long a member has to answer a ping before it counts as unreachable. This includes indirect
+/// pings through other members.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// How long a member has to answer an indirect ping. The member that sends that ping, the
+/// *witness*, must still report back within [`PROBE_TIMEOUT`].
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_millis(150);
+
+/// The number of members that are asked to ping an unresponsive member.
+pub(crate) const PING_WITNESSES: usize = 3;
+
+/// How long a write waits for a failover: enough for the round in progress, the pings, and one more
+/// round.
+pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+const _: () = assert!(PING_TIMEOUT.as_millis() < PROBE_TIMEOUT.as_millis());
+
+/// How often a node checks whether slots must move, if no event triggers a check.
+pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The list of provisionally written keys may take the memory budget divided by this number, beyond
+/// that budget. So may their values, while they are carried over.
+pub(crate) const PROVISIONAL_DIVISOR: u64 = 16;
+
+/// The size that this list may have under any budget: about 50,000 short keys.
+pub(crate) const PROVISIONAL_BYTES_MIN: u64 = 4 << 20;
+
+/// The largest size of this list, which a round walks in one step after a split.
+pub(crate) const PROVISIONAL_BYTES_MAX: u64 = 128 << 20;
+
+const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
+
+// --- commands in flight -------------------------------------------------------------------------
+
+/// Large values in transit may use the memory budget divided by this number, in addition to the
+/// budget.
+pub(crate) const TRANSIENT_MEMORY_DIVISOR: u64 = 8;
+
+/// The minimum of the memory that large values in transit may use, in bytes: a few megabytes for
+/// each of a dozen clients, or one value of the default `client.max_value_size`.
+pub(crate) const TRANSIENT_MEMORY_MIN: usize = 64 * 1024 * 1024;
+
+// --- commands over many slots -------------------------------------------------------------------
+
+/// Maximum parts of one fan-out in flight at a time.
+pub(crate) const FAN_OUT_MAX: usize = 512;
+
+/// Keys of one command that are processed without yielding, or each time a shard is locked.
+pub(crate) const FAN_OUT_STEP: usize = 4096;
+
+/// The number of keys after which a `MULTI` without `WATCH` commits and continues in a new
+/// transaction, so that a bulk load holds few locks at a time. A script does the same after its
+/// first `SCAN` or `KEYS`.
+pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
+/// Maximum number of keys that a script touches plus changes that it makes. All changes to a slot
+/// are applied under one lock, so this bounds the time for which that lock is held.
+pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;
+/// Maximum bytes of a script or library that accompanies each call to the primary. A longer one is
+/// named by its hash.
+pub(crate) const INLINE_SOURCE_MAX: usize = 256;
+/// Maximum messages that a script may publish. Each is sent to all members when the script ends.
+pub(crate) const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
+/// Maximum bytes of a transaction's draft, however much transient memory is allowed. Its writes to
+/// a slot must fit in one call.
+pub(crate) const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
+const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
+/// Maximum multi-slot transactions that one node coordinates at a time. Further ones wait.
+pub(crate) const TRANSACTIONS_MAX: usize = 1024;
+/// Maximum requests from other nodes waiting for locks at one node. For each of them, the
+/// requesting node may have a call in flight that waits for the response.
+pub(crate) const TICKETS_MAX: usize = 3 * 1024;
+const _: () = assert!(TICKETS_MAX < DEFERRED_REQUESTS_MAX);
+
+/// Maximum keys that one `SCAN` call examines, regardless of its `COUNT`.
+pub(crate) const SCAN_COUNT_MAX: usize = 65_536;
+
+/// Maximum bytes of key names on one page of a scan, not counting the last name. A node holds one
+/// page from each other node.
+pub(crate) const KEYS_PAGE_BYTES: usize = 64 * 1024;
+
+/// Maximum bytes of key names in the index of hashes with expiring fields. Hashes that do not fit
+/// are found by a scan of all entries.
+pub(crate) const FIELD_EXPIRY_INDEX_BYTES: usize = 8 * 1024 * 1024;
+
+// --- pub/sub ------------------------------------------------------------------------------------
+
+/// Maximum bytes of messages queued for one client, even if `client.output_buffer_limit` allows
+/// more; as in Redis (`client-output-buffer-limit pubsub`).
+pub const MAILBOX_MAX: usize = 32 * 1024 * 1024;
+
+/// The largest message that is in flight together with others of its publisher. All nodes must
+/// agree on it, because a larger one may wait at its receiver.
+pub(crate) const SMALL_MESSAGE_MAX: usize = LANE_PAYLOAD_MAX / 8;
+
+/// Maximum messages or queries of one script, `MULTI` or spool that are in flight.
+pub(crate) const MESSAGES_IN_FLIGHT_MAX: usize = 256;
+
+/// The bytes of messages that one script or `MULTI` has in flight, on average. The requests of
+/// other transactions queue behind them, while their leases run.
+pub(crate) const MESSAGE_BATCH_BYTES: usize = 64 * 1024;
+
+/// How long a large message waits for a subscriber's mailbox to drain from half to a quarter of its
+/// capacity. So one subscriber cannot slow the publishers below 16 MiB a second.
+pub(crate) const SUBSCRIBER_WAIT: Duration = Duration::from_millis(500);
+
+/// How long publishers wait for a peer without signs of life: as long as writers do in a failover.
+pub(crate) const SILENT_PEER_WAIT: Duration = Duration::from_millis(800);
+
+/// How long publishers wait for a peer that shows signs of life, but answers no message.
+pub(crate) const BUSY_PEER_WAIT: Duration = Duration::from_secs(2);
+
+/// How long messages are kept for a peer without signs of life.
+pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum bytes of messages that are kept for a stalled peer while their publishers go on.
+pub(crate) const SPOOL_MAX: usize = MAILBOX_MAX / 2;
+
+/// The unsent messages of committed programs, in bytes, from which further programs wait.
+pub(crate) const OUTBOX_MAX: usize = 4 * MAILBOX_MAX;
+
+const _: () = assert!(SUBSCRIBER_WAIT.as_millis() < SILENT_PEER_WAIT.as_millis());
+const _: () = assert!(MESSAGE_TIMEOUT.as_millis() < REQUEST_STALE.as_millis());
+
+/// Maximum bytes of channel names that a node reports to another node.
+pub(crate) const CHANNEL_NAMES_BYTES: usize = 64 * 1024 * 1024;
+
+// --- store --------------------------------------------------------------------------------------
+
+/// Before a node becomes the primary of a slot, it pulls records from each replica whose copy
+/// differs. This is the maximum number of slots that one round pulls from one replica.
+pub(crate) const PULLS_PER_ROUND_MAX: usize = 256;
+
+/// The age at which a key's tombstone is removed while all copies are complete. By then a copy that
+/// missed the deletion is known to be incomplete, and peers reject the writes that preceded it.
+pub(crate) const TOMBSTONE_SETTLED: Duration = Duration::from_secs(10);
+
+/// The minimum time for which the tombstone of a ledger or a watched key is kept.
+pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
+
+/// The longest time that a node with an outdated snapshot (such as one older than
+/// `tombstone_grace`) waits for the members that it knew before its restart: enough for the hosts
+/// of a cluster to boot. The node serves nothing meanwhile.
+pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
+
+/// Maximum attempts of a write to reserve memory. Other writes may take the memory that was freed
+/// for it.
+pub(crate) const RESERVE_ATTEMPTS_MAX: usize = 16;
+
+// --- transport ----------------------------------------------------------------------------------
+
+/// The lowest transfer rate assumed for a large value, in bytes per second. The wait for its
+/// replication is extended accordingly.
+pub(crate) const TRANSFER_RATE_MIN: u64 = 4 * 1024 * 1024;
+
+const _: () = assert!(BLOCKED_REMOTE_MAX * 2 <= DEFERRED_REQUESTS_MAX);
+const _: () = assert!(CONNECTION_WINDOW as u64 / TRANSFER_RATE_MIN < TRANSFER_STALL.as_secs());
+
+// --- key events, blocking commands and tracking -------------------------------------------------
+
+/// Maximum bytes of key events that a node keeps for readers.
+pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
+/// The size in bytes at which a response with key events is full.
+pub const EVENTS_READ_MAX: usize = 48 * 1024;
+/// Maximum commands of a node's own clients that are blocked at that node.
+pub(crate) const BLOCKED_MAX: usize = 65_536;
+/// Maximum commands that are blocked at a node for the clients of any one other node. Each command
+/// occupies a call in its lane.
+pub(crate) const BLOCKED_REMOTE_MAX: usize = 2_048;

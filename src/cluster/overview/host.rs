@@ -1,0 +1,86 @@
+//! The verdict on what a host provides to its node: certificates and a log collector.
+
+use chickadee_base::types::FigureId;
+
+use super::Level;
+use super::scene::Scene;
+use super::verdict::Verdict;
+use super::words::names;
+
+/// The verdict for a figure that is 1 while a fault lasts.
+struct HostFault {
+    figure: FigureId,
+    level: Level,
+    /// The situation, up to the names of the nodes.
+    said: &'static str,
+    cost: &'static str,
+    advice: &'static str,
+}
+
+const REPLACE: &str = "Replace the certificate's files. The log names any fault in them.";
+
+const FAULTS: [HostFault; 4] = [
+    HostFault {
+        figure: FigureId::CLIENT_CERTIFICATE_EXPIRED,
+        level: Level::Bad,
+        said: "The certificate for clients has expired on",
+        cost: "Clients cannot open TLS connections there.",
+        advice: REPLACE,
+    },
+    HostFault {
+        figure: FigureId::PEER_CERTIFICATE_EXPIRED,
+        level: Level::Bad,
+        said: "The certificate for peers has expired on",
+        cost: "Nodes cannot open connections there, so a node that restarts may stay out.",
+        advice: REPLACE,
+    },
+    HostFault {
+        figure: FigureId::RENEWAL_FAILING,
+        level: Level::Care,
+        said: "Changed certificate files cannot be used on",
+        cost: "The old certificate stays in use, and the next start may fail.",
+        advice: REPLACE,
+    },
+    HostFault {
+        figure: FigureId::LOG_BLOCKED,
+        level: Level::Care,
+        said: "The log is blocked on",
+        cost: "Log lines are delayed or dropped.",
+        advice: "Check the journal, or the collector that reads the node's stderr.",
+    },
+];
+
+/// Returns a verdict for each fault that this node or a member that answers reports.
+pub(super) fn host_faults(scene: &Scene) -> impl Iterator<Item = Verdict> {
+    FAULTS.into_iter().filter_map(move |HostFault { figure, level, said, cost, advice }| {
+        let members = scene.members.iter().filter(|it| it.is_self || it.is_well());
+        let faulty: Vec<_> = members.filter(|it| it.figure(figure) > 0).collect();
+        (!faulty.is_empty()).then(|| Verdict {
+            level,
+            said: format!("{said} {}.", names(faulty.iter().map(|it| it.name.as_str()))),
+            cost: cost.to_owned(),
+            advice: advice.to_owned(),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::overview::tests::scene;
+    use crate::overview::verdict::{Observations, verdict_on};
+
+    #[test]
+    fn each_fault_is_reported_with_its_node_also_beside_another_cause() {
+        for HostFault { figure, level, said, .. } in FAULTS {
+            let mut scene = scene(3);
+            scene.members[1].figures.as_mut().unwrap().set(figure, 1);
+            let said = format!("{said} node2.");
+            assert_eq!(verdict_on(&scene, Observations::default()).said, said);
+            scene.members[2].figures.as_mut().unwrap().set(FigureId::FAILED_SNAPSHOTS, 1);
+            let verdict = verdict_on(&scene, Observations::default());
+            assert!(verdict.said.ends_with(&said), "{verdict:?}");
+            assert_eq!(verdict.level, level);
+        }
+    }
+}

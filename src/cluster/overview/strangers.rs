@@ -1,0 +1,34 @@
+//! The verdict on another cluster with the same name and secret.
+
+use chickadee_base::types::{ClusterId, FigureId};
+
+use super::Level;
+use super::scene::Scene;
+use super::verdict::Verdict;
+
+/// Adds a foreign cluster to `other`, the verdict of all other rules. A reused address often comes
+/// with a dead member, so neither finding may hide the other.
+pub(super) fn with_foreign_cluster(scene: &Scene, other: Verdict) -> Verdict {
+    let mut members = scene.members.iter().filter(|member| member.is_self || member.is_well());
+    let Some(member) = members.find(|it| it.figure(FigureId::FOREIGN_CLUSTER) > 0) else {
+        return other;
+    };
+    let name = &member.name;
+    let id = ClusterId(member.figure(FigureId::FOREIGN_CLUSTER));
+    let said = format!("{name} has met another cluster with the same name and secret.");
+    let advice = format!(
+        "The log of {name} has that cluster's address. If it was reused, correct `cluster.join`. \
+         To merge the clusters, which can lose keys of both, run `chickadee cluster merge {id}` on \
+         {name}."
+    );
+    if other.level == Level::Well {
+        let cost = "The clusters stay apart, and share no data.".to_owned();
+        return Verdict { level: Level::Care, said, cost, advice };
+    }
+    Verdict {
+        level: if other.level == Level::Bad { Level::Bad } else { Level::Care },
+        said: format!("{} {said}", other.said),
+        cost: other.cost,
+        advice: format!("{} {advice}", other.advice),
+    }
+}

@@ -1,0 +1,730 @@
+//! The state of the cluster in three short texts: situation, impact and advice. A verdict names
+//! the most serious known cause, and all losses and symptoms. The cluster is well only without any.
+
+use std::time::Duration;
+
+use chickadee_base::types::{FigureId, Figures, MemberState, Phase, SLOTS, WallMillis};
+use serde::{Deserialize, Serialize};
+
+use super::Level;
+use super::disk::has_disk_faults;
+use super::host::host_faults;
+use super::hot_spot::hot_spots;
+use super::scene::{Member, Scene, SlotsShort};
+use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
+use super::strangers::with_foreign_cluster;
+use super::symptoms::{
+    has_dropped_messages, has_failing_commands, has_quarantined_commands, has_slow_commands,
+    has_slow_writes, refuses_clients,
+};
+use super::upgrade::{incompatible_releases, pending_upgrade};
+use super::weights::memory_advice_for;
+use super::words::{about, count, named, time};
+
+/// A summary of the cluster's health.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// The severity.
+    pub level: Level,
+    /// The situation.
+    pub said: String,
+    /// Its impact.
+    pub cost: String,
+    /// The recommended action.
+    pub advice: String,
+}
+
+/// The conclusions from watching the cluster over time. A `Scene`, in contrast, is the state of the
+/// cluster at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Observations {
+    /// Whether the nodes have had different placements for a while.
+    pub(super) disagree: bool,
+    /// Whether this node has been looking for its cluster for a while.
+    pub(super) is_lost: bool,
+    /// Whether slots have been without a primary for a while.
+    pub(super) unserved: bool,
+    /// When slots were last reset because no copy was left, and how many were reset in that series
+    /// of losses. A series ends after ten minutes without a loss.
+    pub(super) loss: Option<(WallMillis, u64)>,
+    /// The same for slots that went back to a snapshot.
+    pub(super) rollback: Option<(WallMillis, u64)>,
+    /// The same for provisional writes that were dropped.
+    pub(super) dropped_writes: Option<(WallMillis, u64)>,
+    /// The estimated time until all copies are restored.
+    pub(super) recovery_eta: Option<Duration>,
+    /// Commands that failed in the last ten minutes, client errors excluded.
+    pub(super) failures: u64,
+}
+
+pub(super) const NOT_NOW: &str = "Do not restart another node now.";
+
+/// Returns the verdict on a scene.
+pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
+    let starvation = lacks_cpu_time(scene);
+    let cause = if starvation.is_some() && is_silence_from_stalls(scene) {
+        first_cause(&without_silence(scene), Observations { unserved: false, ..observations })
+    } else {
+        first_cause(scene, observations)
+    };
+    let findings = [
+        cause,
+        starvation,
+        has_lost_data(scene, observations),
+        has_rolled_back(observations),
+        has_dropped_writes(scene, observations),
+        has_quarantined_commands(scene),
+        has_failing_commands(scene),
+        refuses_clients(scene),
+        has_dropped_messages(scene),
+        has_slow_writes(scene),
+    ];
+    let findings = findings.into_iter().flatten().chain(host_faults(scene));
+    let judged = findings.reduce(|first, next| combine(first, &next));
+    let judged = judged.or_else(|| has_slow_commands(scene));
+    let judged = judged.unwrap_or_else(|| is_well(scene, observations));
+    with_foreign_cluster(scene, with_hot_spots(scene, judged))
+}
+
+/// Returns the scene as it would be if all suspects answered.
+fn without_silence(scene: &Scene) -> Scene {
+    // The copies of a suspect are not counted, so the shortage is unknown while there is one.
+    let is_counted = !scene.members.iter().any(Member::is_suspect);
+    let slots = if is_counted { scene.slots } else { SlotsShort::default() };
+    let mut scene = Scene { minority: None, slots, ..scene.clone() };
+    for member in scene.members.iter_mut().filter(|it| it.is_suspect()) {
+        member.state = MemberState::Alive;
+        member.answers = true;
+    }
+    scene
+}
+
+/// Appends a warning to a verdict.
+fn combine(mut first: Verdict, warning: &Verdict) -> Verdict {
+    let append = |text: &mut String, more: &str| {
+        if !text.contains(more) {
+            text.push_str(if text.is_empty() { "" } else { " " });
+            text.push_str(more);
+        }
+    };
+    append(&mut first.said, &warning.said);
+    append(&mut first.cost, &warning.cost);
+    append(&mut first.advice, &warning.advice);
+    let is_bad = first.level == Level::Bad || warning.level == Level::Bad;
+    Verdict { level: if is_bad { Level::Bad } else { Level::Care }, ..first }
+}
+
+/// Returns the verdict of the first rule that matches.
+fn first_cause(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let rules = [
+        looks_for_cluster,
+        awaits_former_members,
+        sees_minority,
+        lacks_data,
+        has_members_too_old,
+        disagrees,
+        has_lost_nodes,
+        misses_nodes,
+        |scene: &Scene, _| has_disk_faults(scene),
+        refuses_writes,
+        |scene: &Scene, _| has_broken_links(scene),
+        moves,
+        has_unused_snapshots,
+        meets_other_release,
+        |scene: &Scene, _| is_overloaded(scene),
+    ];
+    rules.iter().find_map(|rule| rule(scene, observations))
+}
+
+/// Adds to a verdict the nodes that one key or hash tag makes much busier than the others.
+/// The key's name is left out, because it may be confidential.
+fn with_hot_spots(scene: &Scene, other: Verdict) -> Verdict {
+    let hot = hot_spots(scene);
+    if hot.is_empty() {
+        return other;
+    }
+    let Verdict { level, said, cost, advice } = other;
+    let nodes = named(&hot);
+    let cost =
+        format!("{cost} One key or hash tag makes {nodes} much busier than the other nodes.");
+    verdict(level, said, cost, format!("{advice} `chickadee hotkeys` names the busy key."))
+}
+
+fn verdict(level: Level, said: String, cost: String, advice: impl Into<String>) -> Verdict {
+    Verdict { level, said, cost, advice: advice.into() }
+}
+
+fn of(scene: &Scene, is: impl Fn(&Member) -> bool) -> Vec<&Member> {
+    scene.members.iter().filter(|member| is(member)).collect()
+}
+
+/// Returns `one` for a single member, else `more`.
+fn one_or_more<'w>(members: &[&Member], one: &'w str, more: &'w str) -> &'w str {
+    if members.len() == 1 { one } else { more }
+}
+
+fn since(members: &[&Member]) -> WallMillis {
+    members.iter().map(|member| member.since).max().unwrap_or_default()
+}
+
+/// Returns when the last of these members stopped answering.
+fn silent(members: &[&Member]) -> WallMillis {
+    let silent = members.iter().map(|member| member.silent_since.unwrap_or(member.since));
+    silent.max().unwrap_or_default()
+}
+
+fn looks_for_cluster(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let waits = scene.waiting_for.as_ref()?;
+    if let Some(mismatch) = incompatible_releases(&scene.level) {
+        return Some(mismatch);
+    }
+    let level = if observations.is_lost { Level::Care } else { Level::Busy };
+    let own = scene.members.iter().find(|member| member.is_self);
+    let name = own.map_or("This node", |own| own.name.as_str());
+    let advice = "Start one of its seeds, or give it the cluster's secret. If it is the first node \
+                  of a new cluster: `chickadee form`.";
+    Some(verdict(
+        level,
+        format!("{name} has not found its cluster."),
+        format!("It is {waits}."),
+        advice,
+    ))
+}
+
+fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
+    let members = match scene.snapshots.awaited_members {
+        0 => return None,
+        1 => "one former member".to_owned(),
+        many => format!("{many} former members"),
+    };
+    let said = format!("{} waits for {members}.", named(&of(scene, |it| it.is_self)));
+    let cost = "Its snapshot is old, and is served only if no other node has a later state.";
+    let advice = "Start all nodes of the cluster. Otherwise the snapshot is set aside within ten \
+                  minutes, and its slots begin empty.";
+    Some(verdict(Level::Bad, said, cost.to_owned(), advice))
+}
+
+/// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
+/// data, which assume that the silent members are down. Only the first matching rule is shown, so
+/// this verdict's text also includes what those rules find about unserved data.
+fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let minority = scene.minority.as_ref()?;
+    let own = named(&of(scene, |it| it.is_self));
+    let silent = minority.silent_names();
+    let part = if minority.is_half() {
+        "half of its cluster, which is no majority"
+    } else {
+        "a minority of its cluster"
+    };
+    let mut said =
+        format!("{own} sees only {part}: {} of {} nodes.", minority.seen, minority.voters());
+    let effect = if minority.is_refusing {
+        "This node refuses commands until it sees a majority."
+    } else {
+        "If the network is split, reads here are stale and writes here may be lost."
+    };
+    let mut advice = format!(
+        "Check the network, or start {silent} again. `chickadee forget NODE` gives up a node that \
+         will not return."
+    );
+    let unserved = lacks_data(scene, observations);
+    let is_mild = minority.is_half() && !minority.is_refusing && unserved.is_none();
+    if let Some(unserved) = unserved {
+        said = format!("{said} {}", unserved.said);
+        advice = format!("{advice} {}", unserved.advice);
+    }
+    let level = if is_mild { Level::Care } else { Level::Bad };
+    Some(verdict(level, said, format!("No answer comes from {silent}. {effect}"), advice))
+}
+
+fn has_unused_snapshots(scene: &Scene, _: Observations) -> Option<Verdict> {
+    let files = match scene.snapshots.unused {
+        0 => return None,
+        1 => "a snapshot file that was".to_owned(),
+        many => format!("{many} snapshot files that were"),
+    };
+    let said = format!("{} has {files} not loaded whole.", named(&of(scene, |it| it.is_self)));
+    let mut cost = "Keys that no other node had may be missing.".to_owned();
+    if scene.snapshots.is_blocked {
+        cost.push_str(
+            " The node writes no snapshot: a stop loses the keys that only this node has.",
+        );
+    }
+    let advice =
+        "The log has the reason, and `chickadee doctor` names the files. Restore or remove them.";
+    Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn has_members_too_old(scene: &Scene, _: Observations) -> Option<Verdict> {
+    incompatible_releases(&scene.level).filter(|_| !scene.level.unsupported_by.is_empty())
+}
+
+fn meets_other_release(scene: &Scene, _: Observations) -> Option<Verdict> {
+    incompatible_releases(&scene.level)
+}
+
+/// Returns a sentence on whether all slots are served.
+fn served(scene: &Scene) -> String {
+    match scene.slots.unserved {
+        0 => "All data is served.".to_owned(),
+        slots => format!("{} slots are being taken over.", count(slots)),
+    }
+}
+
+/// Formats a number of slots as a percentage of the keys.
+fn part(slots: u32) -> String {
+    match slots * 100 / u32::from(SLOTS) {
+        0 => "Some".to_owned(),
+        part => format!("{part} %"),
+    }
+}
+
+fn lacks_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    if !observations.unserved {
+        return None;
+    }
+    let gone = of(scene, |it| it.is_missed() || it.is_suspect());
+    let said = format!("{} of the keys are not served.", part(scene.slots.unserved));
+    let subjects = named(&gone);
+    let at = time(silent(&gone));
+    let slots = count(scene.slots.gone);
+    let paused = of(scene, |it| it.phase == Phase::Paused && it.is_placed);
+    let (cost, advice) = if gone.is_empty() && !paused.is_empty() {
+        let subjects = named(&paused);
+        let slots = count(scene.slots.unserved);
+        let cost = format!("{subjects} stopped and could not hand over {slots} slots.");
+        (
+            cost,
+            format!("Start {subjects} again now: after `cluster.ring_grace` these slots are lost."),
+        )
+    } else if gone.is_empty() {
+        let cost = format!("{} slots have no primary.", count(scene.slots.unserved));
+        (cost, "Wait until the nodes have agreed on their primaries.".to_owned())
+    } else if scene.slots.gone == 0 {
+        let cost =
+            format!("{subjects} stopped answering at {at}; the others are taking the slots over.");
+        (cost, NOT_NOW.to_owned())
+    } else if gone.iter().all(|it| it.is_dead()) {
+        let until = time(WallMillis(since(&gone).0.saturating_add(millis(scene.ring_grace))));
+        let advice =
+            format!("Only cut off? Reconnect one by {until}: after that these slots begin empty.");
+        (
+            format!("{subjects} stopped answering at {at}; {slots} slots had their copies there."),
+            advice,
+        )
+    } else {
+        let cost =
+            format!("{subjects} stopped answering at {at}; {slots} slots had their copies there.");
+        (cost, "Only cut off? Reconnect one soon: later these slots begin empty.".to_owned())
+    };
+    Some(verdict(Level::Bad, said, cost, advice))
+}
+
+fn has_lost_data(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let (at, slots) = observations.loss?;
+    let slots = u32::try_from(slots).unwrap_or(u32::MAX).min(SLOTS.into());
+    let said = format!("{} of the keys were lost at {}.", part(slots), time(at));
+    let dead = of(scene, |it| it.is_dead() && it.since <= at);
+    let slots = count(slots);
+    let cost = if dead.len() < usize::from(scene.replicas) {
+        format!("{slots} slots began empty: all nodes with a copy had restarted or were away.")
+    } else {
+        format!("{} had the only copies of {slots} slots, which begin empty.", named(&dead))
+    };
+    let advice = match scene.slots.short {
+        0 => "Your applications must write these keys again.",
+        _ => NOT_NOW,
+    };
+    Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn has_rolled_back(observations: Observations) -> Option<Verdict> {
+    let (at, _) = observations.rollback?;
+    let slots = super::slot_count(observations.rollback).into();
+    let said = format!(
+        "{} of the keys went back to a snapshot at {}: any later writes were lost.",
+        part(slots),
+        time(at)
+    );
+    let cost = format!("All nodes with a copy of {} slots had crashed.", count(slots));
+    Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
+}
+
+fn has_dropped_writes(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let (at, writes) = observations.dropped_writes?;
+    let writes = if writes == 1 {
+        "One write was".to_owned()
+    } else {
+        format!("{} writes were", count(writes.try_into().unwrap_or(u32::MAX)))
+    };
+    let nodes = of(scene, |it| it.figure(FigureId::DROPPED_WRITES) > 0);
+    let subjects = if nodes.is_empty() { "A node".to_owned() } else { named(&nodes) };
+    let said = format!("{writes} dropped after a network split, at {}.", time(at));
+    let cost = format!("{subjects} served without a majority, and the majority's data has won.");
+    let advice = "With `cluster.minority = \"refuse\"`, such writes fail.";
+    Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn disagrees(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    if !observations.disagree {
+        return None;
+    }
+    let own = scene.members.iter().find(|member| member.is_self)?.placement;
+    let (with, against): (Vec<_>, Vec<_>) =
+        of(scene, Member::is_well).into_iter().partition(|member| member.placement == own);
+    let cost = format!("{} see one cluster, {} another.", named(&with), named(&against));
+    let said = "The nodes do not agree on the cluster's members.".to_owned();
+    Some(verdict(Level::Care, said, cost, "Check the network between them."))
+}
+
+/// Describes how many slots lack copies, and for how much longer.
+fn short(scene: &Scene, observations: Observations) -> String {
+    let (few, copies) = match scene.slots {
+        slots if slots.single > 0 => (slots.single, "one copy"),
+        slots => (slots.short, "too few copies"),
+    };
+    let few = format!("{} of {} slots have {copies}", count(few), count(SLOTS.into()));
+    match observations.recovery_eta {
+        Some(span) => format!("{few}; fully replicated in {}.", about(span)),
+        None => format!("{few}."),
+    }
+}
+
+fn has_lost_nodes(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    let dead = of(scene, Member::is_missed);
+    if dead.is_empty() || scene.slots.short == 0 {
+        return None;
+    }
+    let said = format!("{} died at {}. {}", named(&dead), time(silent(&dead)), served(scene));
+    let mut cost = short(scene, observations);
+    if let Some(waits) = dead.iter().filter(|it| it.is_placed).map(|it| it.since.0).max() {
+        let from = time(WallMillis(waits + millis(scene.ring_grace)));
+        cost = format!("{cost} New copies are made from {from} on.");
+    }
+    Some(verdict(Level::Care, said, cost, NOT_NOW))
+}
+
+fn misses_nodes(scene: &Scene, _: Observations) -> Option<Verdict> {
+    let missed = of(scene, Member::is_suspect);
+    let [first, ..] = missed[..] else { return None };
+    let all = scene.members.len();
+    let said = match missed.len() {
+        1 => format!("{} does not answer. {}", first.name, served(scene)),
+        many => format!("{many} of {all} nodes do not answer. {}", served(scene)),
+    };
+    let (mut cost, mut advice) = match scene.slots.single {
+        0 => ("Every key has its copies on other nodes.".to_owned(), "Check its host.".to_owned()),
+        one => (format!("{} slots have one copy that answers.", count(one)), NOT_NOW.to_owned()),
+    };
+    if missed.len() > 1 {
+        let zone = first
+            .zone
+            .as_ref()
+            .filter(|zone| missed.iter().all(|member| member.zone.as_ref() == Some(zone)));
+        let place = zone.map_or_else(String::new, |zone| format!(", both in zone {zone}"));
+        let place = if missed.len() > 2 { place.replace("both", "all") } else { place };
+        cost = format!("{}{place}. {cost}", named(&missed));
+        if let Some(zone) = zone {
+            advice = format!("Check zone {zone}. {advice}");
+        }
+    }
+    Some(verdict(Level::Care, said, cost, advice))
+}
+
+fn refuses_writes(scene: &Scene, _: Observations) -> Option<Verdict> {
+    let full = of(scene, |member| {
+        // 99% counts as full: the store allocates whole pages, so it refuses writes before the last
+        // bytes of the budget are used.
+        let is_full = |it: &Figures| {
+            it.refuses && it.limit_bytes > 0 && it.used_bytes >= it.limit_bytes / 100 * 99
+        };
+        member.is_well() && member.figures.as_ref().is_some_and(is_full)
+    });
+    if full.is_empty() {
+        return None;
+    }
+    let its = one_or_more(&full, "its", "their");
+    let said = format!("Writes are refused on {}: {its} memory is full.", named(&full));
+    let cost = "Nothing there may be evicted. Keys can be read and deleted.".to_owned();
+    Some(verdict(Level::Care, said, cost, "Raise `memory.limit`, or add a node."))
+}
+
+fn moves(scene: &Scene, observations: Observations) -> Option<Verdict> {
+    // Skip a member that died while joining or leaving: it counts as dead, not as being in that
+    // phase. A paused member does not count as dead, because it is expected back.
+    let is = |phase| {
+        let is_there = move |it: &Member| it.state != MemberState::Left && !it.is_dead();
+        of(scene, move |member| member.phase == phase && is_there(member))
+    };
+    let paused = is(Phase::Paused);
+    let returning = is(Phase::Returning);
+    let joining = is(Phase::Joining);
+    let leaving = is(Phase::Leaving);
+    let copies = if scene.slots.short == 0 {
+        format!("Every key has {}.", copies(scene))
+    } else {
+        served(scene)
+    };
+    let (subjects, does) = if !paused.is_empty() {
+        (&paused, one_or_more(&paused, "is stopped for a restart", "are stopped for a restart"))
+    } else if !returning.is_empty() {
+        (&returning, one_or_more(&returning, "is coming back", "are coming back"))
+    } else if !joining.is_empty() {
+        (&joining, one_or_more(&joining, "is joining", "are joining"))
+    } else if !leaving.is_empty() {
+        (&leaving, one_or_more(&leaving, "is leaving", "are leaving"))
+    } else if scene.slots.short > 0 {
+        let said = format!("Copies are being made. {}", served(scene));
+        return Some(verdict(Level::Busy, said, short(scene, observations), NOT_NOW));
+    } else if scene.slots.unserved > 0 {
+        let said = format!("Slots change their primary. {}", served(scene));
+        return Some(verdict(Level::Busy, said, String::new(), NOT_NOW));
+    } else {
+        return None;
+    };
+    let parts = subjects.iter().map(|member| member.share);
+    let (has, awaits) = parts.fold((0, 0), |(has, awaits), share| {
+        (has + share.serves + share.copies, awaits + share.awaits)
+    });
+    let cost = match awaits {
+        _ if paused.iter().any(|it| it.silent_since.is_none()) => {
+            "It hands its slots over.".to_owned()
+        }
+        _ if !paused.is_empty() => format!("It has been away since {}.", time(silent(&paused))),
+        0 => "It has all its data.".to_owned(),
+        _ => format!("{} % of the data has been transferred.", has * 100 / (has + awaits)),
+    };
+    let cost =
+        if scene.slots.short > 0 { format!("{cost} {}", short(scene, observations)) } else { cost };
+    let advice = if paused.is_empty() {
+        "Let it finish before you restart a node."
+    } else {
+        "Start it again before you stop another node."
+    };
+    Some(verdict(Level::Busy, format!("{} {does}. {copies}", named(subjects)), cost, advice))
+}
+
+/// Describes how many copies each key can have with the current members.
+pub(super) fn copies(scene: &Scene) -> String {
+    let there = of(scene, Member::is_well).len();
+    match usize::from(scene.replicas).min(there) {
+        1 => "one copy".to_owned(),
+        many => format!("{many} copies"),
+    }
+}
+
+/// Returns whether this node was already a member at `at`. Only then would it have noticed a loss
+/// of data at that time.
+fn saw(scene: &Scene, at: WallMillis) -> bool {
+    scene.members.iter().any(|member| member.is_self && member.since <= at)
+}
+
+fn is_well(scene: &Scene, observations: Observations) -> Verdict {
+    let there = of(scene, Member::is_well);
+    let nodes = one_or_more(&there, "node", "nodes");
+    let said = format!("All well: {} {nodes}, every key has {}.", there.len(), copies(scene));
+    let dead = of(scene, Member::is_dead);
+    let cost = match observations.failures {
+        _ if !dead.is_empty() && saw(scene, silent(&dead)) => {
+            let at = time(silent(&dead));
+            format!("{} died at {at}; all data was on other nodes too.", named(&dead))
+        }
+        _ if !dead.is_empty() => format!("{} died at {}.", named(&dead), time(silent(&dead))),
+        0 => "No command has failed in the last ten minutes.".to_owned(),
+        1 => "One command has failed in the last ten minutes.".to_owned(),
+        many => format!(
+            "{} commands have failed in the last ten minutes.",
+            count(u32::try_from(many).unwrap_or(u32::MAX))
+        ),
+    };
+    let advice = if !dead.is_empty() {
+        let restart = match there.len().min(scene.replicas.into()) {
+            0 | 1 => "",
+            _ => " Others may be restarted, one at a time.",
+        };
+        format!("Start {} again, or a new node in its place.{restart}", named(&dead))
+    } else if there.len() < usize::from(scene.replicas) {
+        format!("Add a node: then every key has {} copies.", there.len() + 1)
+    } else if scene.replicas == 1 {
+        "A crash loses the keys of its node. `chickadee cluster set replicas 2` makes copies."
+            .to_owned()
+    } else {
+        "You may restart a node, one at a time.".to_owned()
+    };
+    let advice = match pending_upgrade(&scene.level) {
+        Some(pending) => format!("{advice} {pending}"),
+        None => advice,
+    };
+    let advice = match memory_advice_for(scene) {
+        Some(settings) => format!("{advice} To use all memory, {settings}."),
+        None => advice,
+    };
+    let evicting = of(scene, |it| it.is_well() && it.figure(FigureId::PERSISTENT_EVICTIONS) > 0);
+    if evicting.is_empty() {
+        return Verdict { level: Level::Well, said, cost, advice };
+    }
+    let cost = format!("{cost} Keys without an expiry are being evicted on {}.", named(&evicting));
+    let advice = format!(
+        "{advice} To keep queues and sessions, set `memory.policy` to `evict-volatile` or list \
+         them in `memory.protect`."
+    );
+    Verdict { level: Level::Well, said, cost, advice }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::overview::Minority;
+    use crate::overview::tests::{NOW, scene};
+
+    fn said(scene: &Scene) -> (Level, String) {
+        let Verdict { level, said, cost, advice } = verdict_on(scene, Observations::default());
+        (level, format!("{said} | {cost} | {advice}"))
+    }
+
+    #[test]
+    fn a_dead_node_is_a_warning_until_its_copies_are_restored() {
+        let mut scene = scene(3);
+        let well = "All well: 3 nodes, every key has 2 copies. | No command has failed in the last ten \
+                    minutes. | You may restart a node, one at a time.";
+        assert_eq!(said(&scene), (Level::Well, well.to_owned()));
+        scene.members[2].answers = false;
+        scene.slots.single = 5_461;
+        scene.slots.short = 5_461;
+        let suspect = "node3 does not answer. All data is served. | 5,461 slots have one copy that answers. \
+                       | Do not restart another node now.";
+        assert_eq!(said(&scene), (Level::Care, suspect.to_owned()));
+        scene.members[2].state = MemberState::Dead;
+        let dead = "node3 died at 2026-11-18T11:06:40Z. All data is served. | 5,461 of 16,384 slots have one \
+                    copy. New copies are made from 2026-11-18T11:07:10Z on. | Do not restart another node now.";
+        assert_eq!(said(&scene), (Level::Care, dead.to_owned()));
+        scene.members[2].is_placed = false;
+        let observations =
+            Observations { recovery_eta: Some(Duration::from_secs(38)), ..Observations::default() };
+        let cost = verdict_on(&scene, observations).cost;
+        assert_eq!(cost, "5,461 of 16,384 slots have one copy; fully replicated in about 40 s.");
+        (scene.slots.single, scene.slots.short) = (0, 0);
+        let whole = "All well: 2 nodes, every key has 2 copies. | node3 died at 2026-11-18T11:06:40Z; all data \
+                     was on other nodes too. | Start node3 again, or a new node in its place. Others may be \
+                     restarted, one at a time.";
+        assert_eq!(said(&scene), (Level::Well, whole.to_owned()));
+        scene.members[0].since.0 += 1;
+        let cost = verdict_on(&scene, Observations::default()).cost;
+        assert_eq!(cost, "node3 died at 2026-11-18T11:06:40Z.", "this node came later");
+    }
+
+    #[test]
+    fn data_without_a_copy_is_worse_than_all_else() {
+        let mut scene = scene(3);
+        for member in &mut scene.members[1..] {
+            member.state = MemberState::Dead;
+        }
+        (scene.slots.gone, scene.slots.unserved, scene.slots.short) = (4_784, 4_784, 16_384);
+        let observations = Observations { unserved: true, ..Observations::default() };
+        let Verdict { level, said, cost, advice } = verdict_on(&scene, observations);
+        let text = format!("{said} | {cost} | {advice}");
+        assert_eq!(level, Level::Bad);
+        assert_eq!(
+            text,
+            "29 % of the keys are not served. | node2 and node3 stopped answering at 2026-11-18T11:06:40Z; 4,784 slots had \
+             their copies there. | Only cut off? Reconnect one by 2026-11-18T11:07:10Z: after that these slots \
+             begin empty."
+        );
+    }
+
+    #[test]
+    fn a_minority_is_never_well_even_with_all_slots() {
+        let mut scene = scene(3);
+        for member in &mut scene.members[1..] {
+            (member.state, member.is_placed) = (MemberState::Dead, false);
+        }
+        let silent = vec!["node2".to_owned(), "node3".to_owned()];
+        scene.minority = Some(Minority { seen: 1, silent, is_refusing: false });
+        let (level, text) = said(&scene);
+        assert_eq!(level, Level::Bad);
+        let start = "node1 sees only a minority of its cluster: 1 of 3 nodes. | No answer comes from \
+                     node2 and node3. If the network is split, reads here are stale";
+        assert!(text.starts_with(start), "{text}");
+        scene.slots.unserved = 4_784;
+        let observations = Observations { unserved: true, ..Observations::default() };
+        let said = verdict_on(&scene, observations).said;
+        assert!(said.ends_with("1 of 3 nodes. 29 % of the keys are not served."), "{said}");
+    }
+
+    #[test]
+    fn slots_that_were_not_handed_over_are_blamed_on_the_stopped_nodes() {
+        let mut scene = scene(3);
+        for member in &mut scene.members[1..] {
+            (member.phase, member.state) = (Phase::Paused, MemberState::Dead);
+        }
+        (scene.slots.gone, scene.slots.unserved) = (4_784, 4_784);
+        let verdict =
+            verdict_on(&scene, Observations { unserved: true, ..Observations::default() });
+        assert_eq!(verdict.level, Level::Bad);
+        assert_eq!(verdict.cost, "node2 and node3 stopped and could not hand over 4,784 slots.");
+    }
+
+    #[test]
+    fn a_node_that_died_while_it_joined_is_not_joining() {
+        let mut scene = scene(4);
+        let last = &mut scene.members[3];
+        (last.phase, last.state, last.is_placed) = (Phase::Joining, MemberState::Dead, false);
+        assert!(said(&scene).1.starts_with("All well: 3 nodes"), "{}", said(&scene).1);
+    }
+
+    #[test]
+    fn a_restart_and_a_new_node_are_ordinary_work() {
+        let mut scene = scene(4);
+        scene.members[3].phase = Phase::Joining;
+        let share = &mut scene.members[3].share;
+        (share.serves, share.copies, share.awaits) = (0, 60, 40);
+        let (level, text) = said(&scene);
+        assert_eq!(level, Level::Busy);
+        assert!(
+            text.starts_with("node4 is joining. Every key has 2 copies. | 60 % of the data"),
+            "{text}"
+        );
+        scene.members[3].phase = Phase::Active;
+        (scene.members[0].phase, scene.members[0].state) = (Phase::Paused, MemberState::Dead);
+        scene.slots.short = 7;
+        let (level, text) = said(&scene);
+        assert_eq!(level, Level::Busy);
+        assert!(text.starts_with("node1 is stopped for a restart. All data is served."), "{text}");
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_gives_the_reason() {
+        let mut scene = scene(1);
+        scene.waiting_for = Some("looking for members: 10.0.0.1:7401 (no answer)".to_owned());
+        let observations = Observations { is_lost: true, ..Observations::default() };
+        let lost = verdict_on(&scene, observations);
+        assert_eq!((lost.level, &*lost.said), (Level::Care, "node1 has not found its cluster."));
+        assert_eq!(lost.cost, "It is looking for members: 10.0.0.1:7401 (no answer).");
+        assert_eq!(scene.now, NOW);
+    }
+
+    #[test]
+    fn evictions_of_keys_without_an_expiry_are_mentioned() {
+        let mut scene = scene(3);
+        scene.members[2].figures.as_mut().unwrap().set(FigureId::PERSISTENT_EVICTIONS, 12);
+        let (level, text) = said(&scene);
+        assert_eq!(level, Level::Well);
+        assert!(text.contains("Keys without an expiry are being evicted on node3."), "{text}");
+        assert!(text.contains("`evict-volatile`"), "{text}");
+    }
+
+    #[test]
+    fn a_full_memory_matters_where_writes_are_refused() {
+        let mut scene = scene(3);
+        let figures = scene.members[1].figures.as_mut().unwrap();
+        (figures.used_bytes, figures.limit_bytes) = (1_000, 1_000);
+        assert_eq!(said(&scene).0, Level::Well);
+        scene.members[1].figures.as_mut().unwrap().refuses = true;
+        let (level, text) = said(&scene);
+        assert!(level == Level::Care && text.starts_with("Writes are refused on node2"), "{text}");
+    }
+}

@@ -1,0 +1,94 @@
+//! Formats numbers, names and times for the overview's sentences.
+
+use std::time::Duration;
+
+use chickadee_base::types::WallMillis;
+use time::OffsetDateTime;
+
+use super::scene::Member;
+
+/// The number of names that are listed before the rest are only counted. If only one name would be
+/// left to count, it is listed instead.
+const NAMES_MAX: usize = 3;
+
+/// Formats `1234567` as `1,234,567`.
+pub(super) fn count(number: u32) -> String {
+    let digits = number.to_string();
+    let mut said = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            said.push(',');
+        }
+        said.push(digit);
+    }
+    said
+}
+
+/// Formats a list of names: `a`, `a and b`, `a, b and c`, `a, b, c and 4 others`.
+pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
+    let all: Vec<&str> = all.into_iter().collect();
+    let others = all.len().saturating_sub(NAMES_MAX);
+    let rest = (others > 1).then(|| format!("{others} others"));
+    let said = if rest.is_some() { &all[..NAMES_MAX] } else { &all[..] };
+    let mut said: Vec<&str> = said.to_vec();
+    said.extend(rest.as_deref());
+    match said.split_last() {
+        None => String::new(),
+        Some((last, [])) => (*last).to_owned(),
+        Some((last, before)) => format!("{} and {last}", before.join(", ")),
+    }
+}
+
+/// Formats the names of members as a list.
+pub(super) fn named(members: &[&Member]) -> String {
+    names(members.iter().map(|member| member.name.as_str()))
+}
+
+/// Formats a time as RFC 3339, to the second. All sentences must use this form, because the status
+/// page and the command line search for it to reformat it.
+pub(super) fn time(at: WallMillis) -> String {
+    let seconds = i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX);
+    let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let (hour, minute, second) = at.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
+}
+
+/// Formats an estimate coarsely, so that it does not flicker: in steps of five seconds, and in
+/// minutes above 90 seconds.
+pub(super) fn about(span: Duration) -> String {
+    let seconds = span.as_secs();
+    if seconds > 90 {
+        format!("about {} min", seconds.div_ceil(60))
+    } else {
+        format!("about {} s", seconds.div_ceil(5).max(1) * 5)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_names_and_estimates_are_formatted() {
+        assert_eq!(
+            [7, 999, 1_000, 16_384, 1_234_567].map(count).join(" "),
+            "7 999 1,000 16,384 1,234,567"
+        );
+        let all = ["a", "b", "c", "d", "e"];
+        let said: Vec<String> = (0..6).map(|many| names(all.into_iter().take(many))).collect();
+        assert_eq!(
+            said,
+            ["", "a", "a and b", "a, b and c", "a, b, c and d", "a, b, c and 2 others"]
+        );
+        let spans = [0, 12, 90, 91, 600].map(Duration::from_secs).map(about);
+        assert_eq!(
+            spans.join(", "),
+            "about 5 s, about 15 s, about 90 s, about 2 min, about 10 min"
+        );
+    }
+
+    #[test]
+    fn times_are_rfc_3339() {
+        assert_eq!(time(WallMillis(1_795_000_000_123)), "2026-11-18T11:06:40Z");
+    }
+}

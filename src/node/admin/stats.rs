@@ -1,0 +1,133 @@
+//! The values that `chickadee stats` shows, derived from a node's metrics. They are called
+//! *figures* here, but are not the figures that nodes exchange in rounds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chickadee_base::metrics::Metrics;
+use serde::{Deserialize, Serialize};
+
+/// Deprecated names of figures, each with its current name.
+const ALIASES: [(&str, &str); 5] = [
+    ("deputy_takeovers_total", "failovers_total"),
+    ("handovers_total_released", "handovers_total_given"),
+    ("slots_acting", "slots_primary"),
+    ("slots_incomplete", "slots_out_of_sync"),
+    ("slots_owner", "slots_preferred"),
+];
+
+/// The value of every counter and gauge in the metric catalog, keyed by the metric's name without
+/// the `chickadee_` prefix.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Stats(pub BTreeMap<String, f64>);
+
+impl Stats {
+    /// Parses a node's metrics. A series with labels is stored as `name_labelvalue`.
+    pub(crate) fn from_metrics(text: &str) -> Self {
+        let names: BTreeSet<&str> = Metrics::rows().map(|row| row.name).collect();
+        let mut stats = BTreeMap::new();
+        for sample in samples(text).filter(|sample| names.contains(sample.name)) {
+            let (_, short) = sample.name.split_once('_').unwrap_or(("", sample.name));
+            let labels: Vec<&str> = sample.labels.iter().map(|(_, value)| *value).collect();
+            let name = std::iter::once(short).chain(labels).collect::<Vec<_>>().join("_");
+            *stats.entry(name).or_insert(0.0) += sample.value;
+        }
+        Self(stats).with_aliases()
+    }
+
+    /// Returns these figures, with each renamed figure under both its current and its deprecated
+    /// name.
+    #[must_use]
+    pub fn with_aliases(mut self) -> Self {
+        for (alias, name) in ALIASES {
+            if let Some(&value) = self.0.get(name).or_else(|| self.0.get(alias)) {
+                self.0.extend([(alias.to_owned(), value), (name.to_owned(), value)]);
+            }
+        }
+        self
+    }
+}
+
+/// A line of the Prometheus text format.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sample<'a> {
+    /// The metric's name.
+    pub name: &'a str,
+    /// Its labels in order, with the values still escaped.
+    pub labels: Vec<(&'a str, &'a str)>,
+    /// Its value.
+    pub value: f64,
+}
+
+/// Returns the samples of a Prometheus text, and skips all other lines.
+pub fn samples(text: &str) -> impl Iterator<Item = Sample<'_>> {
+    text.lines().filter(|line| !line.starts_with('#')).filter_map(sample)
+}
+
+fn sample(line: &str) -> Option<Sample<'_>> {
+    let end = line.find(['{', ' '])?;
+    let (name, mut rest) = line.split_at(end);
+    let mut labels = Vec::new();
+    if let Some(inside) = rest.strip_prefix('{') {
+        rest = inside;
+        while !rest.starts_with('}') {
+            let (label, quoted) = rest.trim_start_matches(',').split_once("=\"")?;
+            let close = closing_quote(quoted)?;
+            labels.push((label, &quoted[..close]));
+            rest = &quoted[close + 1..];
+        }
+        rest = &rest[1..];
+    }
+    let value = rest.trim().parse().ok()?;
+    let named = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    named.then_some(Sample { name, labels, value })
+}
+
+fn closing_quote(text: &str) -> Option<usize> {
+    let mut escaped = false;
+    text.char_indices().find_map(|(at, c)| {
+        let closes = c == '"' && !escaped;
+        escaped = c == '\\' && !escaped;
+        closes.then_some(at)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_is_read_with_its_labels() {
+        let text = "# HELP a b\na{x=\"1\\\"}\",y=\"\"} 2.5\nb 1\nc{x=\"1 3\nd{} x\n e\n";
+        let read: Vec<_> = samples(text).collect();
+        assert_eq!(read.len(), 2);
+        assert_eq!((read[0].name, read[0].value.to_string().as_str()), ("a", "2.5"));
+        assert_eq!(read[0].labels, [("x", "1\\\"}"), ("y", "")]);
+        assert_eq!((read[1].name, read[1].value.to_string().as_str()), ("b", "1"));
+    }
+
+    #[test]
+    fn a_deprecated_name_has_the_value_of_the_current_one() {
+        let (metrics, handle) = Metrics::new();
+        metrics.cluster.failovers.increment(1);
+        metrics.cluster.handovers_given.increment(2);
+        metrics.view.primary.set(3.0);
+        metrics.view.out_of_sync.set(4.0);
+        metrics.view.preferred.set(5.0);
+        let stats = Stats::from_metrics(&handle.render()).0;
+        assert_eq!(ALIASES.map(|(alias, _)| stats[alias].to_string()), ["1", "2", "3", "4", "5"]);
+    }
+
+    #[test]
+    fn stats_match_the_metrics() {
+        let (metrics, handle) = Metrics::new();
+        metrics.store.hits.increment(3);
+        metrics.store.keys.set(7.0);
+        let stats = Stats::from_metrics(&handle.render()).0;
+        let shown = |name: &str| stats[name].to_string();
+        assert_eq!(
+            [shown("reads_total_hit"), shown("reads_total_miss"), shown("keys")],
+            ["3", "0", "7"]
+        );
+    }
+}

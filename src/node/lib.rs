@@ -1,0 +1,487 @@
+//! A node: creates all parts, connects them, and starts and stops them in order.
+//!
+//! This crate is internal to `chickadee`, and promises no interface. It may use all other internal
+//! crates. Start reading at `start`. It also has three drivers: [`server`] for Redis clients,
+//! [`admin`] for HTTP, and [`persist`] for the data folder.
+//!
+//! ```text
+//!   control thread   gossip and membership, QUIC accept loop, ownership, repair, maintenance
+//!   shard threads    clients and their commands, lanes to peers, requests from peers
+//!   admin thread     admin HTTP
+//! ```
+//!
+//! The module `shards` documents all threads. With [`Node::start_in`], as in the simulation,
+//! everything runs on the caller's runtime instead.
+//!
+//! | files | purpose |
+//! |---|---|
+//! | `client`, `loader`, `error`, `stats` | the API for embedding programs |
+//! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
+//! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
+//! | `peer_check` | checks that a node answers before clients are sent to it |
+//! | `reload`, `renewal` | apply changed settings and certificates |
+//! | `overrides` | applies the values of `CONFIG SET` |
+//! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
+//! | `usage` | the usage by prefix and the hot keys of the cluster |
+//! | `minority` | the policy of a node that sees no majority |
+//! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
+//! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
+//! | `stop` | pausing and leaving |
+
+mod actions;
+pub mod admin;
+mod admin_source;
+mod backend;
+mod bootstrap;
+mod certificates;
+mod checked_file;
+mod client;
+mod descriptors;
+mod disk;
+mod disk_health;
+mod error;
+mod file_check;
+#[cfg(test)]
+mod golden;
+mod key_file;
+mod library_file;
+pub mod limits;
+mod liveness;
+mod load;
+mod loader;
+mod member_tables;
+mod minority;
+mod node_file_writer;
+mod overrides;
+mod overview;
+mod peer_check;
+pub mod persist;
+mod ports;
+mod provisional_file;
+mod reload;
+mod renewal;
+mod sentinel;
+pub mod server;
+mod shards;
+mod slot_map;
+mod snapshots;
+mod start;
+mod stats;
+mod stop;
+mod symptoms;
+#[cfg(test)]
+mod tests;
+mod usage;
+mod vitals;
+mod warm_start;
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use admin_source::NodeSource;
+use arc_swap::ArcSwap;
+use chickadee_base::config::Config;
+use chickadee_base::metrics::Metrics;
+use chickadee_base::metrics::commands::{Durations, render};
+use chickadee_base::metrics::striped::StripedMetrics;
+use chickadee_base::runtime::clock::SharedClock;
+use chickadee_base::runtime::net::Net;
+use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::{Executor, Latch, TaskGroup};
+use chickadee_base::types::{ByteSize, Generation, Instant, NodeId, Phase, WallMillis};
+use chickadee_cluster as cluster;
+use chickadee_cluster::overview::{Observer, hot_spots};
+use chickadee_peer::membership::service::Members;
+use chickadee_peer::quic::Transport;
+use chickadee_peer::vitals::Vitals;
+use chickadee_peer::wire::hello::Protocols;
+pub use client::Cache;
+use client::ShardHandle;
+use descriptors::Descriptors;
+pub use descriptors::files_for;
+use disk::Disk;
+pub use error::{Error, Outcome};
+pub use file_check::{FileGroup, allows_anonymous};
+pub use liveness::Stuck;
+pub use loader::LoadError;
+use loader::flights::Flights;
+use metrics_exporter_prometheus::PrometheusHandle;
+use minority::MinorityGuard;
+use node_file_writer::NodeFileWriter;
+use overrides::Overrides;
+use shards::Threads;
+pub use stats::Stats;
+pub use stop::PauseError;
+use tokio::sync::{mpsc, watch};
+
+use crate::admin::status::{Addresses, Member, Status};
+use crate::admin::{AdminSource, OverviewSnapshot};
+use crate::persist::{DirectoryStorage, Owner, Storage};
+use crate::server::Server;
+pub use crate::server::UsersError;
+use crate::server::stats::BUCKETS;
+
+/// A node's interfaces to its host. The simulation replaces them.
+#[doc(hidden)]
+pub struct Seams {
+    /// The network.
+    pub net: Net,
+    /// The clocks.
+    pub clock: SharedClock,
+    /// The source of randomness.
+    pub rng: Randomness,
+    /// The data folder.
+    pub storage: Arc<dyn Storage>,
+    /// The supported versions of the peer protocol. Only upgrade tests use other versions than this
+    /// build's. A version below its oldest one counts as that one.
+    pub protocols: Protocols,
+}
+
+/// A running node.
+///
+/// Stop it with [`Node::shutdown`] or [`Node::leave`]. Dropping it does not notify the other nodes,
+/// so they treat it as a crash.
+///
+/// # Examples
+///
+/// ```
+/// # mod chickadee { pub use {chickadee_base::config::Config, chickadee_node::*}; }
+/// use chickadee::{Config, Error, Node};
+///
+/// async fn run(config: Config) -> Result<(), Error> {
+///     let node = Node::start(config).await?;
+///     node.ready().await?;
+///     node.cache().set("greeting", "hello").await?;
+///     node.shutdown().await;
+///     Ok(())
+/// }
+/// ```
+pub struct Node {
+    inner: Arc<NodeState>,
+    /// Declared last, so that the runtimes are dropped after everything that uses them.
+    _threads: Threads,
+}
+
+/// The state that the parts of a running node share.
+pub(crate) struct NodeState {
+    /// The settings at the start.
+    config: Config,
+    /// The settings after the last reload.
+    reloaded_config: ArcSwap<Config>,
+    reload_requests: Mutex<Option<mpsc::Sender<reload::ReloadRequest>>>,
+    /// Locked while certificates are read and replaced, so no serving thread may take it.
+    certificate_watch: Mutex<renewal::CertificateWatch>,
+    /// Whether changed certificate files cannot be used.
+    is_renewal_failing: AtomicBool,
+    overrides: Overrides,
+    me: NodeId,
+    generation: Generation,
+    /// Whether the node had never joined a cluster before this start.
+    is_new: bool,
+    started: Instant,
+    /// The resident memory of the process at startup.
+    resident_at_start: ByteSize,
+    clock: SharedClock,
+    disk: Disk,
+    node_file: NodeFileWriter,
+    metrics: Metrics,
+    recorder: PrometheusHandle,
+    striped_metrics: StripedMetrics,
+    addresses: Addresses,
+    members: Members,
+    transport: Arc<Transport>,
+    vitals: Arc<Vitals>,
+    is_overloaded: AtomicBool,
+    /// The milliseconds in which the process was due to run, but did not.
+    stalled_millis: AtomicU64,
+    /// Whether the node has ever known an active member.
+    has_joined: AtomicBool,
+    shared: Arc<cluster::ClusterState>,
+    /// The control thread's handle to the cluster layer.
+    control: cluster::ClusterHandle,
+    control_thread: Executor,
+    descriptors: Descriptors,
+    shards: Arc<[ShardHandle]>,
+    /// The calls of [`Cache::get_or_load`] that wait for a value.
+    flights: Arc<Flights>,
+    rng: Randomness,
+    server: Arc<Server>,
+    tasks: TaskGroup,
+    /// The tasks that accept clients. They stop before the other tasks.
+    listeners: TaskGroup,
+    /// The tasks that accept cluster clients, which a stopping node still redirects.
+    cluster_listeners: TaskGroup,
+    /// The tasks of admin HTTP. They stop last, so that the request to leave is answered.
+    admin_tasks: TaskGroup,
+    net: Net,
+    /// The state and history from which the overview and its verdict are computed.
+    observer: Mutex<Observer>,
+    /// The latest overview of the cluster.
+    overview: watch::Sender<Arc<OverviewSnapshot>>,
+    /// Whether the node sees a majority, and whether it refuses commands for lack of one.
+    minority: Arc<MinorityGuard>,
+    /// Opens when the node starts to stop. From then on the node reports that it is not ready.
+    stopping: Latch,
+    /// Whether `withdraw_or_stay` has begun a leave and has not cancelled it.
+    is_leaving: AtomicBool,
+    /// Opens when the node has stopped.
+    stopped: Latch,
+}
+
+impl Node {
+    /// Starts a node on its own threads.
+    ///
+    /// Returns once the ports are bound and the node is looking for its cluster. [`Node::ready`]
+    /// waits until it has joined.
+    ///
+    /// This raises the process's limit of open files to the hard limit, because every client needs
+    /// a file descriptor.
+    pub async fn start(config: Config) -> Result<Self, Error> {
+        let storage = DirectoryStorage::open(&config.node.data_dir)?;
+        Box::pin(start::on_threads(config, Arc::new(storage))).await
+    }
+
+    /// Starts a node on the caller's single-threaded runtime, with the network, clock and storage
+    /// of `seams`.
+    pub async fn start_in(config: Config, seams: Seams) -> Result<Self, Error> {
+        start::on_caller(config, seams).await
+    }
+
+    /// Waits until the node is ready: it has joined its cluster, all its slots are in sync, and
+    /// `reasons` reports no other obstacle. Fails if the node starts to stop first.
+    pub async fn ready(&self) -> Result<(), Error> {
+        loop {
+            if self.inner.stopping.is_open() {
+                return Err(Error::Stopped);
+            }
+            if self.inner.reasons().is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Returns the reasons why the node is not ready, or an empty list if it is ready.
+    pub fn reasons(&self) -> Vec<String> {
+        self.inner.reasons()
+    }
+
+    /// Waits until the node starts to stop.
+    pub async fn told_to_stop(&self) {
+        self.inner.stopping.opened().await;
+    }
+
+    /// Returns whether the node is stopping or has stopped.
+    pub fn is_stopping(&self) -> bool {
+        self.inner.stopping.is_open()
+    }
+
+    /// Returns whether the node is still looking for a cluster and has never been in one.
+    pub fn has_nothing_to_lose(&self) -> bool {
+        self.inner.is_new && !self.inner.shared.view().table.formed
+    }
+
+    /// Applies the settings that can change at run time: client limits, users and passwords,
+    /// certificates, keyspace notifications, the sync rate, `peer.compression` and
+    /// `cluster.minority`. The caller must leave all other settings in `config` unchanged; this
+    /// method does not check that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file that the settings name cannot be used. Nothing is changed then.
+    pub fn reload(&self, config: &Config) -> Result<(), Error> {
+        self.inner.apply_settings(config)
+    }
+
+    /// Records in the metrics whether the last reload of the settings succeeded.
+    #[doc(hidden)]
+    pub fn note_reload(&self, successful: bool) {
+        self.inner.note_reload(successful);
+    }
+
+    /// Returns a handle to the keys of the whole cluster.
+    pub fn cache(&self) -> Cache {
+        Cache::new(&self.inner)
+    }
+
+    /// Returns the node's status, as `chickadee status` shows it.
+    pub fn status(&self) -> Status {
+        NodeSource(Arc::clone(&self.inner)).status()
+    }
+
+    /// Returns all known members, including this node, sorted by name.
+    pub fn members(&self) -> Vec<Member> {
+        NodeSource(Arc::clone(&self.inner)).members()
+    }
+
+    /// Returns the node's memory use, and its activity since it started.
+    pub fn stats(&self) -> Stats {
+        self.inner.stats()
+    }
+
+    /// Returns the metrics in the Prometheus text format.
+    pub fn metrics(&self) -> String {
+        self.inner.render_metrics()
+    }
+
+    /// Returns the addresses that the node advertises.
+    pub fn addresses(&self) -> Addresses {
+        self.inner.addresses
+    }
+
+    /// Returns the state of the cluster layer, for tests.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> &Arc<cluster::ClusterState> {
+        &self.inner.shared
+    }
+
+    /// Leaves the cluster permanently and stops. Handing the data over may take up to
+    /// `cluster.leave_timeout`.
+    ///
+    /// Returns the number of slots that were not handed over: those of which this node was still
+    /// the primary or had an in-sync copy. Other nodes may have copies of them too.
+    pub async fn leave(&self) -> usize {
+        Arc::clone(&self.inner).leave(None).await
+    }
+
+    /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
+    /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops
+    /// anyway.
+    ///
+    /// If `cluster.on_stop` is `leave`, the node leaves instead, if other nodes take its slots.
+    pub async fn shutdown(&self) {
+        let _failure_is_logged = self.stop().await;
+    }
+
+    /// Like [`Node::shutdown`], but fails if the node stopped without its snapshot.
+    #[doc(hidden)]
+    pub async fn stop(&self) -> Result<(), PauseError> {
+        self.inner.stop().await
+    }
+
+    /// Waits until the node has stopped, whether by a method call or by an admin action.
+    pub async fn stopped(&self) {
+        self.inner.stopped.opened().await;
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.inner.listeners.abort();
+        self.inner.cluster_listeners.abort();
+        self.inner.admin_tasks.abort();
+        self.inner.tasks.abort();
+    }
+}
+
+impl NodeState {
+    /// Writes the node file if it is out of date.
+    async fn update_node_file(&self) {
+        self.node_file.remember(self.shared.members_to_remember());
+        let table = self.members.table();
+        let owner = Owner { name: self.config.node.name.clone(), cluster: self.members.ids().own };
+        let newest = self.shared.newest_stamp().max(self.serving_clock());
+        self.node_file.note(&table, owner, newest).await;
+    }
+
+    /// Returns the clock up to which the node has served, even without writes; 0 unless a client
+    /// has asked for a snapshot. The next start judges an outdated snapshot by it.
+    fn serving_clock(&self) -> u64 {
+        /// Half of the least tolerance for outdated snapshots. Each step writes the node file.
+        const STEP_MILLIS: u64 = 30_000;
+        if !self.disk.was_requested() || self.shared.has_unproved_copies() {
+            return 0;
+        }
+        chickadee_base::hlc::reading_at(WallMillis(self.clock.wall().0 / STEP_MILLIS * STEP_MILLIS))
+    }
+
+    fn note_reload(&self, successful: bool) {
+        let view = &self.metrics.view;
+        view.reload_successful.set(if successful { 1.0 } else { 0.0 });
+        if successful {
+            let seconds = Duration::from_millis(self.clock.wall().0).as_secs_f64();
+            view.reload_time.set(seconds);
+        }
+    }
+
+    fn uptime(&self) -> Duration {
+        self.clock.now().saturating_since(self.started)
+    }
+
+    /// Returns the reasons why the node is not ready.
+    fn reasons(&self) -> Vec<String> {
+        let mut reasons = self.reasons_not_serving();
+        let progress = self.shared.progress();
+        let is_syncing = progress.in_sync < progress.assigned || progress.assigned == 0;
+        if is_syncing && self.shared.view().table.formed {
+            let missing = progress.assigned - progress.in_sync;
+            reasons.push(format!("{missing} of {} slots are not in sync", progress.assigned));
+        }
+        reasons
+    }
+
+    /// Returns the reasons why clients should use another node. Syncing is none of them: an active
+    /// node proxies the commands for the slots that it lacks.
+    fn reasons_not_serving(&self) -> Vec<String> {
+        let view = self.shared.view();
+        let mut reasons = Vec::new();
+        if self.stopping.is_open() {
+            reasons.push("stopping".to_owned());
+        }
+        if !view.table.formed {
+            reasons.push(format!("no cluster yet: {}", self.members.table().waiting_for));
+            return reasons;
+        }
+        if self.minority.is_refusing() {
+            reasons.extend(self.minority.minority().map(|minority| minority.to_string()));
+        }
+        if view.phase != Phase::Active {
+            reasons.push(format!("phase is {}", view.phase));
+        }
+        if let Some(why) = self.shared.fenced() {
+            reasons.push(format!("fenced: {why}"));
+        }
+        if !self.shared.registry().has_caught_up() {
+            reasons.push("the cluster's settings and functions have not arrived".to_owned());
+        }
+        reasons
+    }
+
+    fn render_metrics(&self) -> String {
+        self.shared.show_gauges();
+        let view = self.shared.view();
+        let mut counts = [0usize; 4];
+        for member in &view.table.members {
+            counts[member.state as usize] += 1;
+        }
+        let gauges = &self.metrics.view;
+        let states = [&gauges.alive, &gauges.suspect, &gauges.dead, &gauges.left];
+        for (gauge, count) in states.into_iter().zip(counts) {
+            gauge.set(chickadee_base::metrics::level(count));
+        }
+        gauges.ready.set(if self.reasons().is_empty() { 1.0 } else { 0.0 });
+        gauges.minority.set(if self.minority.minority().is_some() { 1.0 } else { 0.0 });
+        let is_hot = hot_spots(&self.shared.scene()).iter().any(|member| member.is_self);
+        gauges.hot_spot.set(if is_hot { 1.0 } else { 0.0 });
+        self.striped_metrics.publish();
+        self.recorder.run_upkeep();
+        let mut text = self.recorder.render();
+        text.push_str(&chickadee_base::metrics::aliases::render(&text));
+        text.push_str(&self.render_commands());
+        text
+    }
+
+    /// Renders the server's command metrics as Prometheus text.
+    fn render_commands(&self) -> String {
+        let stats = self.server.stats();
+        let bounds = BUCKETS.iter().copied().map(Some).chain([None]);
+        let durations = stats.durations().map(|kind| Durations {
+            class: kind.class.as_str(),
+            route: kind.route.as_str(),
+            buckets: bounds.clone().zip(kind.buckets).collect(),
+            total: kind.total,
+        });
+        render(stats.calls(), stats.errors(), durations)
+    }
+}

@@ -1,0 +1,23 @@
+//! The files that a node keeps on disk.
+//!
+//! - `storage`: the trait for atomically replaced files in a folder that one process owns, with an
+//!   implementation in memory for the simulator.
+//! - `files`: asynchronous access to the storage from a running node.
+//! - `node_file`: the node's identity and the state that must survive a restart.
+//! - `snapshot_file`: the node's data, saved for a warm restart.
+//! - `aside`: renaming of files that could not be used.
+//! - `machine`: the properties of the host that determine default settings.
+
+pub mod aside;
+pub(crate) mod files;
+pub mod machine;
+pub mod node_file;
+pub mod snapshot_file;
+pub mod storage;
+
+pub(crate) use files::Files;
+pub(crate) use node_file::Owner;
+pub use node_file::{NodeFile, NodeFileError, Seed};
+pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
+pub(crate) use storage::read_in;
+pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError, available_in};

@@ -1,0 +1,178 @@
+//! Decides whether a connection may run a request. Almost nothing is allowed before a login;
+//! afterwards the user's rights apply.
+
+use chickadee_base::resp::{Encoder, errors};
+use chickadee_base::types::Db;
+use chickadee_command::rights::AclDenial;
+use chickadee_command::table::parse;
+use chickadee_command::{CommandError, CommandSpec, Flags, Id, Runs};
+
+use crate::server::Server;
+use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
+use crate::server::clients::Client;
+use crate::server::sentinel::is_sentinel_port_command;
+use crate::server::session::Session;
+use crate::server::session::queue::TransactionQueue;
+
+/// The reason why a request was not started.
+pub(in crate::server) enum Rejection {
+    /// The command is unknown, or has the wrong number of arguments.
+    Command(CommandError),
+    /// A login is needed first.
+    Unauthenticated,
+    /// The client is subscribed and uses RESP2, which allows only pub/sub commands.
+    PubSubOnly(&'static CommandSpec),
+    /// The sentinel port does not serve the command.
+    SentinelPort(&'static CommandSpec),
+    /// The user lacks the required right.
+    Denied(&'static CommandSpec, AclDenial),
+    /// The cluster level is too low for the command. The text is the error reply.
+    Level(String),
+    /// The node sees no majority of its cluster.
+    Minority(&'static CommandSpec),
+    /// The node has not joined a cluster yet.
+    Loading { closes: bool },
+    /// The client's slot map is outdated. The text is the error reply.
+    Moved(String),
+}
+
+impl Rejection {
+    pub(in crate::server) fn encode(&self, reply: &mut Encoder<'_>) {
+        match self {
+            Self::Command(error) => error.encode(reply),
+            Self::Unauthenticated => reply.error(errors::NOAUTH),
+            Self::Denied(row, AclDenial::Command) => reply.error(errors::no_permission(row.name)),
+            Self::Denied(_, AclDenial::Key) => reply.error(errors::NOPERM_KEY),
+            Self::Denied(_, AclDenial::Channel) => reply.error(errors::NOPERM_CHANNEL),
+            Self::Denied(_, AclDenial::Database) => reply.error(errors::NOPERM_DATABASE),
+            Self::SentinelPort(row) => reply.error(format!(
+                "ERR unknown command '{}': this is the sentinel port, connect to the master \
+                 that it names",
+                row.name
+            )),
+            Self::Level(error) | Self::Moved(error) => reply.error(error),
+            Self::Minority(_) => reply.error(errors::MINORITY),
+            Self::Loading { .. } => reply.error(errors::LOADING),
+            Self::PubSubOnly(row) => reply.error(errors::not_allowed_while_subscribed(row.name)),
+        }
+    }
+}
+
+/// Updates the session to its user's current rights. Closes the connection if the user is removed
+/// or disabled, or is no longer allowed its subscriptions.
+pub(in crate::server) fn refresh_rights(session: &mut Session, server: &Server, client: &Client) {
+    let live = server.live();
+    if session.is_outdated(&live)
+        && (!session.refresh_user(&live) || !client.subscriptions().is_allowed(&session.user))
+    {
+        client.close();
+    }
+}
+
+/// Returns the request's row of the command table if this connection may run the request. For an
+/// unrestricted user, the permission check only reads one flag.
+pub(in crate::server) fn admit(
+    row: Option<&'static CommandSpec>,
+    args: &[&[u8]],
+    session: &Session,
+    cluster_level: impl FnOnce() -> u16,
+) -> Result<&'static CommandSpec, Rejection> {
+    let row = match row {
+        Some(row) => row,
+        // As in Redis, a key without a value is queued, and fails only its own command.
+        None if session.queue.is_some()
+            && let Ok(row) = parse::find(args)
+            && row.accepts(args.len()) =>
+        {
+            row
+        }
+        None => parse::resolve(args).map_err(Rejection::Command)?,
+    };
+    if session.is_sentinel && !is_sentinel_port_command(row) {
+        return Err(Rejection::SentinelPort(row));
+    }
+    if session.is_pubsub_only() && !row.flags.has(Flags::WHILE_LISTENING) {
+        return Err(Rejection::PubSubOnly(row));
+    }
+    row.check_level(cluster_level).map_err(Rejection::Level)?;
+    if session.is_unrestricted || row.flags.has(Flags::NO_AUTH) {
+        return Ok(row);
+    }
+    if !session.authenticated {
+        return Err(Rejection::Unauthenticated);
+    }
+    session.check_rights(row, args).map(|()| row)
+}
+
+/// Checks a request to a node that has not joined a cluster yet. A client may set up its
+/// connection, and repeat `PING` until that succeeds: Redisson never reconnects if the connection
+/// closes meanwhile. Any other request closes it, so that the client tries another node.
+#[cold]
+pub(in crate::server) fn admit_before_join(row: Option<&CommandSpec>) -> Result<(), Rejection> {
+    match row.map(|row| row.id) {
+        Some(
+            Id::Auth
+            | Id::Hello
+            | Id::Select
+            | Id::ReadOnly
+            | Id::ClientSetName
+            | Id::ClientSetInfo,
+        ) => Ok(()),
+        command => Err(Rejection::Loading { closes: command != Some(Id::Ping) }),
+    }
+}
+
+/// Returns the command if it is allowed while the node refuses service because it is in a minority.
+/// Logins and diagnostics are allowed. Commands on data are refused, and so are `PING` and `ECHO`,
+/// so that health checks fail.
+#[cold]
+pub(in crate::server) fn admit_in_minority(
+    row: &'static CommandSpec,
+) -> Result<&'static CommandSpec, Rejection> {
+    let is_refused = match row.runs {
+        Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => true,
+        Runs::Transaction => matches!(row.id, Id::Watch | Id::Exec),
+        Runs::Connection | Runs::Node => matches!(row.id, Id::Ping | Id::Echo),
+    };
+    if is_refused { Err(Rejection::Minority(row)) } else { Ok(row) }
+}
+
+impl Session {
+    /// Checks a request against the rights of the user.
+    pub(in crate::server) fn check_rights(
+        &self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+    ) -> Result<(), Rejection> {
+        if self.is_unrestricted {
+            return Ok(());
+        }
+        let checked = self.user.check(row, args, self.request_db());
+        checked.map_err(|it| Rejection::Denied(row, it.reason))
+    }
+
+    /// Returns the database in which the next request would run, taking into account a `SELECT`
+    /// that is queued in a `MULTI`. `EXEC` checks the rights for each queued command again, against
+    /// the database in which that command actually runs.
+    fn request_db(&self) -> Db {
+        self.queue.as_ref().and_then(TransactionQueue::selected_db).unwrap_or(self.db)
+    }
+
+    /// Returns the entry of `ACL LOG` for a refused request; `None` unless the user lacks a right.
+    #[cold]
+    pub(in crate::server) fn denial(&self, refused: &Rejection, args: &[&[u8]]) -> Option<Denial> {
+        let Rejection::Denied(row, _) = refused else { return None };
+        let violation = self.user.check(row, args, self.request_db()).err()?;
+        Some(Denial {
+            reason: DenialReason::Rights(violation.reason),
+            is_in_transaction: self.queue.is_some(),
+            object: kept_part(violation.object),
+            user: self.user.name().to_owned(),
+        })
+    }
+
+    /// Returns the encoded rights for a script, or `None` if the user is unrestricted.
+    pub(in crate::server) fn script_rights(&self) -> Option<Vec<u8>> {
+        (!self.is_unrestricted).then(|| self.user.encoded_rights(self.db))
+    }
+}

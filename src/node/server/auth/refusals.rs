@@ -1,0 +1,152 @@
+//! Handling of refused clients: they are counted, logged at a limited rate, and delayed if they
+//! keep failing.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee_base::pending_connections::RemoteHost;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::sleep_until;
+use chickadee_base::runtime::tasks::{BoxFuture, Stop, lock};
+use chickadee_base::{audit, log};
+
+use crate::limits::{AUTH_FAILURE_DELAY, CLIENT_LOGIN_TIMEOUT};
+use crate::server::Server;
+use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
+use crate::server::clients::Client;
+
+/// The interval at which `watch_logins` closes clients that have not logged in on time, and checks
+/// whether the counts of suppressed log lines are due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The arguments of `AUTH`, or of the `AUTH` option of `HELLO`.
+pub(in crate::server) struct LoginAttempt<'a> {
+    /// The command's name, as the client wrote it.
+    pub(in crate::server) command: &'a [u8],
+    pub(in crate::server) user: &'a [u8],
+    pub(in crate::server) password: &'a [u8],
+}
+
+impl Server {
+    /// Records a failed login, and returns whether the client's host has failed so often that the
+    /// reply should be delayed. An unknown user name is not logged, because it may be a misplaced
+    /// password.
+    pub(in crate::server) fn refuse_login(
+        &self,
+        client: &Client,
+        attempt: &LoginAttempt<'_>,
+    ) -> bool {
+        self.metrics.rejected_auth.increment(1);
+        let from = client.endpoints().remote();
+        let now = self.clock.now();
+        let is_logged = lock(&self.refused_logins).try_log(now).is_some();
+        let live = self.live();
+        let known = str::from_utf8(attempt.user).ok().and_then(|name| live.users.get(name));
+        let user = known.map_or("(unknown)", |user| user.name());
+        let denial = Denial {
+            reason: DenialReason::Login,
+            is_in_transaction: false,
+            object: kept_part(attempt.command),
+            user: user.to_owned(),
+        };
+        self.log_denial(denial, client);
+        if is_logged {
+            log::warn!(target: audit::TARGET, %from, user, "login refused");
+        }
+        lock(&self.login_throttle).record(RemoteHost::from(client.from()), now, is_logged)
+    }
+
+    /// Adds a denial to `ACL LOG`.
+    pub(in crate::server) fn log_denial(&self, denial: Denial, client: &Client) {
+        let line = client.line(self.clock.now());
+        lock(&self.denials).add(denial, &line, self.clock.wall());
+    }
+
+    /// Returns a future that yields `answer` after `AUTH_FAILURE_DELAY`, to slow down a client
+    /// whose host has failed to log in too often. The delay ends early if the connection is told to
+    /// close.
+    pub(in crate::server) fn delay_reply(
+        &self,
+        client: &Arc<Client>,
+        answer: Vec<u8>,
+    ) -> BoxFuture<'static, Bytes> {
+        let clock = Arc::clone(&self.clock);
+        let client = Arc::clone(client);
+        let until = clock.now() + AUTH_FAILURE_DELAY;
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = client.closed() => {}
+                () = sleep_until(&*clock, until) => {}
+            }
+            answer.into()
+        })
+    }
+
+    /// Logs an HTTP request at a client port, at a limited rate. A web page can make a browser send
+    /// such a request. The caller closes the connection.
+    pub(in crate::server) fn refuse_browser(&self, client: &Client) {
+        let may = lock(&self.refused_browsers).try_log(self.clock.now());
+        if let Some(others) = may {
+            let from = client.endpoints().remote();
+            log::warn!(target: audit::TARGET, %from, others, "HTTP request received at a client port");
+        }
+    }
+
+    /// Counts and logs a client without a certificate from the required authority.
+    pub(in crate::server) fn refuse_certificate(&self, client: &Client, error: &io::Error) {
+        self.metrics.rejected_certificate.increment(1);
+        let may = lock(&self.refused_certificates).try_log(self.clock.now());
+        if let Some(others) = may {
+            let from = client.endpoints().remote();
+            log::warn!(target: audit::TARGET, %from, %error, others, "client without a trusted certificate refused");
+        }
+    }
+
+    /// Closes connections that have not logged in on time, and logs the counts of suppressed log
+    /// lines, until `stop` is signalled.
+    pub async fn watch_logins(self: Arc<Self>, mut stop: Stop) {
+        let mut report_at = self.clock.now();
+        loop {
+            let now = self.clock.now();
+            tokio::select! {
+                biased;
+                () = stop.stopped() => return,
+                () = sleep_until(&*self.clock, now + beat::pause(CHECK_INTERVAL)) => {}
+            }
+            let now = self.clock.now();
+            self.clients.close_unauthenticated(now, CLIENT_LOGIN_TIMEOUT);
+            if now >= report_at {
+                report_at = now + audit::INTERVAL;
+                self.log_suppressed();
+            }
+        }
+    }
+
+    /// Logs the counts of refusals that were not logged when they happened.
+    fn log_suppressed(&self) {
+        let now = self.clock.now();
+        let unlogged = lock(&self.login_throttle).take_unlogged(now);
+        for (from, count) in unlogged.most {
+            log::warn!(target: audit::TARGET, %from, count, "more logins refused");
+        }
+        if unlogged.others > 0 {
+            let count = unlogged.others;
+            log::warn!(target: audit::TARGET, count, "more logins refused from other sources");
+        }
+        let browsers = lock(&self.refused_browsers).take_suppressed(now);
+        if let Some(count) = browsers {
+            log::warn!(target: audit::TARGET, count, "more HTTP requests at a client port");
+        }
+        let certificates = lock(&self.refused_certificates).take_suppressed(now);
+        if let Some(count) = certificates {
+            log::warn!(
+                target: audit::TARGET,
+                count,
+                "more clients without a trusted certificate"
+            );
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! One memory budget for the buffers of all client connections: incomplete requests and unread
+//! replies.
+//!
+//! A connection charges the budget before it allocates. If the total exceeds the budget, the
+//! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
+//! other connections wait until the closed ones have released their memory.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+
+use chickadee_base::log;
+use chickadee_base::metrics::level;
+use chickadee_base::runtime::tasks::lock;
+
+use crate::server::Server;
+use crate::server::clients::Client;
+
+/// The smallest change that is charged to the shared counter, in bytes.
+const STEP: usize = 16 * 1024;
+
+/// The total size of the buffers of all connections.
+#[derive(Debug, Default)]
+pub(super) struct Buffers {
+    held: AtomicUsize,
+    closing: Mutex<()>,
+}
+
+/// One connection's share of the budget. It is released when dropped.
+pub(super) struct BufferCharge<'a> {
+    server: &'a Server,
+    client: Arc<Client>,
+    bytes: usize,
+}
+
+impl<'a> BufferCharge<'a> {
+    /// Creates a charge of zero bytes.
+    pub(super) const fn new(server: &'a Server, client: Arc<Client>) -> Self {
+        Self { server, client, bytes: 0 }
+    }
+
+    /// Sets the number of bytes that the connection holds or is about to allocate.
+    pub(super) fn set(&mut self, bytes: usize) {
+        if bytes.abs_diff(self.bytes) >= STEP {
+            self.change(bytes);
+        }
+    }
+
+    fn change(&mut self, bytes: usize) {
+        let held = &self.server.buffers.held;
+        let before = held.fetch_add(bytes, Ordering::Relaxed);
+        held.fetch_sub(self.bytes, Ordering::Relaxed);
+        let all = before.saturating_add(bytes).saturating_sub(self.bytes);
+        let grows = bytes > self.bytes;
+        self.bytes = bytes;
+        self.client.set_buffered(bytes);
+        self.server.metrics.buffers.set(level(all));
+        if grows && all as u64 > self.server.limits.buffers() {
+            self.server.close_largest();
+        }
+    }
+}
+
+impl Drop for BufferCharge<'_> {
+    fn drop(&mut self) {
+        self.change(0);
+    }
+}
+
+impl Server {
+    /// Returns the total size of the buffers of all connections, in bytes.
+    pub fn buffered(&self) -> usize {
+        self.buffers.held.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the connections that were closed for exceeding the budget have released their
+    /// memory, or the total is within the budget again.
+    pub(super) async fn wait_for_buffer_capacity(&self) {
+        while self.are_buffers_full() {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Awaits a future that may allocate on each poll. The future is not polled while the budget is
+    /// exceeded and closed connections have yet to release their memory.
+    pub(super) async fn within_buffer_budget<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = pin!(future);
+        poll_fn(|context| {
+            if self.are_buffers_full() {
+                // Yield, so that the closing connections can run and release their memory.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            future.as_mut().poll(context)
+        })
+        .await
+    }
+
+    /// Returns whether the budget is exceeded and some connections are about to release memory. If
+    /// it is exceeded, this also closes the connections with the largest buffers.
+    fn are_buffers_full(&self) -> bool {
+        self.buffered() as u64 > self.limits.buffers() && self.close_largest()
+    }
+
+    /// Closes the connections with the largest buffers until the rest fit the budget. Connections
+    /// with `CLIENT NO-EVICT` count towards the total, but are never closed here. Returns whether
+    /// any connection is about to release memory.
+    fn close_largest(&self) -> bool {
+        let _one_at_a_time = lock(&self.buffers.closing);
+        let limit = self.limits.buffers();
+        let mut clients: Vec<(usize, Arc<Client>)> = self
+            .clients
+            .all()
+            .into_iter()
+            .map(|client| (client.buffered(), client))
+            .filter(|(held, _)| *held > 0)
+            .collect();
+        // The buffers of connections that are already closing do not count towards the total.
+        let before = clients.len();
+        clients.retain(|(_, client)| !client.is_aborted());
+        let mut will_release = clients.len() < before;
+        let mut all: usize = clients.iter().map(|(held, _)| held).sum();
+        clients.retain(|(_, client)| !client.is_no_evict());
+        clients.sort_by_key(|(held, client)| (*held, client.id()));
+        while all as u64 > limit
+            && let Some((held, client)) = clients.pop()
+        {
+            client.abort();
+            will_release = true;
+            all = all.saturating_sub(held);
+            self.metrics.rejected_memory.increment(1);
+            let may = lock(&self.closed_largest).try_log(self.clock.now());
+            if let Some(others) = may {
+                log::warn!(
+                    from = %client.endpoints().remote(), held, limit, others,
+                    "client closed: connections hold more than client.buffers_limit"
+                );
+            }
+        }
+        will_release
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::time::Duration;
+
+    use chickadee_base::config::Config;
+    use chickadee_base::metrics::Metrics;
+    use chickadee_base::runtime::clock::SystemClock;
+    use chickadee_base::runtime::rng::Randomness;
+    use chickadee_base::types::ByteSize;
+    use futures_util::StreamExt;
+    use futures_util::stream::FuturesUnordered;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::server::client_socket::Endpoints;
+    use crate::server::{Admission, ListenerKind, Port};
+
+    const REPLY: usize = 1 << 20;
+
+    /// If many connections wait for commands that run on this node, all their replies can become
+    /// ready at the same moment. Connections that are closed for the budget must release their
+    /// memory before the next reply is built.
+    #[tokio::test]
+    async fn no_reply_is_built_before_closed_connections_release_their_memory() {
+        let mut config = Config::on_loopback("n".parse().unwrap(), "unused").client;
+        config.buffers_limit = ByteSize(4 * REPLY as u64);
+        let clock = Arc::new(SystemClock::new());
+        let rng = Randomness::from_seed(1);
+        let metrics = Metrics::unregistered().server;
+        let server = Server::new(config, Admission::default(), clock, rng, metrics);
+        let most = AtomicUsize::new(0);
+        let connection = async |_| {
+            let address = "127.0.0.1:1".parse().unwrap();
+            let now = server.clock.now();
+            let entrance = ListenerKind::plain(Port::Client);
+            let endpoints = Endpoints { from: address, to: address, unix_path: None };
+            let registered = server.clients.register(endpoints, entrance, now, 99);
+            let client = &registered.as_ref().unwrap().client;
+            let mut held = BufferCharge::new(&server, Arc::clone(client));
+            let reads_nothing = async {
+                server.within_buffer_budget(async { held.set(REPLY) }).await;
+                most.fetch_max(server.buffered(), Ordering::Relaxed);
+                pending::<()>().await;
+            };
+            tokio::select! {
+                biased;
+                () = client.aborted() => {}
+                () = reads_nothing => {}
+            }
+        };
+        let connections: FuturesUnordered<_> = (0..20).map(connection).collect();
+        let closed = timeout(Duration::from_secs(10), connections.take(16).count());
+        assert_eq!(closed.await, Ok(16));
+        assert_eq!(most.into_inner(), 5 * REPLY);
+    }
+}

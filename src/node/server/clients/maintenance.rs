@@ -1,0 +1,160 @@
+//! Notifies clients before the node stops, so that they move to another node without an error.
+//! Clients subscribe with `CLIENT MAINT_NOTIFICATIONS`, which redis-py, node-redis and others send
+//! on every connection.
+//!
+//! The notification is `MOVING`, with a sequence number, a time in seconds and an address. A client
+//! that is sent to an unreachable address does not return to its previous one, so another node's
+//! address is sent only if the operator has enabled `client.moving_address`. A client that gets no
+//! address reconnects to the address that it already uses.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use chickadee_base::resp::{Encoder, Proto};
+use chickadee_base::runtime::tasks::lock;
+use chickadee_peer::pubsub::Mailbox;
+
+use crate::server::clients::{Client, Clients};
+
+/// The time in `MOVING`, in seconds, for which clients should avoid this node. redis-py reconnects
+/// when that time is over.
+const SECONDS: i64 = 30;
+
+/// A client's subscription to the `MOVING` notification.
+#[derive(Debug, Default)]
+pub(in crate::server) struct MovingNotice {
+    request: Mutex<Option<MovingRequest>>,
+    /// Whether the notification has been sent.
+    is_sent: AtomicBool,
+}
+
+impl MovingNotice {
+    /// Replaces the subscription. `None` cancels it.
+    pub(in crate::server) fn set(&self, request: Option<MovingRequest>) {
+        *lock(&self.request) = request;
+    }
+}
+
+/// The options with which a client has subscribed.
+#[derive(Clone, Debug)]
+pub(in crate::server) struct MovingRequest {
+    pub(in crate::server) mailbox: Arc<Mailbox>,
+    pub(in crate::server) endpoint: Endpoint,
+    /// Whether the client named a `moving-endpoint-type` other than `none`. If so, it gets an
+    /// address or no notification at all, because node-redis exits if it receives a null address
+    /// unexpectedly.
+    pub(in crate::server) needs_address: bool,
+}
+
+/// The kind of address that a client may be sent to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server) enum Endpoint {
+    /// No address.
+    None,
+    /// An address for a client within the network of the nodes.
+    Internal,
+    /// An address for a client outside that network.
+    External,
+}
+
+impl Endpoint {
+    /// Parses the value of `moving-endpoint-type`.
+    pub(in crate::server) fn named(kind: &[u8]) -> Option<Self> {
+        match kind.to_ascii_lowercase().as_slice() {
+            // The `fqdn` types ask for a host name, but a node knows only the IP addresses of its
+            // peers.
+            b"none" | b"internal-fqdn" | b"external-fqdn" => Some(Self::None),
+            b"internal-ip" => Some(Self::Internal),
+            b"external-ip" => Some(Self::External),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a client at `client` may be sent to `node`.
+    fn allows(self, client: IpAddr, node: IpAddr) -> bool {
+        // Both sides must use IPv4: client libraries misread an IPv6 address, and a client on IPv6
+        // may have no route to an IPv4 address.
+        let (IpAddr::V4(client), IpAddr::V4(node)) = (client.to_canonical(), node) else {
+            return false;
+        };
+        // The shared address space of RFC 6598, 100.64.0.0/10, is not publicly routable.
+        let is_shared = matches!(node.octets(), [100, 64..128, ..]);
+        match self {
+            Self::None => false,
+            _ if node.is_loopback() => client.is_loopback(),
+            Self::Internal => true,
+            Self::External => !(node.is_private() || node.is_link_local() || is_shared),
+        }
+    }
+}
+
+impl Clients {
+    /// Sends `MOVING` to the subscribed clients, if there is a node to move to.
+    pub fn notify_moving(&self, to: &[SocketAddr]) {
+        if to.is_empty() {
+            return;
+        }
+        for (number, client) in (1..).zip(self.all()) {
+            client.notify_moving(number, to);
+        }
+    }
+
+    /// Returns the number of notified clients that are still connected.
+    pub fn still_moving(&self) -> usize {
+        self.all().iter().filter(|it| it.moving().is_sent.load(Ordering::Relaxed)).count()
+    }
+}
+
+impl Client {
+    fn notify_moving(&self, number: i64, nodes: &[SocketAddr]) {
+        let asked = lock(&self.moving().request).clone();
+        let Some(MovingRequest { mailbox, endpoint, needs_address }) = asked else { return };
+        let is_allowed = |node: &&SocketAddr| endpoint.allows(self.from().ip(), node.ip());
+        let allowed: Vec<_> = nodes.iter().filter(is_allowed).collect();
+        let node = allowed.get(usize::try_from(self.id()).unwrap_or(0) % allowed.len().max(1));
+        if mailbox.proto() == Proto::Resp2 || needs_address && node.is_none() {
+            return;
+        }
+        let mut out = Vec::new();
+        let mut message = Encoder::new(&mut out, Proto::Resp3);
+        message.push(4);
+        message.bulk("MOVING");
+        message.integer(number);
+        message.integer(SECONDS);
+        match node {
+            Some(node) => message.bulk(node.to_string()),
+            None => message.null(),
+        }
+        mailbox.tell(out.into());
+        self.moving().is_sent.store(true, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_sent_only_to_the_kind_of_address_that_it_asked_for() {
+        for (kind, client, node, is_allowed) in [
+            ("internal-ip", "10.0.0.9", "10.0.0.2", true),
+            ("internal-ip", "::ffff:10.0.0.9", "10.0.0.2", true),
+            ("external-ip", "198.51.100.9", "203.0.113.2", true),
+            ("external-ip", "127.0.0.1", "127.0.0.2", true),
+            ("external-ip", "198.51.100.9", "10.0.0.2", false),
+            ("external-ip", "198.51.100.9", "100.64.0.2", false),
+            ("internal-ip", "10.0.0.9", "127.0.0.1", false),
+            ("internal-ip", "10.0.0.9", "fd00::2", false),
+            ("internal-ip", "fd00::9", "fd00::2", false),
+            ("internal-ip", "fd00::9", "10.0.0.2", false),
+            ("internal-fqdn", "10.0.0.9", "10.0.0.2", false),
+            ("external-fqdn", "198.51.100.9", "203.0.113.2", false),
+            ("NONE", "10.0.0.9", "10.0.0.2", false),
+        ] {
+            let endpoint = Endpoint::named(kind.as_bytes()).unwrap();
+            let allows = endpoint.allows(client.parse().unwrap(), node.parse().unwrap());
+            assert_eq!(allows, is_allowed, "{kind}, from {client} to {node}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The pub/sub subscriptions of one client.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chickadee_base::types::channel::{ByKind, ChannelKind};
+use chickadee_command::limits::{COSTLY_PATTERNS_MAX, PATTERNS_MAX};
+use chickadee_peer::pubsub::{Channels, Mailbox, is_costly_pattern};
+
+use crate::server::auth::acl::User;
+
+/// The memory overhead of a subscription beyond its name, here and in [`Channels`], in bytes.
+const SUBSCRIPTION_OVERHEAD: usize = 256;
+
+/// The subscriptions of one client. They end when this is dropped.
+#[derive(Debug, Default)]
+pub(in crate::server) struct Subscriptions {
+    /// The node's table of subscribers, which delivers the client's messages, and the mailbox that
+    /// receives them; `None` until the first subscription.
+    pub(in crate::server) delivery: Option<(Arc<Channels>, Arc<Mailbox>)>,
+    pub(in crate::server) names: ByKind<BTreeSet<Bytes>>,
+    /// The memory used by the subscriptions, in bytes.
+    bytes: usize,
+    pattern_bytes: usize,
+    costly_pattern_bytes: usize,
+}
+
+fn costly_bytes(pattern: &[u8]) -> usize {
+    if is_costly_pattern(pattern) { pattern.len() } else { 0 }
+}
+
+impl Subscriptions {
+    /// Returns whether these patterns can be added within the limits on their bytes.
+    pub(in crate::server) fn has_capacity_for(&self, patterns: &[&[u8]]) -> bool {
+        let known = self.names.of(ChannelKind::Pattern);
+        let added = patterns.iter().copied().filter(|pattern| !known.contains(*pattern));
+        self.pattern_bytes + added.clone().map(<[u8]>::len).sum::<usize>() <= PATTERNS_MAX
+            && self.costly_pattern_bytes + added.map(costly_bytes).sum::<usize>()
+                <= COSTLY_PATTERNS_MAX
+    }
+
+    /// Returns the numbers of channels, patterns and shard channels.
+    pub(in crate::server) fn counts(&self) -> [usize; 3] {
+        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]
+            .map(|kind| self.names.of(kind).len())
+    }
+
+    /// Returns the memory in use, in bytes.
+    pub(in crate::server) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether `user` is allowed all of these subscriptions.
+    pub(in crate::server) fn is_allowed(&self, user: &User) -> bool {
+        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard].into_iter().all(|kind| {
+            let is_pattern = kind == ChannelKind::Pattern;
+            self.names.of(kind).iter().all(|name| user.may_use_channel(name, is_pattern))
+        })
+    }
+
+    /// Returns the subscription count for the reply to a subscribe or unsubscribe command of this
+    /// kind.
+    pub(in crate::server) fn reported_count(&self, kind: ChannelKind) -> usize {
+        let [plain, patterns, shard] = self.counts();
+        if kind == ChannelKind::Shard { shard } else { plain + patterns }
+    }
+
+    pub(in crate::server) fn add(&mut self, kind: ChannelKind, name: &[u8]) {
+        let name = Bytes::copy_from_slice(name);
+        if let Some((channels, mailbox)) = &self.delivery
+            && self.names.of_mut(kind).insert(name.clone())
+        {
+            self.bytes += name.len() + SUBSCRIPTION_OVERHEAD;
+            if kind == ChannelKind::Pattern {
+                self.pattern_bytes += name.len();
+                self.costly_pattern_bytes += costly_bytes(&name);
+            }
+            channels.listen(kind, &name, mailbox);
+        }
+    }
+
+    pub(in crate::server) fn remove(&mut self, kind: ChannelKind, name: &[u8]) {
+        if let Some((channels, mailbox)) = &self.delivery
+            && self.names.of_mut(kind).remove(name)
+        {
+            self.bytes -= name.len() + SUBSCRIPTION_OVERHEAD;
+            if kind == ChannelKind::Pattern {
+                self.pattern_bytes -= name.len();
+                self.costly_pattern_bytes -= costly_bytes(name);
+            }
+            channels.leave(kind, name, mailbox);
+        }
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        let Some((channels, mailbox)) = &self.delivery else { return };
+        for kind in [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard] {
+            for name in self.names.of(kind) {
+                channels.leave(kind, name, mailbox);
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! `COMMAND` and its subcommands, answered from the command table.
+
+use chickadee_base::resp::Encoder;
+use chickadee_command::table::spec::Keys;
+use chickadee_command::table::{self, parse};
+use chickadee_command::{CommandError, CommandSpec, Id, glob};
+
+use crate::limits::COMMAND_NAMES_MAX;
+use crate::server::commands::context::{ErrorReply, SYNTAX};
+use crate::server::commands::help::help;
+
+const TOO_MANY_NAMES: ErrorReply = ErrorReply::Fixed(
+    "ERR these are more names than there are commands: ask for each of them once",
+);
+
+pub(in crate::server) fn run(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    reply: &mut Encoder<'_>,
+) -> Result<(), ErrorReply> {
+    match (row.id, args.get(2..).unwrap_or_default()) {
+        (Id::Command, _) | (Id::CommandInfo, []) => {
+            reply.array(table::ROWS.len());
+            for row in table::ROWS {
+                describe(row, reply);
+            }
+        }
+        (Id::CommandInfo | Id::CommandDocs, names) if names.len() > COMMAND_NAMES_MAX => {
+            return Err(TOO_MANY_NAMES);
+        }
+        (Id::CommandInfo, names) => {
+            reply.array(names.len());
+            for name in names {
+                match named(name) {
+                    Some(row) => describe(row, reply),
+                    None => reply.null(),
+                }
+            }
+        }
+        (Id::CommandCount, _) => reply.count(table::ROWS.len()),
+        (Id::CommandDocs, names) => docs(names, reply),
+        (Id::CommandList, filter) => list(filter, reply)?,
+        (Id::CommandGetKeys, request) => {
+            let (_, keys) = parse::quoted_keys(request)?;
+            reply.array(keys.len());
+            for key in keys {
+                reply.bulk(key);
+            }
+        }
+        (Id::CommandGetKeysAndFlags, request) => {
+            let (row, keys) = parse::quoted_keys(request)?;
+            reply.array(keys.len());
+            for (key, access) in keys.into_iter().zip(parse::accesses(row, request)) {
+                reply.array(2);
+                reply.bulk(key);
+                words(access.iter(), reply);
+            }
+        }
+        (Id::CommandHelp, _) => help("command", reply),
+        _ => return Err(CommandError::WrongArity(row.name).into()),
+    }
+    Ok(())
+}
+
+/// Looks up a command by `name` or `container|subcommand`.
+fn named(name: &[u8]) -> Option<&'static CommandSpec> {
+    match name.iter().position(|byte| *byte == b'|') {
+        None => table::lookup(name),
+        Some(at) => {
+            let (container, rest) = name.split_at(at);
+            table::lookup_subcommand(table::lookup(container)?, rest.get(1..)?)
+        }
+    }
+}
+
+/// Writes a set of simple strings.
+fn words(words: impl Iterator<Item = impl AsRef<str>>, reply: &mut Encoder<'_>) {
+    let words: Vec<_> = words.collect();
+    reply.set(words.len());
+    for word in words {
+        reply.simple(word.as_ref());
+    }
+}
+
+/// Writes a command's entry of ten fields, as `COMMAND INFO` returns it. Client libraries use the
+/// entry to route the command.
+fn describe(row: &CommandSpec, reply: &mut Encoder<'_>) {
+    reply.array(10);
+    reply.bulk(row.name);
+    reply.integer(i64::from(row.arity));
+    words(row.flags.words(), reply);
+    reply.integer(i64::from(row.keys.first));
+    reply.integer(i64::from(row.keys.last));
+    reply.integer(if row.keys.first == 0 { 0 } else { i64::from(row.keys.step) });
+    words(row.categories().map(|name| format!("@{name}")), reply);
+    reply.set(row.tips.len());
+    row.tips.iter().for_each(|tip| reply.bulk(tip));
+    let groups = key_groups(row.keys);
+    reply.set(groups.len());
+    for keys in &groups {
+        key_spec(keys, reply);
+    }
+    if row.subcommands.is_empty() {
+        reply.set(0);
+    } else {
+        reply.array(row.subcommands.len());
+        row.subcommands.iter().for_each(|row| describe(row, reply));
+    }
+}
+
+/// Splits the keys of a command into groups with one access mode each.
+fn key_groups(keys: Keys) -> Vec<Keys> {
+    let Some(access) = keys.others else {
+        return if keys.are_none() { Vec::new() } else { vec![keys] };
+    };
+    let first = Keys { last: keys.first.cast_signed(), counted_at: 0, ..keys };
+    vec![first, Keys { first: keys.first + 1, access, ..keys }]
+}
+
+fn key_spec(keys: &Keys, reply: &mut Encoder<'_>) {
+    // In a range specification, `lastkey` is relative to the first key. A negative `lastkey` counts
+    // from the end of the arguments instead.
+    let last = i64::from(keys.last) - if keys.last < 0 { 0 } else { i64::from(keys.first) };
+    let (start, kind, how) = if keys.streams_from > 0 {
+        // After `STREAMS`, the keys are followed by an equal number of entry ids.
+        (keys.streams_from, "range", [("lastkey", -1), ("keystep", 1), ("limit", 2)])
+    } else if keys.counted_at == 0 {
+        let step = i64::from(keys.step);
+        (keys.first, "range", [("lastkey", last), ("keystep", step), ("limit", 0)])
+    } else {
+        let step = i64::from(keys.step.max(1));
+        (keys.counted_at, "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", step)])
+    };
+    reply.map(3);
+    reply.bulk("flags");
+    words(keys.access.iter(), reply);
+    reply.bulk("begin_search");
+    reply.map(2);
+    reply.bulk("type");
+    if keys.streams_from > 0 {
+        reply.bulk("keyword");
+        reply.bulk("spec");
+        reply.map(2);
+        reply.bulk("keyword");
+        reply.bulk("STREAMS");
+        reply.bulk("startfrom");
+    } else {
+        reply.bulk("index");
+        reply.bulk("spec");
+        reply.map(1);
+        reply.bulk("index");
+    }
+    reply.integer(i64::from(start));
+    reply.bulk("find_keys");
+    reply.map(2);
+    reply.bulk("type");
+    reply.bulk(kind);
+    reply.bulk("spec");
+    reply.map(3);
+    for (name, value) in how {
+        reply.bulk(name);
+        reply.integer(value);
+    }
+}
+
+fn docs(names: &[&[u8]], reply: &mut Encoder<'_>) {
+    let rows: Vec<&CommandSpec> = if names.is_empty() {
+        table::ROWS.iter().collect()
+    } else {
+        names.iter().filter_map(|name| named(name)).collect()
+    };
+    reply.map(rows.len());
+    for row in rows {
+        document(row, reply);
+    }
+}
+
+fn document(row: &CommandSpec, reply: &mut Encoder<'_>) {
+    reply.bulk(row.name);
+    let container = !row.subcommands.is_empty();
+    reply.map(if container { 4 } else { 3 });
+    for (name, value) in
+        [("summary", row.summary), ("since", row.since), ("group", row.group.as_str())]
+    {
+        reply.bulk(name);
+        reply.bulk(value);
+    }
+    if container {
+        reply.bulk("subcommands");
+        reply.map(row.subcommands.len());
+        row.subcommands.iter().for_each(|row| document(row, reply));
+    }
+}
+
+fn list(filter: &[&[u8]], reply: &mut Encoder<'_>) -> Result<(), ErrorReply> {
+    let with_subcommands =
+        || table::ROWS.iter().flat_map(|row| std::iter::once(row).chain(row.subcommands));
+    let names: Vec<&str> = match filter {
+        [] => with_subcommands().map(|row| row.name).collect(),
+        [by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => {
+            let value = value.to_ascii_lowercase();
+            let wanted: Box<dyn Fn(&CommandSpec) -> bool> = match kind
+                .to_ascii_lowercase()
+                .as_slice()
+            {
+                b"module" => Box::new(|_| false),
+                b"aclcat" => Box::new(|row| row.categories().any(|name| name.as_bytes() == value)),
+                b"pattern" => {
+                    glob::check_length(&[&value])?;
+                    Box::new(|row| glob::matches(&value, row.name.as_bytes()))
+                }
+                _ => return Err(SYNTAX),
+            };
+            with_subcommands().filter(|row| wanted(row)).map(|row| row.name).collect()
+        }
+        _ => return Err(SYNTAX),
+    };
+    reply.array(names.len());
+    for name in names {
+        reply.bulk(name);
+    }
+    Ok(())
+}

@@ -1,0 +1,263 @@
+//! `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK`.
+//!
+//! On the client port the cluster appears as one server, so the list has the clients of all nodes,
+//! and an id finds its client at any node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee_base::resp::Encoder;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::types::Instant;
+use chickadee_cluster::{ClientAnswer, ClientRequest};
+use chickadee_command::number::parse_integer;
+use chickadee_command::{CommandSpec, Id};
+use chickadee_peer::pubsub::Channels;
+
+use crate::server::auth::acl::Users;
+use crate::server::clients::{Client, UnblockMode};
+use crate::server::commands::context::{
+    AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
+};
+use crate::server::commands::subscribe::mailbox_of;
+use crate::server::{Port, Server};
+
+/// Starts a command that concerns the clients of other nodes, and returns the future of its reply.
+/// Returns `None` if this node answers alone, which it also does for invalid arguments.
+pub(in crate::server) fn start_everywhere(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    context: &CommandContext<'_>,
+) -> Option<BoxFuture<'static, Bytes>> {
+    if context.port != Port::Client || context.session.is_sentinel {
+        return None;
+    }
+    let CommandContext { server, reply_limit, .. } = *context;
+    let remote = context.backend.remote_clients()?;
+    let args = args.get(2..)?;
+    let owned = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+    let is_remote = |id| server.clients.get(id).is_none();
+    let (request, own_lines) = match row.id {
+        Id::ClientList => (ClientRequest::List(owned), Some(list(args, server).ok()?.lines)),
+        Id::ClientKill if is_remote(parse_kill_filter(args, &server.live().users).ok()?.id?) => {
+            (ClientRequest::Kill(owned), None)
+        }
+        Id::ClientUnblock if is_remote(parse_unblock(args).ok()?.0) => {
+            (ClientRequest::Unblock(owned), None)
+        }
+        _ => return None,
+    };
+    let proto = context.session.proto;
+    Some(Box::pin(async move {
+        let answers = remote.ask_all(&request).await.into_iter();
+        let mut out = Vec::new();
+        let mut reply = Encoder::within(&mut out, proto, reply_limit);
+        match own_lines {
+            Some(own) => reply.verbatim(*b"txt", answers.fold(own, |all, (_, it)| all + &it.lines)),
+            None => reply.count(answers.filter(|(_, it)| it.count > 0).count()),
+        }
+        if let Err(error) = check_reply_size(&mut reply) {
+            error.encode(&mut reply);
+        }
+        out.into()
+    }))
+}
+
+impl Server {
+    /// Answers another node's request about this node's clients.
+    pub(crate) fn answer_peer(&self, request: &ClientRequest, channels: &Channels) -> ClientAnswer {
+        fn borrowed(args: &[Bytes]) -> Vec<&[u8]> {
+            args.iter().map(|arg| &**arg).collect()
+        }
+        let counted = |count| ClientAnswer { count, lines: String::new() };
+        let answer = match request {
+            ClientRequest::List(args) => list(&borrowed(args), self),
+            ClientRequest::Unblock(args) => unblock(&borrowed(args), self).map(counted),
+            ClientRequest::Kill(args) => parse_kill_filter(&borrowed(args), &self.live().users)
+                .map(|filter| counted(filter.close_others(self, 0).len())),
+            ClientRequest::Invalidate { client, messages } => {
+                let Some(client) = self.clients.get(*client) else { return counted(0) };
+                for keys in messages {
+                    channels.receive_redirected(mailbox_of(&client, self), keys.as_deref());
+                }
+                Ok(counted(1))
+            }
+        };
+        // The sender has checked the arguments. A user that only it knows matches no client here.
+        answer.unwrap_or_default()
+    }
+}
+
+/// Runs `CLIENT UNBLOCK` at this node, and returns the number of unblocked clients.
+pub(super) fn unblock(args: &[&[u8]], server: &Server) -> Result<usize, ErrorReply> {
+    let (id, how) = parse_unblock(args)?;
+    Ok(usize::from(server.clients.get(id).is_some_and(|client| client.unblock(how))))
+}
+
+fn parse_unblock(args: &[&[u8]]) -> Result<(u64, UnblockMode), ErrorReply> {
+    let ([id] | [id, _]) = args else { return Err(SYNTAX) };
+    let how = parse_unblock_mode(args.get(1))?;
+    Ok((u64::try_from(parse_integer(id)?).unwrap_or_default(), how))
+}
+
+/// Parses the mode of `CLIENT UNBLOCK`.
+fn parse_unblock_mode(how: Option<&&[u8]>) -> Result<UnblockMode, ErrorReply> {
+    match how.map(|how| how.to_ascii_lowercase()).as_deref() {
+        None | Some(b"timeout") => Ok(UnblockMode::Timeout),
+        Some(b"error") => Ok(UnblockMode::WithError),
+        Some(_) => Err(ErrorReply::Fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+    }
+}
+
+fn client_id(text: &[u8]) -> Option<u64> {
+    parse_integer(text).ok().and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0)
+}
+
+/// The client types that `CLIENT LIST` and `CLIENT KILL` distinguish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClientType {
+    Normal,
+    /// A client with a subscription.
+    PubSub,
+    /// Redis's types `master` and `replica`. They match no client, because peers do not connect as
+    /// clients.
+    Replication,
+}
+
+impl ClientType {
+    fn named(name: &[u8]) -> Result<Self, ErrorReply> {
+        match name.to_ascii_lowercase().as_slice() {
+            b"normal" => Ok(Self::Normal),
+            b"pubsub" => Ok(Self::PubSub),
+            b"master" | b"replica" | b"slave" => Ok(Self::Replication),
+            _ => Err(ErrorReply::Text([&b"ERR Unknown client type '"[..], name, b"'"].concat())),
+        }
+    }
+
+    fn of(client: &Client) -> Self {
+        if client.is_subscribed() { Self::PubSub } else { Self::Normal }
+    }
+}
+
+/// Runs `CLIENT LIST` at this node.
+pub(super) fn list(filter: &[&[u8]], server: &Server) -> Result<ClientAnswer, ErrorReply> {
+    let all = server.clients.staying();
+    let chosen: Vec<_> = match filter {
+        [] => all,
+        [name, kind] if name.eq_ignore_ascii_case(b"TYPE") => {
+            let kind = ClientType::named(kind)?;
+            all.into_iter().filter(|client| ClientType::of(client) == kind).collect()
+        }
+        [name, ids @ ..] if name.eq_ignore_ascii_case(b"ID") && !ids.is_empty() => {
+            let ids: Option<Vec<u64>> = ids.iter().map(|id| client_id(id)).collect();
+            let ids = ids.ok_or(ErrorReply::Fixed("ERR Invalid client ID"))?;
+            all.into_iter().filter(|client| ids.contains(&client.id())).collect()
+        }
+        _ => return Err(SYNTAX),
+    };
+    let now = server.clock.now();
+    let lines: String = chosen.iter().map(|client| client.line(now) + "\n").collect();
+    Ok(ClientAnswer { count: chosen.len(), lines })
+}
+
+/// The filter of `CLIENT KILL`.
+#[derive(Default)]
+struct KillFilter<'a> {
+    id: Option<u64>,
+    from: Option<&'a [u8]>,
+    to: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
+    kind: Option<ClientType>,
+    /// The minimum age of a matching connection.
+    age: Option<Duration>,
+    skip_me: bool,
+}
+
+impl KillFilter<'_> {
+    /// Returns the matching clients, and closes all of them but `me`.
+    fn close_others(&self, server: &Server, me: u64) -> Vec<Arc<Client>> {
+        let now = server.clock.now();
+        let mut clients = server.clients.staying();
+        clients.retain(|client| self.matches(client, me, now));
+        clients.iter().filter(|client| client.id() != me).for_each(|client| client.close());
+        clients
+    }
+
+    fn matches(&self, client: &Client, me: u64, now: Instant) -> bool {
+        let is = |address: &[u8], real: String| real.as_bytes() == address;
+        !(self.kind.is_some_and(|kind| kind != ClientType::of(client))
+            || self.skip_me && client.id() == me
+            || self.id.is_some_and(|id| id != client.id())
+            || self.age.is_some_and(|age| client.age(now) < age)
+            || self.user.is_some_and(|name| client.info().user_name().as_bytes() != name)
+            || self.from.is_some_and(|from| !is(from, client.endpoints().remote()))
+            || self.to.is_some_and(|to| !is(to, client.endpoints().local())))
+    }
+}
+
+fn parse_max_age(seconds: &[u8]) -> Result<Duration, ErrorReply> {
+    match parse_integer(seconds) {
+        Ok(seconds @ 1..) => Ok(Duration::from_secs(seconds.unsigned_abs())),
+        Ok(_) => Err(ErrorReply::Fixed("ERR maxage should be greater than 0")),
+        Err(_) => Err(ErrorReply::Fixed("ERR maxage is not an integer or out of range")),
+    }
+}
+
+fn parse_kill_filter<'a>(filter: &[&'a [u8]], users: &Users) -> Result<KillFilter<'a>, ErrorReply> {
+    let mut victims = KillFilter { skip_me: true, ..KillFilter::default() };
+    for pair in filter.chunks(2) {
+        let [name, value] = pair else { return Err(SYNTAX) };
+        match name.to_ascii_lowercase().as_slice() {
+            b"id" => {
+                let id = client_id(value);
+                let refusal = ErrorReply::Fixed("ERR client-id should be greater than 0");
+                victims.id = Some(id.ok_or(refusal)?);
+            }
+            b"addr" => victims.from = Some(value),
+            b"laddr" => victims.to = Some(value),
+            b"type" => victims.kind = Some(ClientType::named(value)?),
+            b"user" => {
+                let known = str::from_utf8(value).is_ok_and(|name| users.get(name).is_some());
+                if !known {
+                    return Err(ErrorReply::Text(
+                        [&b"ERR No such user '"[..], value, b"'"].concat(),
+                    ));
+                }
+                victims.user = Some(value);
+            }
+            b"maxage" => victims.age = Some(parse_max_age(value)?),
+            b"skipme" => {
+                victims.skip_me = match value.to_ascii_lowercase().as_slice() {
+                    b"yes" => true,
+                    b"no" => false,
+                    _ => return Err(SYNTAX),
+                };
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(victims)
+}
+
+/// Runs `CLIENT KILL` at this node.
+pub(super) fn kill(
+    filter: &[&[u8]],
+    context: &CommandContext<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<AfterCommand, ErrorReply> {
+    let one = matches!(filter, [_]);
+    let victims = match filter {
+        [address] => KillFilter { from: Some(address), ..KillFilter::default() },
+        _ => parse_kill_filter(filter, &context.server.live().users)?,
+    };
+    let me = context.client.id();
+    let killed = victims.close_others(context.server, me);
+    match (one, killed.len()) {
+        (true, 0) => return Err(ErrorReply::Fixed("ERR No such client")),
+        (true, _) => reply.ok(),
+        (false, count) => reply.count(count),
+    }
+    let is_killed = killed.iter().any(|client| client.id() == me);
+    Ok(if is_killed { AfterCommand::Close } else { AfterCommand::Continue })
+}

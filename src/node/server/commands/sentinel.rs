@@ -1,0 +1,191 @@
+//! `SENTINEL`: the master and the other sentinels, in the format of Redis Sentinel.
+//!
+//! No replicas are listed, because clients expect `ROLE` to return `slave` at a listed replica, and
+//! every node presents itself as a master.
+
+use std::fmt::Write as _;
+
+use chickadee_base::log;
+use chickadee_base::resp::{Encoder, errors};
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
+use chickadee_command::{CommandError, CommandSpec, Flags, Id};
+
+use crate::server::clients::Client;
+use crate::server::commands::context::{AfterCommand, CommandContext, ErrorReply};
+use crate::server::commands::help::help;
+use crate::server::commands::topology::is_stack_exchange;
+use crate::server::sentinel::view::NodeAddress;
+use crate::server::{Backend, ClientGroup, Port, SentinelView};
+
+const NO_SUCH_MASTER: &str = "ERR No such master with that name";
+const NO_MASTER: &str =
+    "NOQUORUM this node knows no node that serves clients: ask another sentinel";
+const AUTOMATIC: &str = "ERR every node is a master, and fails over automatically; the service \
+is named by sentinel.name";
+
+const fn names_master(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::SentinelMasters | Id::SentinelMaster | Id::SentinelGetMasterAddr)
+}
+
+/// Returns whether `SENTINEL` exists for a client.
+fn is_enabled(client: &Client) -> bool {
+    let entrance = client.entrance();
+    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and concludes from a successful
+    // reply that the server is a sentinel, unless `INFO` says otherwise. So for that library, the
+    // command exists only on the sentinel port.
+    entrance.sentinel || entrance.port == Port::Client && !is_stack_exchange(&client.info())
+}
+
+/// Returns the check of the client's master, if the command names it.
+pub(super) fn preparation(
+    row: &CommandSpec,
+    client: &Client,
+    backend: &dyn Backend,
+) -> Option<BoxFuture<'static, ()>> {
+    (names_master(row) && is_enabled(client)).then(|| {
+        let group = ClientGroup::of(client.from().ip(), client.is_tls(), &backend.sentinel_view());
+        backend.confirm_masters(vec![group])
+    })
+}
+
+fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeAddress>) {
+    let client = context.client;
+    let masters = context.backend.sentinel_masters();
+    let master =
+        masters.master(ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view));
+    (masters.view, master)
+}
+
+/// Warns of StackExchange.Redis, which keeps its former masters and takes turns among them.
+///
+/// A former master cannot pose as a replica instead. The library's handshake is the same without
+/// Sentinel, and such a client would then refuse to write to its only server.
+fn warn_of_reordering(context: &CommandContext<'_>) {
+    let server = context.server;
+    if !is_stack_exchange(&context.client.info()) {
+        return;
+    }
+    server.metrics.sentinel_unordered.increment(1);
+    let may_log = lock(&server.unordered_clients).try_log(server.clock.now());
+    if let Some(others) = may_log {
+        log::warn!(
+            from = %context.client.from(),
+            others,
+            "StackExchange.Redis in Sentinel mode may reorder commands once its master has \
+             restarted: give it the list of client ports, or use cluster mode"
+        );
+    }
+}
+
+/// Runs `SENTINEL`.
+///
+/// If this node is asked for the master but knows no node that serves clients, it closes the
+/// connection without a reply. Predis gives up if it is told that there is no master, but all
+/// libraries ask the next sentinel when a connection ends.
+pub(in crate::server) fn run(
+    row: &CommandSpec,
+    args: &[&[u8]],
+    context: &CommandContext<'_>,
+    reply: &mut Encoder<'_>,
+) -> Result<AfterCommand, ErrorReply> {
+    if !is_enabled(context.client) {
+        return Err(ErrorReply::Text(errors::unknown_command(args)));
+    }
+    let (view, master) = view_and_master(context);
+    let sentinels = view.sentinels(context.client.entrance());
+    let is_unknown = args.get(2).is_some_and(|name| *name != view.service.as_bytes());
+    if names_master(row) {
+        context.server.sentinel.note_use();
+        warn_of_reordering(context);
+    }
+    match (row.id, master) {
+        (Id::SentinelHelp, _) => help("sentinel", reply),
+        (Id::SentinelMyId, _) => reply.bulk(view.me.id.to_redis_hex()),
+        _ if row.flags.has(Flags::ADMIN) => return Err(ErrorReply::Fixed(AUTOMATIC)),
+        (Id::SentinelGetMasterAddr, _) if is_unknown => reply.null_array(),
+        _ if is_unknown => return Err(ErrorReply::Fixed(NO_SUCH_MASTER)),
+        (Id::SentinelSentinels, _) => {
+            reply.array(sentinels.len());
+            for node in sentinels {
+                write_record(node, &node.id.to_redis_hex(), &[("flags", "sentinel")], reply);
+            }
+        }
+        (Id::SentinelReplicas | Id::SentinelSlaves, _) => reply.array(0),
+        (Id::SentinelCkQuorum, None) => return Err(ErrorReply::Fixed(NO_MASTER)),
+        (Id::SentinelCkQuorum, Some(_)) => {
+            reply.simple(&format!("OK {} usable Sentinels.", sentinels.len() + 1));
+        }
+        (_, None) => {
+            // The client sees this reply only inside a transaction. Otherwise the connection closes
+            // without it.
+            reply.error(NO_MASTER);
+            return Ok(AfterCommand::HangUp);
+        }
+        (Id::SentinelGetMasterAddr, Some(NodeAddress { address, .. })) => {
+            reply.array(2);
+            reply.bulk(address.ip().to_string());
+            reply.bulk(address.port().to_string());
+        }
+        (Id::SentinelMasters, Some(master)) => {
+            reply.array(1);
+            write_master(master, &view, sentinels.len(), reply);
+        }
+        (Id::SentinelMaster, Some(master)) => write_master(master, &view, sentinels.len(), reply),
+        _ => return Err(CommandError::WrongArity(row.name).into()),
+    }
+    Ok(AfterCommand::Continue)
+}
+
+fn write_master(master: NodeAddress, view: &SentinelView, others: usize, reply: &mut Encoder<'_>) {
+    let others = others.to_string();
+    let fields = [
+        ("flags", "master"),
+        ("role-reported", "master"),
+        // The cluster has no configuration epoch, but clients expect a number.
+        ("config-epoch", "1"),
+        ("num-slaves", "0"),
+        ("num-other-sentinels", others.as_str()),
+        ("quorum", "1"),
+    ];
+    write_record(master, &view.service, &fields, reply);
+}
+
+/// Writes the description of a node. Predis finds the first five fields by their position, so
+/// `fields` begins with the flags.
+fn write_record(node: NodeAddress, name: &str, fields: &[(&str, &str)], reply: &mut Encoder<'_>) {
+    let ip = node.address.ip().to_string();
+    let port = node.address.port().to_string();
+    let id = node.id.to_redis_hex();
+    let first = [("name", name), ("ip", ip.as_str()), ("port", &port), ("runid", &id)];
+    reply.map(first.len() + fields.len());
+    for (field, value) in first.iter().chain(fields) {
+        reply.bulk(field);
+        reply.bulk(value);
+    }
+}
+
+/// Writes the reply to `ROLE` on the sentinel port.
+pub(in crate::server) fn role(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
+    reply.array(2);
+    reply.bulk("sentinel");
+    reply.array(1);
+    reply.bulk(context.backend.sentinel_view().service);
+}
+
+/// Appends the lines of `INFO sentinel`.
+pub(in crate::server) fn write_info(context: &CommandContext<'_>, text: &mut String) {
+    let (view, master) = view_and_master(context);
+    let entrance = context.client.entrance();
+    let _writing_to_a_string_works =
+        write!(text, "sentinel_masters:{}\r\nsentinel_tilt:0\r\n", u8::from(master.is_some()));
+    if let Some(NodeAddress { address, .. }) = master {
+        let _writing_to_a_string_works = write!(
+            text,
+            "master0:name={},status=ok,address={}:{},slaves=0,sentinels={}\r\n",
+            view.service,
+            address.ip(),
+            address.port(),
+            view.sentinels(entrance).len() + 1,
+        );
+    }
+}

@@ -1,0 +1,268 @@
+//! Decides which requests of a connection wait for the replies that are in flight.
+//!
+//! The decision follows from a request's `RequestClass`. Commands on a common slot are ordered by
+//! `cluster::CommandOrder`. Most requests need not wait here for a program or a message, because
+//! the cluster layer queues them in the connection's *backlog*.
+//!
+//! The barrier also orders *references*. Applications write a value and then add its id to a queue
+//! or an index, in one pipeline. The two keys may have different primaries, so another client could
+//! find the id before the value exists. A write to a list, set, sorted set or stream therefore
+//! waits for the writes in flight if one of its arguments ends in the same id as a key of theirs.
+
+use chickadee_command::pubsub::is_message;
+use chickadee_command::table::parse::{keys, only_key};
+use chickadee_command::table::spec::Group;
+use chickadee_command::{CommandSpec, Id, Runs};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::server::backend::RequestClass;
+use crate::server::session::Session;
+use crate::server::stats::Route;
+
+/// Bytes at the end of a key or an argument that are searched for its id.
+const ID_BYTES_MAX: usize = 24;
+/// The most arguments of a write that are compared with the keys in flight. A write with more
+/// arguments is assumed to refer to those keys.
+const COMPARED_ARGS_MAX: usize = 64;
+
+/// The most consecutive commands on keys that join a backlog. Further ones are cheaper in bundles.
+const BACKLOG_COMMANDS_MAX: usize = 16;
+
+/// The strictest order among the requests in flight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum InFlight {
+    /// Only commands, or nothing.
+    #[default]
+    Commands,
+    /// A backlog, with this many commands since its last program or message.
+    Backlog(usize),
+    /// A request for which all later ones on keys wait.
+    Global,
+}
+
+/// The point at which a request may be passed to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Now,
+    /// Now if it can join the backlog, and otherwise after the replies in flight.
+    ToBacklog,
+    AfterReplies,
+}
+
+/// The requests that have started since the connection last awaited all replies.
+#[derive(Debug, Default)]
+pub(super) struct Barrier {
+    in_flight: InFlight,
+    /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
+    /// again if it conflicts with a transaction, and the second run must not see a later write of
+    /// the same connection.
+    has_spread_read: bool,
+    /// Whether a local write to a leased slot has started. References and messages wait for it.
+    has_leased_write: bool,
+    /// The hashed ids (see `hashed_id`) of the keys that writes in flight change.
+    written_ids: Vec<u64>,
+    /// The hash of the key with the last of those ids, if that key is an index.
+    last_index: Option<u64>,
+}
+
+impl Barrier {
+    /// Records that a request has started.
+    #[inline]
+    pub(super) fn record(
+        &mut self,
+        row: &CommandSpec,
+        class: RequestClass,
+        args: &[&[u8]],
+        route: Route,
+    ) {
+        match (class, &mut self.in_flight) {
+            (RequestClass::Global | RequestClass::Subscription, _) | (_, InFlight::Global) => {
+                self.in_flight = InFlight::Global;
+            }
+            (RequestClass::Program | RequestClass::Message, _) => {
+                self.in_flight = InFlight::Backlog(0);
+                return;
+            }
+            (RequestClass::Command | RequestClass::Immediate, InFlight::Backlog(count)) => {
+                *count += 1;
+            }
+            (RequestClass::Command | RequestClass::Immediate, InFlight::Commands) => {}
+        }
+        self.has_spread_read |= matches!(row.runs, Runs::FanOut(_))
+            && !row.is_write()
+            && args.len() > 2
+            && matches!(route, Route::Proxied);
+        if matches!(route, Route::Proxied) && row.is_write() {
+            self.record_ids(row, args);
+        }
+    }
+
+    #[inline]
+    fn record_ids(&mut self, row: &CommandSpec, args: &[&[u8]]) {
+        let index = if is_index(row) { only_key(row, args).map(xxh3_64) } else { None };
+        if index.is_none() || index != self.last_index {
+            self.written_ids.extend(keys(row, args).map(hashed_id));
+            self.last_index = index;
+        }
+    }
+
+    /// Makes later requests wait for an `EXEC` that loads or removes scripts. In a backlog
+    /// they would look up their scripts too early.
+    #[inline]
+    pub(super) fn record_queued(&mut self, row: &CommandSpec, session: &Session) {
+        let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
+        if row.id == Id::Exec && queued.any(|(row, _)| row.runs == Runs::Nodes && !is_message(row))
+        {
+            self.in_flight = InFlight::Global;
+        }
+    }
+
+    /// Records whether readers at a replica may miss a command's write until it is acknowledged.
+    #[inline]
+    pub(super) fn record_lease(&mut self, row: &CommandSpec, args: &[&[u8]], is_leased: bool) {
+        if is_leased && row.is_write() {
+            self.has_leased_write = true;
+            self.record_ids(row, args);
+        }
+    }
+
+    /// Returns whether a command may add or remove a reference to a key that a write in flight
+    /// changes, judging by the ids in which its arguments end. `args` returns all arguments of the
+    /// command, the name included.
+    #[inline]
+    fn is_reference<'a, A: Iterator<Item = &'a [u8]>>(
+        &self,
+        row: &CommandSpec,
+        args: impl FnOnce() -> A,
+    ) -> bool {
+        if !is_index(row) || !row.is_write() {
+            return false;
+        }
+        let mut args = args();
+        // Writes to one key are ordered anyway.
+        let is_same_key = args
+            .nth(1)
+            .is_some_and(|key| row.keys.first == 1 && self.last_index == Some(xxh3_64(key)));
+        let ids = &self.written_ids[..self.written_ids.len() - usize::from(is_same_key)];
+        let refers =
+            |(position, arg)| position >= COMPARED_ARGS_MAX || ids.contains(&hashed_id(arg));
+        // The destination of a move is a key, and no reference.
+        !ids.is_empty() && (2..).zip(args).skip(usize::from(row.keys.last == 2)).any(refers)
+    }
+
+    /// Decides when a request may start. `is_waiting` says whether any reply is deferred.
+    #[inline]
+    pub(super) fn admit<'a, A: Iterator<Item = &'a [u8]>>(
+        &self,
+        row: &CommandSpec,
+        class: RequestClass,
+        args: impl FnOnce() -> A,
+        is_waiting: bool,
+    ) -> Admission {
+        let wait_if = |must_wait| if must_wait { Admission::AfterReplies } else { Admission::Now };
+        let commands_max = match class {
+            RequestClass::Immediate | RequestClass::Subscription => return Admission::Now,
+            _ if !is_waiting => {
+                let may_reveal = || row.runs == Runs::Nodes || self.is_reference(row, args);
+                return wait_if(self.has_leased_write && may_reveal());
+            }
+            RequestClass::Global => return Admission::AfterReplies,
+            RequestClass::Command => {
+                let must_wait =
+                    self.has_spread_read && row.is_write() || self.is_reference(row, args);
+                if must_wait || self.in_flight == InFlight::Commands {
+                    return wait_if(must_wait);
+                }
+                BACKLOG_COMMANDS_MAX
+            }
+            RequestClass::Program | RequestClass::Message => usize::MAX,
+        };
+        match self.in_flight {
+            InFlight::Backlog(count) if count < commands_max && !self.has_leased_write => {
+                Admission::ToBacklog
+            }
+            InFlight::Commands | InFlight::Backlog(_) | InFlight::Global => Admission::AfterReplies,
+        }
+    }
+}
+
+/// Returns whether a connection's next request can wait in a backlog.
+pub(super) fn suits_backlog(session: &Session) -> bool {
+    // These states of the connection depend on the replies in flight.
+    let is_unsettled = session.former_db.is_some()
+        || session.is_subscribed
+        || session.tracking.as_ref().is_some_and(|it| it.options.has_noloop);
+    // `EXEC` runs commands about the connection or the node at once.
+    let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
+    !is_unsettled && !queued.any(|(row, _)| matches!(row.runs, Runs::Connection | Runs::Node))
+}
+
+/// Returns whether a command works on an *index*: a type whose elements may refer to keys.
+const fn is_index(row: &CommandSpec) -> bool {
+    matches!(row.group, Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Stream)
+}
+
+/// Returns the hash of the last run of letters and digits in `name`. For both `job:17` and `17`,
+/// that run is `17`.
+fn hashed_id(name: &[u8]) -> u64 {
+    let end = &name[name.len().saturating_sub(ID_BYTES_MAX)..];
+    let mut runs = end.rsplit(|byte| !byte.is_ascii_alphanumeric());
+    xxh3_64(runs.find(|run| !run.is_empty()).unwrap_or(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use chickadee_command::table::parse::resolve;
+
+    use super::*;
+
+    fn follows(first: &str, route: Route, second: &str) -> bool {
+        let [first, second] =
+            [first, second].map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let mut barrier = Barrier::default();
+        barrier.record(resolve(&first).unwrap(), RequestClass::Command, &first, route);
+        barrier.is_reference(resolve(&second).unwrap(), || second.iter().copied())
+    }
+
+    #[test]
+    fn a_reference_waits_for_the_write_of_its_key() {
+        let many = format!("sadd tag{}", " other".repeat(COMPARED_ARGS_MAX));
+        for (first, second) in [
+            ("setex app:item-7 60 v", "sadd tag app:item-7"),
+            ("hset job:17 state new", "rpush queue 17"),
+            ("mset a 1 doc:{9f2c} 2", "zadd recent 5 9f2c"),
+            ("set order:4 v", "xadd orders * id 4"),
+            ("del user:8", "srem users 8"),
+            ("sadd tags:17 a", "rpush user:17 17"),
+            ("set job:3 v", "smove new done 3"),
+            ("set item v", &many),
+        ] {
+            assert!(follows(first, Route::Proxied, second), "{first}; {second}");
+            assert!(!follows(first, Route::Local, second), "{first}; {second}");
+        }
+    }
+
+    #[test]
+    fn a_reference_waits_for_a_local_write_to_a_leased_slot() {
+        let set: [&[u8]; 3] = [b"set", b"job:17", b"v"];
+        let push: [&[u8]; 3] = [b"rpush", b"queue", b"17"];
+        let mut barrier = Barrier::default();
+        barrier.record_lease(resolve(&set).unwrap(), &set, true);
+        assert!(barrier.is_reference(resolve(&push).unwrap(), || push.into_iter()));
+    }
+
+    #[test]
+    fn unrelated_commands_stay_parallel() {
+        for (first, second) in [
+            ("set job:17 v", "rpush queue 7"),
+            ("set job:17 v", "set other 17"),
+            ("set job:17 v", "sismember jobs 17"),
+            ("get job:17", "rpush queue 17"),
+            ("rpush queue a", "rpush queue b"),
+            ("rpoplpush {q}wait {q}active", "rpoplpush {q}wait {q}active"),
+            ("zadd user:7 7 a", "zadd user:7 7 b"),
+        ] {
+            assert!(!follows(first, Route::Proxied, second), "{first}; {second}");
+        }
+    }
+}

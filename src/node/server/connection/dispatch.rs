@@ -1,0 +1,290 @@
+//! Dispatches one request to its handler: the connection, this node, or the cluster.
+
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee_base::resp::is_null;
+use chickadee_command::lookups::is_counted;
+use chickadee_command::pubsub::subscribes;
+use chickadee_command::table::parse::written_keys;
+use chickadee_command::{CommandSpec, Flags, Id, Runs};
+
+use crate::server::backend::{OperationContext, ReadScope};
+use crate::server::clients::Client;
+use crate::server::commands::context::AfterCommand;
+use crate::server::connection::context::{BlockedCommand, RequestContext};
+use crate::server::connection::review::{Review, ScriptReview};
+use crate::server::monitor::has_secrets;
+use crate::server::stats::Route;
+use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
+
+const BLOCKING_WRITE: Flags = Flags::BLOCKING.with(Flags::WRITE);
+/// The context of most reads.
+static READ_CONTEXT: OperationContext = OperationContext::plain(true);
+
+/// The destination of a command's reply.
+#[derive(Clone, Copy)]
+struct ReplyTarget {
+    /// Whether the reply is sent to the client (see `CLIENT REPLY`).
+    wanted: bool,
+    /// The offset in the reply buffer at which it starts.
+    offset: usize,
+    /// Its size limit in bytes.
+    limit: usize,
+}
+
+impl<B: Backend> RequestContext<'_, B> {
+    /// Starts a command, and adds its reply to `replies`, either complete or pending. Also reports
+    /// the command to monitors, and to the slow log if it occupied the thread for long and its
+    /// arguments cannot contain a password.
+    pub(super) fn run(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        wanted: bool,
+    ) -> (Route, AfterCommand) {
+        if row.id != Id::Exec {
+            self.show_to_monitors(row, args);
+        }
+        let done = self.dispatch(row, args, wanted);
+        self.replies.name_last(row);
+        if self.session.is_subscribed {
+            self.hold_confirmation(row);
+        }
+        // As in Redis, `EXEC` is shown after the commands of its transaction.
+        if row.id == Id::Exec {
+            self.show_to_monitors(row, args);
+        }
+        let took = self.readings.end_lap(self.server);
+        if self.server.slow.is_slow(took) && !has_secrets(row) {
+            self.server.log_slow(args, took, self.client);
+        }
+        done
+    }
+
+    /// After a command that may have subscribed, holds back the replies to the current batch of
+    /// requests until all nodes know of the subscription. So a message that is published at any
+    /// node after the confirmation is sent to this node.
+    fn hold_confirmation(&mut self, row: &CommandSpec) {
+        if (subscribes(row) || row.id == Id::Exec)
+            && !self.session.is_sentinel
+            && let Some(publishers) = self.backend.await_publishers()
+        {
+            let empty_reply = async move {
+                publishers.await;
+                Bytes::new()
+            };
+            self.replies.push_pending(Box::pin(empty_reply), false);
+        }
+    }
+
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "it has one caller")]
+    fn dispatch(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        wanted: bool,
+    ) -> (Route, AfterCommand) {
+        let from = self.replies.ready.len();
+        let limit = self.readings.reply_limit.saturating_sub(from);
+        match row.runs {
+            Runs::Transaction => self.execute_queued(row, args, wanted),
+            Runs::Node if row.waits_for_nodes() => {
+                self.start_cluster_wide(row, args, wanted);
+                (Route::Local, AfterCommand::Continue)
+            }
+            Runs::Connection
+                if row.waits_for_nodes() && self.start_on_all_clients(row, args, wanted) =>
+            {
+                (Route::Local, AfterCommand::Continue)
+            }
+            Runs::Connection | Runs::Node => {
+                let mut out = mem::take(&mut self.replies.ready);
+                let after = self.run_local(row, args, limit, &mut out);
+                if after == AfterCommand::CloseSlowly {
+                    let answer = self.server.delay_reply(self.client, out.split_off(from));
+                    self.replies.ready = out;
+                    self.replies.push_pending(answer, wanted);
+                    return (Route::Local, AfterCommand::Close);
+                }
+                self.replies.ready = out;
+                if after == AfterCommand::HangUp {
+                    self.replies.ready.truncate(from);
+                    return (Route::Local, AfterCommand::Close);
+                }
+                if row.id == Id::ClientTracking {
+                    self.hold_until_tracked();
+                }
+                (Route::Local, after)
+            }
+            Runs::Slot | Runs::FanOut(_) | Runs::Keyspace | Runs::Nodes | Runs::Script => {
+                self.run_in_cluster(row, args, ReplyTarget { wanted, offset: from, limit })
+            }
+        }
+    }
+
+    /// Starts a command that the cluster layer runs, such as a command on keys or a script.
+    fn run_in_cluster(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        target: ReplyTarget,
+    ) -> (Route, AfterCommand) {
+        let ReplyTarget { offset, limit, .. } = target;
+        self.order.set_watching(self.session.watched_bytes > 0);
+        self.order.set_read_scope(self.read_scope());
+        let call = CommandCall {
+            row,
+            args,
+            db: self.session.db,
+            proto: self.session.proto,
+            port: self.port,
+            reply_limit: limit,
+            now: self.readings.now,
+            order: self.order,
+            place: self.key_position,
+            bundles: Some(self.bundles),
+            may_redirect: false,
+        };
+        if row.runs == Runs::Script {
+            return (self.run_script(&call, target), AfterCommand::Continue);
+        }
+        // Keys are tracked and invalidated before the command runs, so that no later change is
+        // missed. A blocking write, such as `BLPOP`, invalidates its keys once it has a result.
+        if let Some(tracking) = &self.session.tracking
+            && !row.flags.has(BLOCKING_WRITE)
+        {
+            tracking.record(row, args);
+        }
+        let wants_lookup = is_counted(row, args);
+        let started = match self.writer_context(row) {
+            Some(context) => {
+                let context = OperationContext { wants_lookup, ..context };
+                self.backend.start_with(&call, &context, &mut self.replies.ready)
+            }
+            None if wants_lookup => {
+                self.backend.start_with(&call, &READ_CONTEXT, &mut self.replies.ready)
+            }
+            None => self.backend.start(&call, &mut self.replies.ready),
+        };
+        if let Some(tracking) = &self.session.tracking
+            && row.flags.has(BLOCKING_WRITE)
+            && matches!(started, StartResult::Done | StartResult::Written(_))
+            && !self.replies.ready.get(offset..).is_some_and(is_null)
+        {
+            tracking.record(row, args);
+        }
+        let route = self.add_reply(started, row, args, target);
+        (route, AfterCommand::Continue)
+    }
+
+    /// Returns the copies that may answer this connection's next read. A cluster client reads at a
+    /// replica only on request, because otherwise its slot map is outdated and needs a redirect.
+    fn read_scope(&self) -> ReadScope {
+        if self.session.watched_bytes > 0
+            || self.session.tracking.is_some()
+            || self.port == Port::Cluster && !self.session.reads_replicas
+        {
+            ReadScope::Primary
+        } else if self.is_alone {
+            ReadScope::Single
+        } else {
+            ReadScope::Pipelined
+        }
+    }
+
+    /// Starts a script, and arranges for the review of its trace.
+    #[inline(never)]
+    fn run_script(&mut self, call: &CommandCall<'_>, target: ReplyTarget) -> Route {
+        let CommandCall { row, args, .. } = *call;
+        let context = self.script_context();
+        let keys = self.session.tracking.as_ref().map(|tracking| tracking.begin_script(row, args));
+        let mut review = ScriptReview { keys, ..ScriptReview::default() };
+        match self.backend.start_script(
+            call,
+            &context,
+            &mut self.replies.ready,
+            &mut review.details,
+        ) {
+            StartResult::Done => {}
+            StartResult::Written(awaited) => self.replies.require_acks(awaited, target.offset),
+            StartResult::Waiting(reply) => {
+                self.replies.push_detailed(reply, Review::Script(Box::new(review)), target.wanted);
+                return Route::Proxied;
+            }
+            StartResult::Bundled(place) => {
+                self.replies.push_bundled(place, target.wanted);
+                return Route::Proxied;
+            }
+        }
+        review.apply(self.server, self.session);
+        Route::Local
+    }
+
+    /// Adds the reply of a started command to `replies`, or makes the connection block on it.
+    #[inline]
+    fn add_reply(
+        &mut self,
+        started: StartResult,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        ReplyTarget { wanted, offset, .. }: ReplyTarget,
+    ) -> Route {
+        match started {
+            StartResult::Done => Route::Local,
+            StartResult::Written(awaited) => {
+                self.replies.require_acks(awaited, offset);
+                Route::Local
+            }
+            StartResult::Bundled(place) => {
+                self.replies.push_bundled(place, wanted);
+                Route::Proxied
+            }
+            StartResult::Waiting(reply) if row.flags.has(Flags::BLOCKING) => {
+                let bytes = args.iter().map(|arg| arg.len()).sum();
+                let written = self.session.tracking.iter().flat_map(|_| written_keys(row, args));
+                let written = written.map(Bytes::copy_from_slice).collect();
+                *self.blocked = Some(BlockedCommand { row, reply, wanted, bytes, written });
+                Route::Proxied
+            }
+            StartResult::Waiting(reply) => {
+                self.replies.push_pending(reply, wanted);
+                Route::Proxied
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Adds a command that this node has executed for another node to the slow log, if it was slow.
+    pub(crate) fn log_proxied(&self, args: &[&[u8]], took: Duration) {
+        if self.slow.is_slow(took) {
+            self.slow.add(self.clock.wall(), took, args, "peer".to_owned(), Vec::new());
+        }
+    }
+
+    /// Adds a command of `client` to the slow log.
+    fn log_slow(&self, args: &[&[u8]], took: Duration, client: &Client) {
+        let address = client.endpoints().remote();
+        let name = client.info().name;
+        self.slow.add(self.clock.wall(), took, args, address, name);
+    }
+
+    /// Adds a connection's commands that waited long for a key lock to the slow log.
+    pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
+        for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
+            let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
+            args.push(b"(waited for a lock)");
+            self.log_slow(&args, wait.waited, client);
+        }
+    }
+}
+
+/// Returns whether the connection ends its current batch of pipelined requests after this command.
+/// That applies to all commands about the node: they may be slow, because their reply may be built
+/// from the state of the whole node. Reads after `CLIENT TRACKING` must wait for its reply.
+pub(super) fn ends_batch(row: &CommandSpec) -> bool {
+    row.runs == Runs::Node || row.id == Id::ClientTracking
+}

@@ -1,0 +1,266 @@
+//! The socket of one connection, with its buffers of unprocessed requests and unsent replies.
+//!
+//! Reading continues, up to a limit, while the client is not reading its replies: many clients
+//! write a whole pipeline before they read.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use chickadee_base::limits::BUFFER_KEPT_MAX;
+use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+
+use crate::limits;
+use crate::server::Server;
+use crate::server::buffers::BufferCharge;
+use crate::server::clients::Client;
+use crate::server::connection::close_reason::CloseReason;
+use crate::server::connection::outbox::Outbox;
+
+/// A stream with its input and output buffers.
+pub(super) struct ConnectionIo<'a, S> {
+    server: &'a Server,
+    client: Arc<Client>,
+    stream: S,
+    /// The received bytes that have not been processed.
+    pub(super) input: Vec<u8>,
+    /// The input length that is needed before parsing can make progress.
+    pub(super) needed: usize,
+    /// The unsent replies.
+    pub(super) outbox: Outbox,
+    read_size: usize,
+    /// Whether the client has sent its last request.
+    is_half_closed: bool,
+    /// Whether this connection is exempt from the idle timeout, as a subscriber is.
+    pub(super) may_idle: bool,
+    /// This connection's share of the budget for client buffers.
+    buffer_charge: BufferCharge<'a>,
+    /// The bytes that the connection holds outside `input` and `outbox`, such as pending replies,
+    /// the commands queued by `MULTI`, and push messages.
+    other_bytes: usize,
+}
+
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
+    pub(super) fn new(server: &'a Server, client: &Arc<Client>, stream: S) -> Self {
+        Self {
+            server,
+            client: Arc::clone(client),
+            stream,
+            input: Vec::new(),
+            needed: 1,
+            outbox: Outbox::default(),
+            read_size: limits::READ_SIZE_MIN,
+            is_half_closed: false,
+            may_idle: false,
+            buffer_charge: BufferCharge::new(server, Arc::clone(client)),
+            other_bytes: 0,
+        }
+    }
+
+    /// Returns whether so many replies are unsent that no more requests are run. Normally the
+    /// threshold is `BATCH_REPLY_BYTES`. Once the unprocessed input has reached `INPUT_AHEAD`, the
+    /// replies must also reach half the output buffer limit. With that much input, the socket is
+    /// not read until more requests have run. So under the normal threshold, a client that starts
+    /// reading only after it has sent everything would wait forever.
+    pub(super) fn is_backlogged(&self) -> bool {
+        let waiting = self.outbox.len();
+        waiting >= limits::BATCH_REPLY_BYTES
+            && (self.input.len() < limits::INPUT_AHEAD
+                || waiting as u64 >= self.server.limits.output() / 2)
+    }
+
+    /// Sets `other_bytes`, and updates the charge against the budget for client buffers.
+    pub(super) fn set_other_bytes(&mut self, bytes: usize) {
+        self.other_bytes = bytes;
+        self.charge(0);
+    }
+
+    /// Charges the budget for all buffers of the connection, plus `more` bytes about to be
+    /// allocated.
+    fn charge(&mut self, more: usize) {
+        self.client.socket().set_buffers(&self.input, self.outbox.len());
+        self.buffer_charge
+            .set(self.input.capacity() + self.outbox.memory_bytes() + self.other_bytes + more);
+    }
+
+    /// Writes and reads until there is work to do: more input has arrived or, if `waiting` is set,
+    /// `is_backlogged` is false. `waiting` means that requests are ready to run or that push
+    /// messages may be held back, for lack of room in the outbox.
+    pub(super) async fn wait_for_work(&mut self, waiting: bool) -> Result<(), CloseReason> {
+        if !waiting || self.input.len() < limits::INPUT_AHEAD {
+            self.server.wait_for_buffer_capacity().await;
+            self.reserve_input();
+        }
+        let at_once = poll_fn(|context| Poll::Ready(self.poll_exchange(waiting, context))).await;
+        if let Poll::Ready(done) = at_once {
+            return done;
+        }
+        let idle = self.server.idle_timeout();
+        let idle = if self.may_idle { Duration::ZERO } else { idle };
+        loop {
+            let sent = self.outbox.sent();
+            let writes = !self.outbox.is_empty();
+            let timeout = match idle {
+                Duration::ZERO if !writes => None,
+                Duration::ZERO => Some(limits::OUTPUT_STALL),
+                idle if writes => Some(idle.min(limits::OUTPUT_STALL)),
+                idle => Some(idle),
+            };
+            let exchanged = poll_fn(|context| self.poll_exchange(waiting, context));
+            let Some(timeout) = timeout else { return exchanged.await };
+            if let Some(done) = within(timeout, exchanged).await {
+                return done;
+            }
+            if writes && self.outbox.sent() != sent {
+                continue;
+            }
+            return Err(if writes { self.report_unread() } else { self.report_idle() });
+        }
+    }
+
+    fn poll_exchange(
+        &mut self,
+        waiting: bool,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), CloseReason>> {
+        if self.write_fails(context) {
+            return Poll::Ready(Err(CloseReason::ByClient));
+        }
+        if waiting && !self.is_backlogged() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.is_half_closed && !waiting && self.outbox.is_empty() {
+            return Poll::Ready(Err(CloseReason::ByClient));
+        }
+        if self.is_half_closed || (waiting && self.input.len() >= limits::INPUT_AHEAD) {
+            return Poll::Pending;
+        }
+        match ready!(self.poll_read(context)) {
+            // A client that has closed its sending side may still read the replies.
+            Ok(0) if waiting || !self.outbox.is_empty() => {
+                self.is_half_closed = true;
+                Poll::Pending
+            }
+            Ok(0) | Err(_) => Poll::Ready(Err(CloseReason::ByClient)),
+            Ok(_) => Poll::Ready(Ok(())),
+        }
+    }
+
+    /// Writes as much as the socket accepts. Returns `true` if the connection is broken.
+    fn write_fails(&mut self, context: &mut Context<'_>) -> bool {
+        if self.outbox.is_empty() {
+            return false;
+        }
+        let sent = self.outbox.sent();
+        let written = self.outbox.poll_write(&mut self.stream, context);
+        let sent = self.outbox.sent() - sent;
+        self.server.metrics.bytes_sent.increment(sent);
+        self.server.stats.count_bytes(0, sent);
+        if self.outbox.is_empty() {
+            self.charge(0);
+        }
+        matches!(written, Poll::Ready(Err(_)))
+    }
+
+    /// Reads into the reserved capacity of the input buffer.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+        let capacity = self.input.capacity() - self.input.len();
+        let read = pin!(self.stream.read_buf(&mut self.input));
+        let length = ready!(read.poll(context))?;
+        self.server.metrics.bytes_received.increment(length as u64);
+        self.server.stats.count_bytes(length as u64, 0);
+        if length == capacity {
+            self.read_size = (self.read_size * 2).min(limits::READ_SIZE_MAX);
+        }
+        Poll::Ready(Ok(length))
+    }
+
+    /// Writes, and reads ahead up to a limit, until the client disconnects. A half-closed
+    /// connection counts as disconnected.
+    pub(super) async fn wait_for_disconnect(&mut self) -> CloseReason {
+        loop {
+            let reads = self.input.len() < limits::INPUT_AHEAD;
+            if reads {
+                self.server.wait_for_buffer_capacity().await;
+                self.reserve_input();
+            }
+            let read = poll_fn(|context| {
+                if self.write_fails(context) || self.is_half_closed {
+                    return Poll::Ready(Ok(0));
+                }
+                if reads { self.poll_read(context) } else { Poll::Pending }
+            });
+            if !matches!(read.await, Ok(1..)) {
+                return CloseReason::ByClient;
+            }
+        }
+    }
+
+    /// Reserves capacity for the next read. For a request of known length, the buffer does not grow
+    /// much beyond that length.
+    fn reserve_input(&mut self) {
+        let length = self.input.len();
+        let capacity = self.input.capacity();
+        let missing = self.needed.saturating_sub(length);
+        let read_size = self.read_size.max(missing.min(limits::READ_SIZE_MAX));
+        if capacity - length >= read_size {
+            return;
+        }
+        // While much of a long request is missing, double the buffer, so that the request is not
+        // copied on every read.
+        let more = read_size.max(length.min(missing));
+        self.charge(length + more);
+        self.input.reserve_exact(more);
+        self.charge(0);
+    }
+
+    /// Writes the remaining replies, as long as the client keeps reading. Writes nothing if the
+    /// connection ended with `CloseReason::Output`.
+    pub(super) async fn finish(&mut self, ended: &CloseReason) {
+        // Close the mailbox (the queue of the client's push messages) before the client sees the
+        // connection end. The application may react at once on another connection. If that one
+        // redirects its `CLIENT TRACKING` invalidations here, it must find the redirect broken.
+        self.client.close_mailbox();
+        while *ended != CloseReason::Output && !self.outbox.is_empty() {
+            let sent = self.outbox.sent();
+            let written = poll_fn(|context| self.outbox.poll_write(&mut self.stream, context));
+            let done = within(limits::OUTPUT_STALL, written).await;
+            let count = self.outbox.sent() - sent;
+            self.server.metrics.bytes_sent.increment(count);
+            self.server.stats.count_bytes(0, count);
+            if done.is_some() || count == 0 {
+                return;
+            }
+        }
+    }
+
+    fn report_idle(&self) -> CloseReason {
+        self.server.metrics.rejected_idle.increment(1);
+        CloseReason::Idle
+    }
+
+    /// Counts and logs a client that does not read its replies.
+    fn report_unread(&self) -> CloseReason {
+        self.server.metrics.rejected_output.increment(1);
+        let waiting = self.outbox.len();
+        log::warn!(from = %self.client.endpoints().remote(), waiting, "client closed: it does not read its replies");
+        CloseReason::Output
+    }
+
+    /// Removes the first `consumed` bytes of the input. The rest begins with a request.
+    pub(super) fn consume_input(&mut self, consumed: usize) {
+        if consumed == self.input.len() {
+            self.input.clear();
+            self.needed = 1;
+        } else {
+            self.input.drain(..consumed);
+        }
+        if self.input.capacity() > BUFFER_KEPT_MAX && self.input.len() < self.read_size {
+            self.input.shrink_to(self.read_size);
+        }
+    }
+}

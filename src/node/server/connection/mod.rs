@@ -1,0 +1,796 @@
+//! The loop of one connection: read, run every complete request, write, and repeat. If the client
+//! does not read its replies, the connection keeps reading and running requests until the unsent
+//! replies reach a limit. At that limit the client is *backlogged*, and its requests pause.
+//!
+//! A *batch* is the buffered requests that run before the connection waits for their replies. Its
+//! number of requests, its replies and its duration are limited. Its requests are parsed several at
+//! a time, as a *group*, so that their store entries can be prefetched together. Requests start in
+//! order:
+//!
+//! - A request starts while earlier replies are still in flight, unless `barrier` makes it wait,
+//!   the batch is full, or the request may block or must wait for memory or `CLIENT PAUSE`.
+//! - A command over the whole keyspace waits for all earlier commands, and later ones wait for it.
+//! - Commands on a common slot are ordered by `cluster::CommandOrder`.
+//!
+//! All replies of the batch are then sent in one write.
+//!
+//! Once a batch waits for other nodes, each further group needs a share of the node's *pipeline
+//! window*. Without one the batch ends, and the connection reads nothing until its replies arrive.
+//! The first group needs no share, so no client waits for the window.
+//!
+//! In reading order:
+//!
+//! - `io` reads from the socket and writes to it, and `requests` parses the input.
+//! - `barrier` decides which requests wait for earlier replies.
+//! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
+//!   and `WATCH`; `redirects` decides when to answer `MOVED`.
+//! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
+//!   extracts hits, misses and script traces from them.
+//! - `signals` has the other events that wake a connection.
+//! - `close_reason` and `linger` end it.
+
+mod barrier;
+pub(super) mod close_reason;
+mod context;
+mod dispatch;
+mod io;
+pub(super) mod linger;
+mod outbox;
+mod redirects;
+mod replies;
+mod requests;
+mod review;
+mod signals;
+mod transaction;
+
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::log;
+use chickadee_base::metrics::GaugeGuard;
+use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
+use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::runtime::wake::when_woken;
+use chickadee_base::types::Instant;
+use chickadee_cluster::{OperationOutcome, outcome_of};
+use chickadee_command::{CommandSpec, Flags, Id, Runs};
+use chickadee_peer::limits::BATCH_TIME;
+use chickadee_peer::pubsub::Mail;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::SemaphorePermit;
+
+use crate::limits;
+use crate::server::auth::permission::{
+    Rejection, admit, admit_before_join, admit_in_minority, refresh_rights,
+};
+use crate::server::backend::RequestClass;
+use crate::server::clients::Client;
+use crate::server::commands::context::AfterCommand;
+use crate::server::commands::node as node_commands;
+use crate::server::commands::tracking::find_target;
+use crate::server::connection::barrier::{Admission, Barrier, suits_backlog};
+use crate::server::connection::close_reason::CloseReason;
+use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
+use crate::server::connection::dispatch::ends_batch;
+use crate::server::connection::io::ConnectionIo;
+use crate::server::connection::redirects::Redirects;
+use crate::server::connection::replies::{OutputLimitExceeded, Replies};
+use crate::server::connection::requests::{
+    GroupEnd, ParsedRequest, Requests, is_http, request_limits,
+};
+use crate::server::connection::signals::{messages_arrived, unblock_requested};
+use crate::server::lookups::Read;
+use crate::server::session::Session;
+use crate::server::stats::{BatchCounts, Route};
+use crate::server::{Backend, Bundles, CommandOrder, PendingWrite, Port, Server};
+
+/// The next step after a batch.
+#[derive(Debug, PartialEq, Eq)]
+enum NextStep {
+    /// Read more input: all complete requests have run.
+    Read,
+    /// Run the next batch.
+    Run,
+    /// Write the replies so far, then run the next batch.
+    Write,
+    /// Wait for a blocking command.
+    Wait,
+    /// Write the replies, then close the connection.
+    End(CloseReason),
+}
+
+/// The extent to which a group of requests has run.
+#[derive(Debug, PartialEq, Eq)]
+enum GroupProgress {
+    /// All requests have run.
+    All,
+    /// The requests before this input offset have run.
+    UpTo(usize),
+    /// The requests before this input offset have run, and their replies must be written before the
+    /// next one runs.
+    WriteFirst(usize),
+    /// The connection must close.
+    End(CloseReason),
+}
+
+/// The client of a connection, its port, and the node's stall count when it connected.
+pub(super) struct Origin {
+    pub(super) client: Arc<Client>,
+    pub(super) port: Port,
+    /// The number of times that the node had stalled before the connection was made.
+    pub(super) stalls: u64,
+}
+
+/// A client connection and all of its state.
+pub(super) struct Connection<'a, B, S> {
+    server: &'a Server,
+    backend: &'a B,
+    client: Arc<Client>,
+    port: Port,
+    io: ConnectionIo<'a, S>,
+    session: Session,
+    requests: Requests,
+    replies: Replies,
+    /// The order of this connection's in-flight commands on keys.
+    order: Arc<CommandOrder>,
+    /// The start time of the current batch.
+    batch_start: Instant,
+    /// Commands for other nodes, which are sent when the connection awaits its replies.
+    bundles: Bundles,
+    barrier: Barrier,
+    /// The limit of replies in flight: at most as many as fit in a quarter of the client's output
+    /// buffer, if each is as large as the largest reply that the last batch awaited.
+    in_flight_max: usize,
+    /// The number of times that the node had stalled before the connection was made.
+    stalls: u64,
+    /// The number of reloads that the rights and the request limits reflect.
+    reloads: u64,
+    readings: Readings,
+    redirects: Redirects,
+    counts: BatchCounts,
+    blocked: Option<BlockedCommand>,
+}
+
+impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
+    pub(super) fn new(
+        server: &'a Server,
+        backend: &'a B,
+        Origin { client, port, stalls: stops }: Origin,
+        stream: S,
+    ) -> Self {
+        let mut session = Session::new(&server.live());
+        session.is_sentinel = client.entrance().sentinel;
+        if session.authenticated {
+            client.update_info(|shown| shown.user = Some(session.user.name().to_owned()));
+        }
+        Self {
+            server,
+            backend,
+            port,
+            io: ConnectionIo::new(server, &client, stream),
+            requests: Requests::new(request_limits(server, &session)),
+            session,
+            replies: Replies::default(),
+            client,
+            order: Arc::default(),
+            batch_start: server.clock.now(),
+            bundles: Bundles::default(),
+            barrier: Barrier::default(),
+            in_flight_max: limits::IN_FLIGHT_INITIAL,
+            stalls: stops,
+            reloads: 0,
+            readings: Readings::default(),
+            redirects: Redirects::default(),
+            counts: BatchCounts::default(),
+            blocked: None,
+        }
+    }
+
+    pub(super) async fn run(self) -> CloseReason {
+        let client = Arc::clone(&self.client);
+        let ended = tokio::select! {
+            biased;
+            () = when_woken(client.aborted()) => CloseReason::Memory,
+            ended = self.serve() => ended,
+        };
+        client.close_mailbox();
+        ended
+    }
+
+    /// Serves the connection until it ends. Requests run unless the client is backlogged. Input is
+    /// read even while replies are unsent, because many clients write a whole pipeline before they
+    /// read.
+    async fn serve(mut self) -> CloseReason {
+        let client = Arc::clone(&self.client);
+        let closed = when_woken(client.closed());
+        tokio::pin!(closed);
+        let mut next = NextStep::Read;
+        loop {
+            while next == NextStep::Run && !self.io.is_backlogged() {
+                if self.send_messages().is_err() {
+                    return CloseReason::Output;
+                }
+                self.server.wait_for_buffer_capacity().await;
+                next = self.run_batch().await;
+                self.replies.move_to(&mut self.io.outbox);
+                self.charge_buffers(0);
+                if next == NextStep::Run {
+                    // Let peers and other clients run on this thread.
+                    tokio::task::yield_now().await;
+                } else if next == NextStep::Read && self.io.outbox.len() <= limits::REPLIES_HELD_MAX
+                {
+                    // Let the other ready connections run first. Then their replies are written
+                    // back to back, and a client with many connections is woken only once.
+                    tasks::requeue().await;
+                }
+                if next != NextStep::Run && client.is_closing() {
+                    next = NextStep::End(CloseReason::ByNode);
+                }
+            }
+            if let NextStep::End(ended) = next {
+                let written = self.io.finish(&ended);
+                return tokio::select! {
+                    biased;
+                    () = written => ended,
+                    () = &mut closed => CloseReason::ByNode,
+                };
+            }
+            if next == NextStep::Wait {
+                if let Err(ended) = self.await_blocked_command().await {
+                    return ended;
+                }
+                next = NextStep::Run;
+                continue;
+            }
+            if self.send_messages().is_err() {
+                return CloseReason::Output;
+            }
+            let mailbox = self.session.mailbox.clone();
+            // While the client is backlogged, pause its requests and its pub/sub messages.
+            let is_backlogged = self.io.is_backlogged();
+            let waits = next != NextStep::Read || is_backlogged && mailbox.is_some();
+            self.io.may_idle = self.session.is_subscribed;
+            let exchanged = tokio::select! {
+                biased;
+                exchanged = self.io.wait_for_work(waits) => exchanged,
+                () = &mut closed => return CloseReason::ByNode,
+                () = messages_arrived(mailbox.as_deref(), is_backlogged) => Ok(()),
+            };
+            if let Err(ended) = exchanged {
+                return ended;
+            }
+            if next == NextStep::Write || self.io.input.len() >= self.io.needed {
+                next = NextStep::Run;
+            }
+        }
+    }
+
+    /// Waits for the reply of a blocking command, as long as the client stays connected.
+    async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
+        let Some(BlockedCommand { row, mut reply, wanted, bytes, written }) = self.blocked.take()
+        else {
+            return Ok(());
+        };
+        let client = Arc::clone(&self.client);
+        // Set once the command has found no data and starts to wait.
+        let mut unblocked = None;
+        let mut ended = None;
+        let proto = self.session.proto;
+        let reply = loop {
+            if self.send_messages().is_err() {
+                return Err(CloseReason::Output);
+            }
+            self.charge_buffers(bytes);
+            let mailbox = self.session.mailbox.clone();
+            let is_backlogged = self.io.is_backlogged();
+            tokio::select! {
+                biased;
+                () = client.closed() => return Err(CloseReason::ByNode),
+                // Check for a disconnect first, so that the command does not take data, such as a
+                // list element, for a client that has gone.
+                ended = self.io.wait_for_disconnect() => return Err(ended),
+                // Keep waiting for the reply after `CLIENT UNBLOCK`: if the command is about to get
+                // data, the client must still receive that data.
+                how = unblock_requested(&mut unblocked), if ended.is_none() => {
+                    ended = Some(how);
+                    self.order.unblock();
+                }
+                () = self.order.until_blocked(), if unblocked.is_none() => {
+                    let counted = GaugeGuard::new(&self.server.metrics.clients_blocked);
+                    unblocked = Some((client.block(), counted));
+                }
+                reply = &mut reply => break reply,
+                () = messages_arrived(mailbox.as_deref(), is_backlogged) => {}
+            }
+        };
+        let ended = ended.filter(|_| is_null(&reply));
+        if let Some(tracking) = self.session.tracking.as_mut().filter(|_| !is_null(&reply)) {
+            tracking.invalidate(&written.iter().map(|name| &**name).collect::<Vec<_>>());
+            if outcome_of(&reply) == OperationOutcome::Unknown {
+                tracking.renew_tag();
+            }
+        }
+        let reply = ended.map_or(reply, |how| how.reply(proto));
+        if reply.starts_with(b"-") {
+            self.server.stats.count_error(&reply);
+            self.server.stats.command_failed(Some(row), false);
+        }
+        if wanted {
+            self.io.outbox.push(reply);
+        }
+        Ok(())
+    }
+
+    /// Counts this connection's buffers other than input and output, plus `more` bytes, against the
+    /// node's limit for all client buffers.
+    fn charge_buffers(&mut self, more: usize) {
+        let mail = self.session.mailbox.as_ref();
+        let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.subscriptions().bytes());
+        let queued = self.session.queued_bytes();
+        self.io.set_other_bytes(self.replies.ready.capacity() + queued + mail + more);
+    }
+
+    /// Moves pub/sub messages to the outbox unless the client is backlogged. Fails if the mailbox
+    /// has overflowed.
+    fn send_messages(&mut self) -> Result<(), OutputLimitExceeded> {
+        let Some(mailbox) = &self.session.mailbox else { return Ok(()) };
+        if mailbox.must_disconnect() {
+            self.client.close();
+        }
+        let most = if self.io.is_backlogged() { 0 } else { limits::BATCH_REPLY_BYTES };
+        let Mail::Messages(messages) = mailbox.take(most) else {
+            self.server.metrics.rejected_output.increment(1);
+            let from = self.client.endpoints().remote();
+            log::warn!(%from, "client closed: it does not read the messages of its channels");
+            return Err(OutputLimitExceeded);
+        };
+        self.io.outbox.push_all(messages);
+        self.charge_buffers(0);
+        Ok(())
+    }
+
+    /// Runs the buffered requests, up to the limits of a batch, and waits for their replies.
+    async fn run_batch(&mut self) -> NextStep {
+        let began = self.server.clock.now();
+        self.batch_start = began;
+        let mut consumed = 0;
+        let mut last = None;
+        let mut next = NextStep::Run;
+        let mut shares = None;
+        for group in 0..limits::BATCH_REQUESTS_MAX / READ_AHEAD_MAX {
+            let db = self.session.db;
+            let input = &self.io.input;
+            let (end, stop) = self.requests.read(consumed, input, db, self.backend);
+            let now = if group == 0 { began } else { self.server.clock.now() };
+            match self.run_group(now, &mut last).await {
+                GroupProgress::All => {
+                    consumed = end;
+                    next = self.next_step(stop);
+                }
+                GroupProgress::UpTo(reached) => {
+                    consumed = reached;
+                    self.requests.start_over();
+                }
+                GroupProgress::WriteFirst(reached) => {
+                    consumed = reached;
+                    self.requests.start_over();
+                    next = NextStep::Write;
+                }
+                GroupProgress::End(CloseReason::Output) => {
+                    return NextStep::End(CloseReason::Output);
+                }
+                GroupProgress::End(ended) => next = NextStep::End(ended),
+            }
+            if self.blocked.is_some() {
+                next = NextStep::Wait;
+            }
+            if next != NextStep::Run
+                || self.is_full()
+                || last.is_some_and(ends_batch)
+                || self.is_overdue()
+                || self.replies.awaits_peers() && !self.take_window_share(&mut shares)
+            {
+                break;
+            }
+        }
+        self.io.consume_input(consumed);
+        if self.io.input.is_empty() {
+            self.redirects.end_pipeline();
+        }
+        if self.await_replies().await.is_err() {
+            return NextStep::End(CloseReason::Output);
+        }
+        self.note_arrived();
+        if let Some(row) = last {
+            let span = self.server.clock.now().saturating_since(began);
+            self.server.stats.add(&mut self.counts, span);
+            self.client.record_command(began, row.id.wire());
+            self.session.publish(&self.client);
+        }
+        next
+    }
+
+    /// Adds a share of the pipeline window to `shares`. Returns `false` if the window is full.
+    fn take_window_share(&self, shares: &mut Option<SemaphorePermit<'a>>) -> bool {
+        let Ok(share) = self.server.pipeline_window.try_acquire() else { return false };
+        match shares {
+            Some(shares) => shares.merge(share),
+            None => *shares = Some(share),
+        }
+        true
+    }
+
+    /// Examines the replies that were awaited: their sizes, their errors, and long waits for key
+    /// locks, which go to the slow log.
+    fn note_arrived(&mut self) {
+        if self.replies.are_all_immediate() {
+            return;
+        }
+        self.adapt_in_flight_max();
+        self.server.log_lock_waits(&self.order, &self.client);
+        for (row, failure) in self.replies.failures() {
+            self.server.stats.count_error(failure);
+            self.server.stats.command_failed(row, false);
+            if let Some(tracking) = &mut self.session.tracking
+                && outcome_of(failure) == OperationOutcome::Unknown
+            {
+                tracking.renew_tag();
+            }
+        }
+    }
+
+    /// Returns whether the batch has reached its limit of replies.
+    fn is_full(&self) -> bool {
+        self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
+            || self.replies.deferred_count() >= self.in_flight_max
+            || self.order.len() >= limits::BATCH_PARTS_MAX
+    }
+
+    /// Returns whether the batch has occupied the thread for too long.
+    fn is_overdue(&self) -> bool {
+        self.server.clock.now().saturating_since(self.batch_start) >= BATCH_TIME
+    }
+
+    /// Adapts the limit of replies in flight to the size of the awaited replies, which is not known
+    /// before they arrive.
+    fn adapt_in_flight_max(&mut self) {
+        let Some(largest) = self.replies.arrived().map(Bytes::len).max() else { return };
+        let limit = self.server.limits.output() / 4;
+        let fit = usize::try_from(limit).unwrap_or(usize::MAX) / largest.max(1);
+        self.in_flight_max = (self.in_flight_max * 4).min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
+    }
+
+    /// Runs the parsed group of requests, and stores the last command that ran in `last`.
+    async fn run_group(
+        &mut self,
+        now: Instant,
+        last: &mut Option<&'static CommandSpec>,
+    ) -> GroupProgress {
+        self.readings = Readings::of(self.server);
+        if self.reloads != self.server.limits.reloads() {
+            self.refresh_rights();
+        }
+        let mut has_stalled = self.has_stalled(now);
+        let mut ahead = mem::take(&mut self.requests.group);
+        let authenticated = self.session.authenticated;
+        let mut ran = GroupProgress::All;
+        for (at, request) in ahead.iter().enumerate() {
+            if ran != GroupProgress::All {
+                break;
+            }
+            let room = self.prerequisite(request);
+            let pauses = self.is_paused(request);
+            let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
+            if (room.is_some() || pauses || self.may_block(request)) && !is_first {
+                // Earlier requests may hold the memory that this one needs. And their replies must
+                // not be delayed for as long as this one blocks.
+                ran = GroupProgress::WriteFirst(request.range.start);
+                break;
+            }
+            let class = self.class_of(request);
+            if room.is_some() || pauses || self.needs_earlier_replies(request, class) {
+                if pauses && let Err(ended) = self.wait_while_paused(request).await {
+                    return GroupProgress::End(ended);
+                }
+                if let Some(room) = room {
+                    room.await;
+                }
+                if self.await_replies().await.is_err() {
+                    return GroupProgress::End(CloseReason::Output);
+                }
+                self.readings = Readings::of(self.server);
+                has_stalled = self.has_stalled(self.server.clock.now());
+            }
+            if has_stalled {
+                Encoder::new(&mut self.replies.ready, self.session.proto)
+                    .error(errors::NODE_STALLED);
+                return GroupProgress::End(CloseReason::Stalled);
+            }
+            let (row, after) = self.start_request(at, request, class);
+            *last = row.or(*last);
+            if row.is_some_and(|row| matches!(row.runs, Runs::Connection | Runs::Node)) {
+                // The command may have been `AUTH` or `ACL LOAD`, which change the connection's
+                // rights.
+                self.refresh_rights();
+            }
+            // An authenticated client may send larger requests, so if this request changed the
+            // authentication, the rest of the group is parsed again. The same holds after a pause,
+            // during which more input may have been read.
+            let other_limits = self.session.authenticated != authenticated;
+            if after == AfterCommand::Close {
+                ran = GroupProgress::End(CloseReason::Quit);
+            } else if other_limits
+                || pauses
+                || self.blocked.is_some()
+                || self.is_full()
+                || row.is_some_and(|row| ends_batch(row) || row.lengthens() && self.is_overdue())
+            {
+                ran = GroupProgress::UpTo(request.range.end);
+            }
+        }
+        ahead.clear();
+        self.requests.group = ahead;
+        ran
+    }
+
+    /// Updates the connection's rights and request limits to the current settings.
+    fn refresh_rights(&mut self) {
+        self.reloads = self.server.limits.reloads();
+        refresh_rights(&mut self.session, self.server, &self.client);
+        self.requests.set_limits(request_limits(self.server, &self.session));
+    }
+
+    /// Returns whether the node has stalled since the connection was made. If so, the connection's
+    /// requests may have waited in the socket or the network during the stall, and the client may
+    /// have given up on them.
+    fn has_stalled(&self, now: Instant) -> bool {
+        self.backend.stall_count(now) != self.stalls
+    }
+
+    /// Returns the next step after a group has run completely.
+    fn next_step(&mut self, stop: GroupEnd) -> NextStep {
+        match stop {
+            GroupEnd::Full => NextStep::Run,
+            GroupEnd::Incomplete(needed) => {
+                self.io.needed = needed;
+                NextStep::Read
+            }
+            GroupEnd::Broken(error) => self.refuse(error),
+        }
+    }
+
+    /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
+    async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
+        self.barrier = Barrier::default();
+
+        let limit = self.server.limits.output();
+        if !self.replies.awaits_peers() && self.replies.ready.len() as u64 <= limit {
+            self.session.end_transaction(&self.client);
+            return Ok(());
+        }
+        let Self { replies, io, session, backend, bundles, .. } = self;
+        let queued = session.queued_bytes();
+        let all = replies.await_all(
+            limit,
+            |bytes| io.set_other_bytes(bytes + queued),
+            |context, sink| backend.poll_bundles(bundles, context, sink),
+        );
+        // Each poll may receive large replies, so poll only while the node is within its limit for
+        // all client buffers.
+        let result = self.server.within_buffer_budget(all).await;
+        if result.is_ok() {
+            let backend = self.backend;
+            let stats = &self.server.stats;
+            let proto = self.session.proto;
+            let unknown = |awaited: &PendingWrite| {
+                backend.unknown_outcome(awaited, proto).inspect(|text| stats.count_error(text))
+            };
+            self.replies.await_acks(unknown).await;
+            for (review, reply) in self.replies.take_reviews() {
+                review.apply(reply, self.server, &self.session, &mut self.counts.lookups);
+            }
+            self.session.end_transaction(&self.client);
+        } else {
+            self.server.metrics.rejected_output.increment(1);
+            log::warn!(from = %self.client.endpoints().remote(), "replies exceed the output buffer's limit");
+            self.replies.clear();
+        }
+        result
+    }
+
+    fn refuse(&mut self, error: ProtocolError) -> NextStep {
+        self.server.metrics.rejected_protocol.increment(1);
+        let from = self.replies.ready.len();
+        Encoder::new(&mut self.replies.ready, self.session.proto).error(error.to_string());
+        self.server.stats.count_error(self.replies.ready.get(from..).unwrap_or_default());
+        NextStep::End(CloseReason::Protocol)
+    }
+
+    /// Classifies a request. One that is unknown, or only queued, is answered at once.
+    #[inline]
+    fn class_of(&self, request: &ParsedRequest) -> RequestClass {
+        let classify = |row| RequestClass::of(row, self.port, || request.args(&self.io.input));
+        let row = request.row.filter(|row| !self.session.is_queueing(row));
+        row.map_or(RequestClass::Immediate, classify)
+    }
+
+    /// Returns whether the request must wait for the replies in flight, because it could otherwise
+    /// observe, or reveal to other clients, that an earlier request has not finished.
+    fn needs_earlier_replies(&self, request: &ParsedRequest, class: RequestClass) -> bool {
+        let Some(row) = request.row else { return false };
+        let is_waiting = !self.replies.are_all_immediate();
+        match self.barrier.admit(row, class, || request.args(&self.io.input), is_waiting) {
+            Admission::Now => false,
+            Admission::ToBacklog => !(self.order.has_backlog() && suits_backlog(&self.session)),
+            Admission::AfterReplies => true,
+        }
+    }
+
+    /// Returns a future to await first if the request needs more transient memory than is
+    /// available, needs a file, or names other nodes or their clients, which must be checked.
+    fn prerequisite(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
+        if request.row?.id == Id::ClientTracking && self.port == Port::Client {
+            let args: Args<'_> = request.args(&self.io.input).collect();
+            self.admit(request, &args).ok()?;
+            return find_target(&args, self.server, self.backend, &self.client);
+        }
+        if let Some(row) = request.row
+            && row.runs == Runs::Node
+            && self.session.authenticated
+        {
+            if row.id == Id::AclLoad {
+                self.admit(request, &request.args(&self.io.input).collect::<Args<'_>>()).ok()?;
+                let config = self.server.live().config.clone();
+                config.acl_file.as_ref()?;
+                return Some(Box::pin(Arc::clone(&self.server.user_files).read_again(config)));
+            }
+            return node_commands::preparation(row, &self.client, self.backend);
+        }
+        request.row.filter(|row| self.backend.is_busy() && !self.session.is_queueing(row))?;
+        self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
+    }
+
+    /// Returns whether the request is a blocking command that runs now, rather than being queued.
+    fn may_block(&self, request: &ParsedRequest) -> bool {
+        let waits = |row: &&CommandSpec| row.flags.has(Flags::BLOCKING);
+        request.row.filter(waits).is_some_and(|row| !self.session.is_queueing(row))
+    }
+
+    /// Returns whether `CLIENT PAUSE` applies to the request.
+    fn is_paused(&self, request: &ParsedRequest) -> bool {
+        let queue = self.session.queue.as_ref();
+        let clock = &*self.server.clock;
+        let held = |row: &&CommandSpec| self.server.pause.applies_to(row, queue, clock);
+        request.row.filter(held).is_some_and(|row| !self.session.is_queueing(row))
+    }
+
+    /// Waits until `CLIENT PAUSE` lets the request run. Fails if the connection ends first: a
+    /// client that has given up on its request may have sent it again on another connection.
+    async fn wait_while_paused(&mut self, request: &ParsedRequest) -> Result<(), CloseReason> {
+        let Some(row) = request.row else { return Ok(()) };
+        let queue = self.session.queue.as_ref();
+        self.client.set_paused(true);
+        let waited = tokio::select! {
+            biased;
+            () = self.client.closed() => Err(CloseReason::ByNode),
+            ended = self.io.wait_for_disconnect() => Err(ended),
+            () = self.server.pause.wait(row, queue, &*self.server.clock) => Ok(()),
+        };
+        self.client.set_paused(false);
+        waited
+    }
+
+    /// Returns the request's row of the command table if this connection may run the request now.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the result")]
+    fn admit(
+        &self,
+        request: &ParsedRequest,
+        args: &[&[u8]],
+    ) -> Result<&'static CommandSpec, Rejection> {
+        if !self.backend.has_joined() {
+            admit_before_join(request.row)
+                .inspect_err(|_| self.server.metrics.rejected_early.increment(1))?;
+        }
+        let row = admit(request.row, args, &self.session, || self.backend.level())?;
+        if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
+    }
+
+    /// Adds a refused request to the ACL log, if the user's rights were the reason.
+    fn log_denial(&self, refused: &Rejection, args: &[&[u8]]) {
+        if let Some(denial) = self.session.denial(refused, args) {
+            self.server.log_denial(denial, &self.client);
+        }
+    }
+
+    /// Returns whether the connection continues or closes after a request that was not admitted.
+    fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
+        let closes = matches!(refused, Rejection::Loading { closes: true })
+            || matches!(refused, Rejection::Minority(_))
+                && self.server.sentinel.closes_after_refusal(self.port);
+        if closes { AfterCommand::Close } else { AfterCommand::Continue }
+    }
+
+    /// Counts a request as failed if its reply, at the offset `from`, is an error.
+    #[inline]
+    fn count_failure(&self, request: &ParsedRequest, from: usize, was_rejected: bool) {
+        let reply = self.replies.ready.get(from..).unwrap_or_default();
+        if reply.first() == Some(&b'-') {
+            self.server.stats.count_error(reply);
+            self.server.stats.command_failed(request.row, was_rejected);
+        }
+    }
+
+    /// Starts the request at index `at` of the group, and adds its reply to `replies`, either
+    /// complete or pending.
+    fn start_request(
+        &mut self,
+        at: usize,
+        request: &ParsedRequest,
+        class: RequestClass,
+    ) -> (Option<&'static CommandSpec>, AfterCommand) {
+        let answers = self.session.reply_mode;
+        let mut wanted = self.session.sends_next_reply();
+        let from = self.replies.ready.len();
+        let mut args = Args::new();
+        request.args(&self.io.input).for_each(|arg| args.push(arg));
+        if is_http(&args) {
+            self.server.refuse_browser(&self.client);
+            return (None, AfterCommand::Close);
+        }
+        let mut after = AfterCommand::Continue;
+        let mut admitted = self.admit(request, &args);
+        // A client that has turned its replies off would not learn that the request did not run.
+        if let (Port::Cluster, true, Ok(row)) = (self.port, wanted, &admitted) {
+            admitted = self.redirects.admit(row, &args, self.backend, self.client.is_tls());
+        }
+        match admitted {
+            Ok(row) if self.session.try_queue(row, &args, &mut self.replies.ready) => {
+                self.counts.count(row, Route::Local);
+                self.readings.end_lap(self.server);
+            }
+            Ok(row) => {
+                self.barrier.record_queued(row, &self.session);
+                let mut parts = RequestContext {
+                    server: self.server,
+                    backend: self.backend,
+                    client: &self.client,
+                    port: self.port,
+                    session: &mut self.session,
+                    replies: &mut self.replies,
+                    order: &self.order,
+                    readings: &mut self.readings,
+                    key_position: self.requests.key_position(at),
+                    bundles: &self.bundles,
+                    is_alone: request.range == (0..self.io.input.len()),
+                    blocked: &mut self.blocked,
+                };
+                let (route, followed) = parts.run(row, &args, wanted);
+                after = followed;
+                self.barrier.record(row, class, &args, route);
+                self.barrier.record_lease(row, &args, self.replies.is_last_write_leased());
+                self.counts.count(row, route);
+                if let Some(read) = Read::of(row, &args) {
+                    self.replies.count_read(read, route, from, &mut self.counts.lookups);
+                }
+                wanted |= self.session.resumes_replies(answers, row, &args);
+            }
+            Err(ref refused) => {
+                self.readings.end_lap(self.server);
+                self.log_denial(refused, &args);
+                self.session.refuse(refused, &mut self.replies.ready);
+                after = self.after_rejection(refused);
+            }
+        }
+        self.session.end_request(admitted.as_ref().ok().copied());
+        self.count_failure(request, from, admitted.is_err());
+        // Subscription confirmations count as messages, so `CLIENT REPLY` does not suppress them.
+        let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));
+        if !wanted && !is_message || after == AfterCommand::Silent {
+            self.replies.hide(from);
+        }
+        (admitted.ok(), after)
+    }
+}

@@ -1,0 +1,185 @@
+//! The output buffer of a connection: replies that the socket has not accepted yet.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::{io, mem};
+
+use bytes::Bytes;
+use chickadee_base::limits::BUFFER_KEPT_MAX;
+use tokio::io::AsyncWrite;
+
+/// The unsent bytes of a connection, in order.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    parts: VecDeque<Part>,
+    /// The number of bytes of the first part that have been written.
+    written: usize,
+    /// The number of unwritten bytes in all parts.
+    length: usize,
+    /// The total number of bytes written.
+    sent: u64,
+    /// Whether the stream may still buffer written bytes, as TLS does.
+    must_flush: bool,
+    /// A buffer kept for reuse.
+    spare: Vec<u8>,
+}
+
+#[derive(Debug)]
+enum Part {
+    Own(Vec<u8>),
+    Shared(Bytes),
+}
+
+impl Part {
+    fn as_slice(&self) -> &[u8] {
+        match self {
+            Self::Own(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
+impl Outbox {
+    /// Returns the number of unwritten bytes.
+    pub(super) const fn len(&self) -> usize {
+        self.length
+    }
+
+    /// Returns whether everything has been written and flushed.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.length == 0 && !self.must_flush
+    }
+
+    /// Returns the total number of bytes written.
+    pub(super) const fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    /// Returns an estimate of the memory in use: the unwritten bytes and the spare buffer.
+    pub(super) const fn memory_bytes(&self) -> usize {
+        self.length + self.spare.capacity()
+    }
+
+    /// Appends the contents of `buffer`, and replaces it with an empty buffer.
+    pub(super) fn append(&mut self, buffer: &mut Vec<u8>) {
+        if !buffer.is_empty() {
+            let spare = self.buffer();
+            self.length += buffer.len();
+            self.parts.push_back(Part::Own(mem::replace(buffer, spare)));
+        }
+    }
+
+    /// Returns an empty buffer, a reused one if possible.
+    pub(super) fn buffer(&mut self) -> Vec<u8> {
+        mem::take(&mut self.spare)
+    }
+
+    /// Appends a large reply without copying it.
+    pub(super) fn push(&mut self, reply: Bytes) {
+        self.length += reply.len();
+        self.parts.push_back(Part::Shared(reply));
+    }
+
+    /// Appends pub/sub messages and invalidations. A client that caches values must receive the
+    /// invalidation of its own write together with the reply. Short messages are therefore joined
+    /// to the last buffer of replies, unless part of that buffer has been written already.
+    pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
+        let has_begun = self.written > 0 && self.parts.len() == 1;
+        let mut joined = match self.parts.pop_back() {
+            Some(Part::Own(last)) if !has_begun && !messages.is_empty() => {
+                self.length -= last.len();
+                last
+            }
+            last => {
+                self.parts.extend(last);
+                self.buffer()
+            }
+        };
+        for message in messages {
+            if joined.len() + message.len() > BUFFER_KEPT_MAX {
+                self.append(&mut joined);
+                self.push(message);
+            } else {
+                joined.extend_from_slice(&message);
+            }
+        }
+        self.append(&mut joined);
+    }
+
+    /// Writes as much as the stream accepts. Is ready once everything is written and flushed.
+    pub(super) fn poll_write(
+        &mut self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        while let Some(part) = self.parts.front() {
+            let rest = part.as_slice().get(self.written..).unwrap_or_default();
+            if !rest.is_empty() {
+                let count = ready!(Pin::new(&mut *stream).poll_write(context, rest))?;
+                if count == 0 {
+                    return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+                }
+                self.must_flush = true;
+                self.written += count;
+                self.length -= count;
+                self.sent += count as u64;
+                continue;
+            }
+            self.written = 0;
+            if let Some(Part::Own(mut buffer)) = self.parts.pop_front()
+                && buffer.capacity() <= BUFFER_KEPT_MAX
+            {
+                buffer.clear();
+                self.spare = buffer;
+            }
+        }
+        if self.must_flush {
+            ready!(Pin::new(stream).poll_flush(context))?;
+            self.must_flush = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn replies_leave_in_order_through_a_narrow_stream() {
+        let (mut near, mut far) = tokio::io::duplex(3);
+        let mut outbox = Outbox::default();
+        let mut buffer = b"one".to_vec();
+        outbox.append(&mut buffer);
+        outbox.push(Bytes::from_static(b"large"));
+        buffer.extend_from_slice(b"two");
+        outbox.append(&mut buffer);
+        assert_eq!((outbox.len(), buffer.len()), (11, 0));
+        let mut read = vec![0; 11];
+        let written = poll_fn(|context| outbox.poll_write(&mut near, context));
+        let (written, got) = tokio::join!(written, far.read_exact(&mut read));
+        assert!(written.is_ok() && got.is_ok());
+        assert_eq!(read, b"onelargetwo");
+        assert!(outbox.is_empty() && outbox.sent() == 11);
+    }
+
+    #[tokio::test]
+    async fn a_message_leaves_together_with_the_reply_before_it() {
+        let (mut near, mut far) = tokio::io::duplex(100);
+        let mut outbox = Outbox::default();
+        outbox.append(&mut b"reply".to_vec());
+        outbox.push_all(vec![Bytes::from_static(b"message")]);
+        assert_eq!((outbox.parts.len(), outbox.len()), (1, 12));
+        poll_fn(|context| outbox.poll_write(&mut near, context)).await.unwrap();
+        let mut read = vec![0; 12];
+        far.read_exact(&mut read).await.unwrap();
+        assert_eq!((&*read, outbox.len()), (&b"replymessage"[..], 0));
+        outbox.push_all(Vec::new());
+        assert!(outbox.is_empty());
+    }
+}

@@ -1,0 +1,423 @@
+//! The replies to one *batch*, the pipelined commands that a connection runs together. They are
+//! kept in request order, and some may still be in flight.
+//!
+//! Immediate replies are appended to one buffer. A reply in flight has an offset into that buffer,
+//! and is either a place in a bundle or a future. [`Replies::await_all`] polls only the futures
+//! that were woken, until all are complete, so the retry of one command never waits for another.
+
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+use bytes::Bytes;
+use chickadee_base::limits;
+use chickadee_base::runtime::clock::Alarm;
+use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_command::CommandSpec;
+use chickadee_command::lookups::Lookups;
+
+use crate::server::backend::OperationReply;
+use crate::server::connection::outbox::Outbox;
+use crate::server::connection::review::Review;
+use crate::server::lookups::Read;
+use crate::server::stats::Route;
+use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink};
+
+/// The error that a client has more unsent replies or messages than its limit allows.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct OutputLimitExceeded;
+
+/// The replies of one batch.
+#[derive(Default)]
+pub(super) struct Replies {
+    /// The immediate replies, concatenated.
+    pub(super) ready: Vec<u8>,
+    waiting: Vec<DeferredReply>,
+
+    /// Writes whose replies are already in `ready`. Such a reply is valid only once replicas have
+    /// acknowledged its write.
+    writes: Vec<PendingWrite>,
+    /// The ranges of those replies in `ready`.
+    write_ranges: Vec<Range<usize>>,
+    /// The timer of the wait for those acknowledgements.
+    ack_alarm: Alarm,
+    parent: Arc<TaskWaker>,
+}
+
+/// A reply that was not available immediately.
+struct DeferredReply {
+    /// The offset in `ready` at which this reply is inserted when the replies are sent.
+    at: usize,
+    /// Whether it is sent to the client (see `CLIENT REPLY`).
+    wanted: bool,
+    state: ReplyState,
+    review: Option<Review>,
+    /// The command that it answers.
+    row: Option<&'static CommandSpec>,
+}
+
+enum ReplyState {
+    Pending(BoxFuture<'static, Bytes>, Arc<ReplyWaker>),
+    /// A reply whose details go to its review.
+    Detailed(BoxFuture<'static, OperationReply>, Arc<ReplyWaker>),
+    /// The reply arrives as part of a bundle.
+    InBundle(BundlePosition),
+    Done(Bytes),
+}
+
+/// The waker of the connection's task.
+#[derive(Default)]
+struct TaskWaker(Mutex<Option<Waker>>);
+
+/// The waker of one future. It marks that future as woken and wakes the task.
+struct ReplyWaker {
+    woken: AtomicBool,
+    parent: Arc<TaskWaker>,
+}
+
+impl ReplyWaker {
+    /// Creates a waker that is marked as woken, because its future has not been polled yet.
+    fn new(parent: &Arc<TaskWaker>) -> Arc<Self> {
+        Arc::new(Self { woken: AtomicBool::new(true), parent: Arc::clone(parent) })
+    }
+
+    /// Polls the future if it was woken.
+    fn poll<T>(self: &Arc<Self>, future: &mut BoxFuture<'static, T>) -> Poll<T> {
+        if !self.woken.swap(false, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        let waker = Waker::from(Arc::clone(self));
+        future.as_mut().poll(&mut Context::from_waker(&waker))
+    }
+}
+
+impl Wake for ReplyWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.woken.store(true, Ordering::Release);
+        let waker = self.parent.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+}
+
+impl Replies {
+    /// Appends a reply that is in flight.
+    pub(super) fn push_pending(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
+        self.defer(ReplyState::Pending(reply, ReplyWaker::new(&self.parent)), wanted);
+    }
+
+    /// Appends the reply of a script or an `EXEC` that is in flight.
+    pub(super) fn push_detailed(
+        &mut self,
+        reply: BoxFuture<'static, OperationReply>,
+        review: Review,
+        wanted: bool,
+    ) {
+        self.defer(ReplyState::Detailed(reply, ReplyWaker::new(&self.parent)), wanted);
+        self.review_last(review);
+    }
+
+    /// Appends a reply that arrives as part of a bundle.
+    pub(super) fn push_bundled(&mut self, position: BundlePosition, wanted: bool) {
+        self.defer(ReplyState::InBundle(position), wanted);
+    }
+
+    fn defer(&mut self, state: ReplyState, wanted: bool) {
+        let at = self.ready.len();
+        self.waiting.push(DeferredReply { at, wanted, state, review: None, row: None });
+    }
+
+    /// Records `row` as the command of the last deferred reply, unless that reply has one already.
+    /// Call it after starting each command. If the command replied at once, the last deferred reply
+    /// belongs to an earlier command, and keeps that command's row.
+    #[inline]
+    pub(super) fn name_last(&mut self, row: &'static CommandSpec) {
+        if let Some(last) = self.waiting.last_mut() {
+            last.row.get_or_insert(row);
+        }
+    }
+
+    /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
+    /// once it has arrived. `review` says how the connection must examine the reply before sending
+    /// it, for example to count hits and misses.
+    fn review_last(&mut self, review: Review) {
+        if let Some(last) = self.waiting.last_mut() {
+            last.review = Some(review);
+        }
+    }
+
+    /// Counts the hits and misses of the last reply. A `Route::Local` reply begins at offset `from`
+    /// of `ready`, and is counted now. Any other is in flight, and is marked to be counted later.
+    #[inline]
+    pub(super) fn count_read(
+        &mut self,
+        read: Read,
+        route: Route,
+        from: usize,
+        lookups: &mut Lookups,
+    ) {
+        match route {
+            Route::Local => {
+                let length = read.count(self.ready.get(from..).unwrap_or_default(), lookups);
+                self.ready.truncate(from + length);
+                if let Some(range) = self.write_ranges.last_mut() {
+                    range.end = range.end.min(self.ready.len());
+                }
+            }
+            Route::Proxied => self.review_last(Review::Read(read)),
+        }
+    }
+
+    /// Returns the replies that were marked for review and have arrived. Each is returned only
+    /// once.
+    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
+        self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
+            ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
+            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => None,
+        })
+    }
+
+    /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
+    /// write.
+    pub(super) fn require_acks(&mut self, awaited: PendingWrite, from: usize) {
+        self.writes.push(awaited);
+        self.write_ranges.push(from..self.ready.len());
+    }
+
+    /// Returns whether other clients may not see the last local write yet.
+    pub(super) fn is_last_write_leased(&self) -> bool {
+        self.writes.last().is_some_and(PendingWrite::is_leased)
+    }
+
+    /// Removes the bytes from offset `from` on, because the client has turned replies off.
+    pub(super) fn hide(&mut self, from: usize) {
+        self.ready.truncate(from);
+        if let Some(place) = self.write_ranges.last_mut().filter(|place| place.start >= from) {
+            *place = from..from;
+        }
+    }
+
+    /// Waits for the acknowledgements of all writes. If `of` returns an error reply for a write,
+    /// because its outcome is unknown, that error replaces the write's reply.
+    pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&PendingWrite) -> Option<Bytes>) {
+        PendingWrite::await_all(&self.writes, &mut self.ack_alarm).await;
+        // Go backwards, so that a replacement does not shift the remaining ranges.
+        for (awaited, range) in self.writes.drain(..).zip(self.write_ranges.drain(..)).rev() {
+            let Some(text) = of(&awaited).filter(|_| !range.is_empty()) else { continue };
+            for behind in self.waiting.iter_mut().filter(|waiting| waiting.at >= range.end) {
+                behind.at = behind.at - range.len() + text.len();
+            }
+            self.ready.splice(range, text);
+        }
+    }
+
+    /// Returns the number of deferred replies.
+    pub(super) const fn deferred_count(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns whether no reply is deferred.
+    pub(super) const fn are_all_immediate(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Returns whether a reply or the acknowledgement of a write is in flight.
+    pub(super) const fn awaits_peers(&self) -> bool {
+        !self.waiting.is_empty() || !self.writes.is_empty()
+    }
+
+    /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
+    /// `max` bytes. Meanwhile it calls `holds` with the total size of the replies received so far.
+    pub(super) async fn await_all(
+        &mut self,
+        max: u64,
+        mut holds: impl FnMut(usize),
+        mut poll_bundles: impl FnMut(&mut Context<'_>, ReplySink<'_>) -> Poll<()>,
+    ) -> Result<(), OutputLimitExceeded> {
+        poll_fn(|context| {
+            let mut is_pending = false;
+            if !self.waiting.is_empty() {
+                let mut cursor = 0;
+                let mut sink = |position, reply| self.fill(&mut cursor, position, reply);
+                is_pending = poll_bundles(context, &mut sink).is_pending();
+                is_pending |= self.poll_futures(context).is_pending();
+            }
+            let length = self.len();
+            holds(length);
+            if length as u64 > max {
+                Poll::Ready(Err(OutputLimitExceeded))
+            } else if is_pending {
+                Poll::Pending
+            } else {
+                Poll::Ready(Ok(()))
+            }
+        })
+        .await
+    }
+
+    /// Stores the result of a bundled command. `cursor` is the index after the previous result,
+    /// from where the search continues within a bundle.
+    fn fill(&mut self, cursor: &mut usize, position: BundlePosition, reply: BundleReply) {
+        let from = if position.index == 0 { 0 } else { *cursor };
+        let found = self
+            .waiting
+            .iter_mut()
+            .enumerate()
+            .skip(from)
+            .find(|(_, it)| matches!(it.state, ReplyState::InBundle(own) if own == position));
+        *cursor = found.as_ref().map_or(from, |(index, _)| index + 1);
+        let Some((_, waiting)) = found else { return };
+        waiting.state = match reply {
+            BundleReply::Retry(reply) => ReplyState::Pending(reply, ReplyWaker::new(&self.parent)),
+            BundleReply::Reply(reply) if waiting.wanted => ReplyState::Done(reply),
+            BundleReply::Reply(_) => ReplyState::Done(Bytes::new()),
+        };
+    }
+
+    /// Is ready once all replies that have a future of their own have arrived.
+    fn poll_futures(&mut self, context: &Context<'_>) -> Poll<()> {
+        let has_future = |it: &DeferredReply| {
+            matches!(it.state, ReplyState::Pending(..) | ReplyState::Detailed(..))
+        };
+        let Some(first) = self.waiting.iter().position(has_future) else { return Poll::Ready(()) };
+        *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(context.waker().clone());
+        let mut pending = false;
+        for waiting in &mut self.waiting[first..] {
+            let polled = match &mut waiting.state {
+                ReplyState::Pending(future, alarm) => alarm.poll(future),
+                ReplyState::Detailed(future, alarm) => alarm.poll(future).map(|reply| {
+                    if let Some(review) = &mut waiting.review {
+                        review.set_details(reply.details);
+                    }
+                    reply.bytes
+                }),
+                ReplyState::InBundle(_) | ReplyState::Done(_) => continue,
+            };
+            match polled {
+                Poll::Ready(reply) if waiting.wanted => waiting.state = ReplyState::Done(reply),
+                Poll::Ready(_) => waiting.state = ReplyState::Done(Bytes::new()),
+                Poll::Pending => pending = true,
+            }
+        }
+        if pending { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// Returns the deferred replies that have arrived.
+    pub(super) fn arrived(&self) -> impl Iterator<Item = &Bytes> {
+        self.waiting.iter().filter_map(|waiting| match &waiting.state {
+            ReplyState::Done(reply) => Some(reply),
+            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => None,
+        })
+    }
+
+    /// Returns the deferred replies that are errors, each with its command.
+    pub(super) fn failures(&self) -> impl Iterator<Item = (Option<&'static CommandSpec>, &Bytes)> {
+        self.waiting.iter().filter_map(|waiting| match &waiting.state {
+            ReplyState::Done(reply) if reply.starts_with(b"-") => Some((waiting.row, reply)),
+            _ => None,
+        })
+    }
+
+    /// Returns the size of the available replies in bytes.
+    pub(super) fn len(&self) -> usize {
+        self.ready.len() + self.arrived().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Moves the replies to the outbox, joined into one buffer unless some are large.
+    pub(super) fn move_to(&mut self, outbox: &mut Outbox) {
+        if self.waiting.is_empty() {
+            return outbox.append(&mut self.ready);
+        }
+        let mut joined = outbox.buffer();
+        let mut from = 0;
+        for waiting in self.waiting.drain(..) {
+            joined.extend_from_slice(self.ready.get(from..waiting.at).unwrap_or_default());
+            from = waiting.at;
+            let ReplyState::Done(reply) = waiting.state else { continue };
+            if joined.len() + reply.len() > limits::BUFFER_KEPT_MAX {
+                outbox.append(&mut joined);
+                outbox.push(reply);
+            } else {
+                joined.extend_from_slice(&reply);
+            }
+        }
+        joined.extend_from_slice(self.ready.get(from..).unwrap_or_default());
+        self.ready.clear();
+        outbox.append(&mut joined);
+    }
+
+    /// Discards all replies. Commands in flight are no longer awaited, but may still take effect.
+    pub(super) fn clear(&mut self) {
+        self.ready.clear();
+        self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
+        self.waiting.clear();
+
+        self.writes.clear();
+        self.write_ranges.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    fn reply(from: oneshot::Receiver<&'static str>) -> BoxFuture<'static, Bytes> {
+        Box::pin(async move { Bytes::from(from.await.unwrap_or("lost")) })
+    }
+
+    #[tokio::test]
+    async fn replies_are_sent_in_request_order() {
+        let mut replies = Replies::default();
+        let (first, first_reply) = oneshot::channel();
+        let (second, second_reply) = oneshot::channel();
+        let (hidden, hidden_reply) = oneshot::channel();
+        replies.ready.extend_from_slice(b"a");
+        replies.push_pending(reply(first_reply), true);
+        replies.ready.extend_from_slice(b"b");
+        replies.push_pending(reply(hidden_reply), false);
+        replies.push_pending(reply(second_reply), true);
+        replies.ready.extend_from_slice(b"c");
+        second.send("2").unwrap();
+        let late = async {
+            tokio::task::yield_now().await;
+            hidden.send("x").unwrap();
+            tokio::task::yield_now().await;
+            first.send("1").unwrap();
+        };
+        let (within, ()) = tokio::join!(replies.await_all(5, |_| {}, |_, _| Poll::Ready(())), late);
+        assert_eq!(within, Ok(()));
+        let mut outbox = Outbox::default();
+        let mut out = Vec::new();
+        assert_eq!(replies.len(), 5);
+        replies.move_to(&mut outbox);
+        poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();
+        assert_eq!(out, b"a1b2c");
+        assert!(replies.are_all_immediate() && replies.ready.is_empty());
+    }
+
+    #[tokio::test]
+    async fn replies_beyond_the_bound_are_not_waited_for() {
+        let mut replies = Replies::default();
+        let (large, large_reply) = oneshot::channel();
+        let (_never, never_reply) = oneshot::channel();
+        replies.push_pending(reply(large_reply), true);
+        replies.push_pending(reply(never_reply), true);
+        large.send("more than that").unwrap();
+        let mut held = 0;
+        assert_eq!(
+            replies.await_all(5, |bytes| held = bytes, |_, _| Poll::Ready(())).await,
+            Err(OutputLimitExceeded)
+        );
+        assert_eq!(held, 14);
+    }
+}

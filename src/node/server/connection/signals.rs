@@ -1,0 +1,34 @@
+//! Events that wake a connection, other than socket I/O and replies.
+
+use std::future::pending;
+
+use chickadee_base::metrics::GaugeGuard;
+use chickadee_peer::pubsub::Mailbox;
+use tokio::sync::oneshot;
+
+use crate::limits;
+use crate::server::clients::UnblockMode;
+
+/// Waits until `CLIENT UNBLOCK` ends the client's blocking command.
+pub(super) async fn unblock_requested(
+    unblocked: &mut Option<(oneshot::Receiver<UnblockMode>, GaugeGuard)>,
+) -> UnblockMode {
+    if let Some((unblocked, _)) = unblocked
+        && let Ok(how) = unblocked.await
+    {
+        return how;
+    }
+    pending().await
+}
+
+/// Waits until the client's mailbox has pub/sub messages or invalidations. If the client is behind
+/// in reading its replies (`is_backlogged`), no messages can be sent. It then waits until the
+/// mailbox has grown by more than `BATCH_REPLY_BYTES` during this wait, or has overflowed, so that
+/// the connection can account for the memory or close.
+pub(super) async fn messages_arrived(mailbox: Option<&Mailbox>, is_backlogged: bool) {
+    match mailbox {
+        Some(mailbox) if is_backlogged => mailbox.grown(limits::BATCH_REPLY_BYTES).await,
+        Some(mailbox) => mailbox.grown(0).await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,219 @@
+//! Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
+//!
+//! At `EXEC`, queued commands about the connection or the node run here, and those on keys go to
+//! the cluster together. Error texts and edge cases follow Redis 7.0.15.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chickadee_base::resp::{Encoder, errors, is_null};
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
+use chickadee_base::types::Db;
+use chickadee_command::table::parse;
+use chickadee_command::{CommandError, CommandSpec, Id, Runs};
+use futures_util::FutureExt;
+use futures_util::future::join;
+use tokio::sync::oneshot;
+
+use crate::server::auth::denial_log::Denial;
+use crate::server::auth::permission::Rejection;
+use crate::server::backend::OperationReply;
+use crate::server::commands::context::AfterCommand;
+use crate::server::connection::context::RequestContext;
+use crate::server::connection::review::{Review, TransactionReview};
+use crate::server::session::queue::TransactionQueue;
+use crate::server::session::tracking::Tracking;
+use crate::server::stats::Route;
+use crate::server::{Backend, Queued, Transaction, WatchedKey};
+
+impl<B: Backend> RequestContext<'_, B> {
+    /// Runs `MULTI`, `EXEC`, `DISCARD`, `WATCH` or `UNWATCH`.
+    pub(super) fn execute_queued(
+        &mut self,
+        row: &'static CommandSpec,
+        args: &[&[u8]],
+        wanted: bool,
+    ) -> (Route, AfterCommand) {
+        let proto = self.session.proto;
+        let refused = match row.id {
+            Id::Multi if self.session.queue.is_some() => errors::NESTED_MULTI,
+            Id::Watch if self.session.queue.is_some() => errors::WATCH_IN_MULTI,
+            Id::Discard if self.session.queue.is_none() => errors::DISCARD_WITHOUT_MULTI,
+            Id::Watch => {
+                self.watch(args, wanted);
+                return (Route::Proxied, AfterCommand::Continue);
+            }
+            Id::Exec => match self.session.queue.take() {
+                None => errors::EXEC_WITHOUT_MULTI,
+                Some(queue) => {
+                    let watched = self.session.take_watched();
+                    if !queue.is_aborted {
+                        return self.exec(queue, watched, wanted);
+                    }
+                    errors::EXECABORT
+                }
+            },
+            Id::Multi => {
+                self.session.queue = Some(TransactionQueue::default());
+                ""
+            }
+            _ => {
+                self.session.queue = self.session.queue.take().filter(|_| row.id != Id::Discard);
+                self.session.take_watched();
+                ""
+            }
+        };
+        let mut reply = Encoder::new(&mut self.replies.ready, proto);
+        if refused.is_empty() {
+            reply.ok();
+        } else {
+            reply.error(refused);
+        }
+        (Route::Local, AfterCommand::Continue)
+    }
+
+    fn watch(&mut self, args: &[&[u8]], wanted: bool) {
+        let names = args.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect();
+        self.session.watched_bytes +=
+            args.iter().map(|arg| arg.len() + size_of::<WatchedKey>()).sum::<usize>();
+        let seen = self.backend.watch(self.port, self.session.db, self.session.proto, names);
+        let watches = Arc::clone(&self.session.watches);
+        let noted = async move {
+            match seen.await {
+                Ok(seen) => {
+                    lock(&watches).extend(seen);
+                    Bytes::from_static(b"+OK\r\n")
+                }
+                Err(reply) => reply,
+            }
+        };
+        self.replies.push_pending(Box::pin(noted), wanted);
+    }
+
+    fn exec(
+        &mut self,
+        queue: TransactionQueue,
+        watched: Vec<WatchedKey>,
+        wanted: bool,
+    ) -> (Route, AfterCommand) {
+        let mut after = AfterCommand::Continue;
+        let db = self.session.db;
+        let reply_limit = self.server.reply_limit(self.replies.ready.len());
+        let mut commands = Vec::with_capacity(queue.commands.len());
+        let mut contexts = BTreeMap::new();
+        let has_script = queue.commands.iter().any(|(row, _)| row.runs == Runs::Script);
+        for (row, args) in queue.commands {
+            let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            // Rights may have changed since the command was queued.
+            let refused = self.session.check_rights(row, &borrowed).err();
+            self.show_to_monitors(row, &borrowed);
+            if let Some(tracking) = &self.session.tracking {
+                tracking.record(row, &borrowed);
+            }
+            let is_local = matches!(row.runs, Runs::Connection | Runs::Node);
+            commands.push(match refused {
+                Some(refused) => Queued::Done(self.refusal(&refused, &borrowed)),
+                None if !parse::takes(row, args.len()) => {
+                    let unpaired = Rejection::Command(CommandError::WrongArity(row.name));
+                    Queued::Done(self.refusal(&unpaired, &borrowed))
+                }
+                // The connection closes after a guessed password, so it gets no further attempt.
+                None if after == AfterCommand::CloseSlowly
+                    && matches!(row.id, Id::Auth | Id::Hello) =>
+                {
+                    Queued::Done(format!("-{}\r\n", errors::WRONGPASS).into())
+                }
+                None if is_local => {
+                    Queued::Done(self.run_now(row, &borrowed, reply_limit, &mut after))
+                }
+                // `EXEC` has already cleared the watched keys.
+                None if row.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
+                None => {
+                    let context = self.queued_context(row, &borrowed, has_script);
+                    contexts.extend(context.map(|context| (commands.len(), context)));
+                    Queued::Command { row, db: self.session.db, args }
+                }
+            });
+        }
+        let proto = self.session.proto;
+        let port = self.port;
+        let turns = Arc::clone(self.order);
+        let transaction = Transaction { commands, watched, proto, port, reply_limit, order: turns };
+        let mut reply = self.backend.transact_with(transaction, contexts);
+        if after == AfterCommand::CloseSlowly {
+            let delay = self.server.delay_reply(self.client, Vec::new());
+            reply = Box::pin(join(reply, delay).map(|(reply, _)| reply));
+            after = AfterCommand::Close;
+        }
+        if self.session.db != db {
+            reply = self.restore_db_on_abort(reply, db);
+        }
+        let is_cached = self.session.tracking.as_ref().is_some_and(Tracking::is_cached);
+        let review = TransactionReview { is_cached, trace: None };
+        self.replies.push_detailed(reply, Review::Transaction(Box::new(review)), wanted);
+        self.hold_until_tracked();
+        (Route::Proxied, after)
+    }
+
+    /// Makes the connection return to `db` if the transaction with this reply is aborted. Its
+    /// queued `SELECT` has already taken effect.
+    fn restore_db_on_abort(
+        &mut self,
+        reply: BoxFuture<'static, OperationReply>,
+        db: Db,
+    ) -> BoxFuture<'static, OperationReply> {
+        let (take_back, former) = oneshot::channel();
+        self.session.former_db = Some(former);
+        Box::pin(async move {
+            let reply = reply.await;
+            if is_null(&reply.bytes) || reply.bytes.starts_with(b"-") {
+                let _connection_may_be_gone = take_back.send(db);
+            }
+            reply
+        })
+    }
+
+    /// Logs a queued command that is refused at `EXEC`, and returns its reply.
+    fn refusal(&self, refused: &Rejection, args: &[&[u8]]) -> Bytes {
+        if let Some(denial) = self.session.denial(refused, args) {
+            self.server.log_denial(Denial { is_in_transaction: true, ..denial }, self.client);
+        }
+        let mut out = Vec::new();
+        refused.encode(&mut Encoder::new(&mut out, self.session.proto));
+        out.into()
+    }
+
+    /// Runs a queued command about the connection or the node, and returns its reply.
+    fn run_now(
+        &mut self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        reply_limit: usize,
+        after: &mut AfterCommand,
+    ) -> Bytes {
+        let mut out = Vec::new();
+        // Hold back pub/sub messages until after the transaction. Inside the reply to `EXEC` they
+        // would be mistaken for replies.
+        let mailbox = self.session.mailbox.take();
+        let followed = self.run_local(row, args, reply_limit, &mut out);
+        self.session.mailbox = self.session.mailbox.take().or(mailbox);
+        if let Some(mailbox) = &self.session.mailbox {
+            // The command may have been `HELLO`, which changes the protocol.
+            mailbox.set_proto(self.session.proto);
+        }
+        match followed {
+            AfterCommand::Continue => {}
+            // The command normally has no reply, but the reply to `EXEC` needs one element for each
+            // queued command.
+            AfterCommand::Silent => {
+                out.clear();
+                Encoder::new(&mut out, self.session.proto).ok();
+            }
+            _ if *after == AfterCommand::CloseSlowly => {}
+            AfterCommand::CloseSlowly => *after = followed,
+            AfterCommand::Close | AfterCommand::HangUp => *after = AfterCommand::Close,
+        }
+        out.into()
+    }
+}

@@ -1,0 +1,127 @@
+//! `MONITOR`: streams the commands of this node's clients to the monitoring clients.
+
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::{Db, WallMillis};
+use chickadee_command::{CommandSpec, Flags, Id};
+use chickadee_peer::pubsub::Mailbox;
+
+/// The clients that have sent `MONITOR`.
+#[derive(Debug, Default)]
+pub(super) struct Monitors {
+    /// The number of monitors. It is read before each command, and is nearly always zero.
+    count: AtomicUsize,
+    mailboxes: Mutex<Vec<Arc<Mailbox>>>,
+}
+
+/// A client's registration as a monitor. It ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct MonitorGuard {
+    monitors: Arc<Monitors>,
+    client: u64,
+}
+
+impl Drop for MonitorGuard {
+    fn drop(&mut self) {
+        let mut mailboxes = lock(&self.monitors.mailboxes);
+        mailboxes.retain(|mailbox| mailbox.client() != self.client);
+        self.monitors.count.store(mailboxes.len(), Ordering::Relaxed);
+    }
+}
+
+impl Monitors {
+    /// Registers the owner of `mailbox` as a monitor.
+    pub(super) fn add(self: &Arc<Self>, mailbox: Arc<Mailbox>) -> MonitorGuard {
+        let client = mailbox.client();
+        let mut mailboxes = lock(&self.mailboxes);
+        mailboxes.push(mailbox);
+        self.count.store(mailboxes.len(), Ordering::Relaxed);
+        MonitorGuard { monitors: Arc::clone(self), client }
+    }
+
+    /// Returns whether there is any monitor.
+    pub(super) fn any(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+    }
+
+    /// Sends a command to all monitors. Admin commands are skipped, as in Redis. So are commands
+    /// that may contain passwords, which Redis shows redacted. A monitor that does not read its
+    /// output is disconnected, like a pub/sub subscriber.
+    pub(super) fn show(
+        &self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        now: WallMillis,
+        db: Db,
+        from: &str,
+    ) {
+        if has_secrets(row) || row.flags.has(Flags::ADMIN) {
+            return;
+        }
+        let mut line =
+            format!("+{}.{:06} [{} {from}]", now.0 / 1_000, now.0 % 1_000 * 1_000, db.get());
+        for arg in args {
+            line.push(' ');
+            quote(arg, &mut line);
+        }
+        line.push_str("\r\n");
+        let line = Bytes::from(line);
+        lock(&self.mailboxes).iter().for_each(|mailbox| mailbox.tell(line.clone()));
+    }
+}
+
+/// Returns whether the arguments of a command may contain a password.
+pub(super) fn has_secrets(row: &CommandSpec) -> bool {
+    matches!(row.id, Id::Auth | Id::Hello) || row.name.starts_with("acl")
+}
+
+/// Appends `bytes` in quotes, escaped as Redis does.
+fn quote(bytes: &[u8], line: &mut String) {
+    line.push('"');
+    for byte in bytes {
+        match byte {
+            b'"' => line.push_str("\\\""),
+            b'\\' => line.push_str("\\\\"),
+            b'\n' => line.push_str("\\n"),
+            b'\r' => line.push_str("\\r"),
+            b'\t' => line.push_str("\\t"),
+            7 => line.push_str("\\a"),
+            8 => line.push_str("\\b"),
+            b' '..=b'~' => line.push(char::from(*byte)),
+            _ => {
+                let _writing_to_a_string_works = write!(line, "\\x{byte:02x}");
+            }
+        }
+    }
+    line.push('"');
+}
+
+#[cfg(test)]
+mod tests {
+    use chickadee_command::table::lookup;
+    use chickadee_peer::pubsub::Mail;
+
+    use super::*;
+
+    #[test]
+    fn commands_are_shown_as_redis_writes_them() {
+        let monitors = Arc::new(Monitors::default());
+        let mailbox = Arc::new(Mailbox::new(7, 1_000));
+        let guard = monitors.add(Arc::clone(&mailbox));
+        let show = |args: &[&[u8]]| {
+            let row = lookup(args[0]).unwrap();
+            monitors.show(row, args, WallMillis(1_795_000_000_123), Db::default(), "1.2.3.4:5");
+        };
+        show(&[b"set", b"a \"b\"\\", b"\r\n\x00\xc3\xa4"]);
+        show(&[b"auth", b"secret"]);
+        let Mail::Messages(shown) = mailbox.take(1_000) else { panic!("the mailbox overflowed") };
+        let expected = "+1795000000.123000 [0 1.2.3.4:5] \"set\" \"a \\\"b\\\"\\\\\" \"\\r\\n\\x00\\xc3\\xa4\"\r\n";
+        assert_eq!(shown, [expected.as_bytes()]);
+        drop(guard);
+        assert!(!monitors.any());
+    }
+}

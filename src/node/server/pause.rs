@@ -1,0 +1,131 @@
+//! `CLIENT PAUSE`: suspends all commands of this node's clients, or only the writes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chickadee_base::runtime::clock::{Clock, sleep_until};
+use chickadee_base::types::Instant;
+use chickadee_command::{CommandSpec, Flags, Id};
+use tokio::sync::watch;
+
+use crate::server::session::queue::TransactionQueue;
+
+/// The times until which writes and all commands are paused.
+#[derive(Clone, Copy, Debug, Default)]
+struct PauseDeadlines {
+    writes: Instant,
+    all: Instant,
+}
+
+impl PauseDeadlines {
+    fn of(self, row: &CommandSpec, queue: Option<&TransactionQueue>) -> Instant {
+        let writes = if row.id == Id::Exec {
+            queue.is_some_and(|queue| queue.commands.iter().any(|(row, _)| counts_as_write(row)))
+        } else {
+            counts_as_write(row)
+        };
+        if writes { self.writes.max(self.all) } else { self.all }
+    }
+}
+
+/// Returns whether a pause of writes holds a command. As in Redis, `PUBLISH`, `SPUBLISH` and
+/// `PFCOUNT` count as writes too, because Redis replicates them.
+const fn counts_as_write(row: &CommandSpec) -> bool {
+    row.is_write() && !row.flags.has(Flags::READONLY)
+        || matches!(row.id, Id::Publish | Id::SPublish | Id::PfCount)
+}
+
+/// The pause of a node's clients, if there is one.
+#[derive(Debug, Default)]
+pub(super) struct Pause {
+    /// Whether a pause was begun and not ended by `end`; it may have run out since. While this is
+    /// false, commands skip the slower check of `until`.
+    is_on: AtomicBool,
+    until: watch::Sender<PauseDeadlines>,
+}
+
+impl Pause {
+    /// Pauses commands until `end`. An existing longer pause is not shortened.
+    pub(super) fn begin(&self, end: Instant, writes_only: bool) {
+        self.until.send_modify(|until| {
+            let of = if writes_only { &mut until.writes } else { &mut until.all };
+            *of = end.max(*of);
+            self.is_on.store(true, Ordering::Release);
+        });
+    }
+
+    /// Lets all commands run again.
+    pub(super) fn end(&self) {
+        self.until.send_modify(|until| {
+            *until = PauseDeadlines::default();
+            self.is_on.store(false, Ordering::Release);
+        });
+    }
+
+    /// Returns whether a command is paused. `CLIENT UNPAUSE` is never paused, and `EXEC` counts as
+    /// a write only if `queue` contains a write.
+    pub(super) fn applies_to(
+        &self,
+        row: &CommandSpec,
+        queue: Option<&TransactionQueue>,
+        clock: &dyn Clock,
+    ) -> bool {
+        self.is_on.load(Ordering::Acquire)
+            && row.id != Id::ClientUnpause
+            && self.until.borrow().of(row, queue) > clock.now()
+    }
+
+    /// Waits until a command may run.
+    pub(super) async fn wait(
+        &self,
+        row: &CommandSpec,
+        queue: Option<&TransactionQueue>,
+        clock: &dyn Clock,
+    ) {
+        let mut changes = self.until.subscribe();
+        while self.applies_to(row, queue, clock) {
+            let until = changes.borrow_and_update().of(row, queue);
+            tokio::select! {
+                biased;
+                _changed = changes.changed() => {}
+                () = sleep_until(clock, until) => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use chickadee_base::runtime::clock::SimulatedClock;
+    use chickadee_base::types::WallMillis;
+    use chickadee_command::table::lookup;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commands_wait_until_the_pause_is_over() {
+        let pause = Pause::default();
+        let clock = SimulatedClock::new(WallMillis(0));
+        let [get, set] = ["get", "set"].map(|name| lookup(name.as_bytes()).unwrap());
+        let after = |millis| Instant::from_origin(Duration::from_millis(millis));
+        pause.begin(after(300), true);
+        assert!(pause.applies_to(set, None, &clock) && !pause.applies_to(get, None, &clock));
+        pause.wait(set, None, &clock).await;
+        assert_eq!(clock.now(), after(300));
+
+        pause.begin(after(500), false);
+        pause.begin(after(400), false);
+        assert!(pause.applies_to(set, None, &clock) && pause.applies_to(get, None, &clock));
+        pause.wait(get, None, &clock).await;
+        assert_eq!(clock.now(), after(500), "a later, shorter pause does not end the pause early");
+
+        pause.begin(after(9_000), false);
+        let ends = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            pause.end();
+        };
+        tokio::join!(pause.wait(get, None, &clock), ends);
+        assert_eq!(clock.now(), after(600));
+    }
+}

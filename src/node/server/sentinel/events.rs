@@ -1,0 +1,229 @@
+//! Publishes `+sdown` and `+switch-master` when a client's master changes.
+//!
+//! Clients follow any such event, so each gets only those about its own master. The events
+//! therefore bypass `pubsub`. The masters are checked only while a client listens.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee_base::resp::Encoder;
+use chickadee_base::runtime::clock::sleep_until;
+use chickadee_base::runtime::tasks::{Stop, lock};
+use chickadee_base::types::channel::ChannelKind;
+use chickadee_command::glob;
+use chickadee_peer::pubsub::Channels;
+use tokio::sync::Notify;
+
+use crate::server::clients::Client;
+use crate::server::sentinel::masters::{ClientGroup, Masters};
+use crate::server::sentinel::view::NodeAddress;
+use crate::server::{Backend, Port, Server};
+
+const DOWN: &str = "+sdown";
+const SWITCH: &str = "+switch-master";
+
+/// How often the nodes are checked while a client listens.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The clients that listen for Sentinel events.
+#[derive(Debug, Default)]
+pub(in crate::server) struct SentinelEvents {
+    /// The listening clients, by id.
+    listeners: Mutex<BTreeMap<u64, Listener>>,
+    /// Notified when a client starts to listen.
+    has_listener: Notify,
+    /// The subscriptions on the sentinel port. They have a separate table, so that messages which
+    /// clients send with `PUBLISH` do not reach them.
+    channels: Arc<Channels>,
+    /// Whether some clients may have found this node through Sentinel.
+    is_in_use: AtomicBool,
+}
+
+/// A client that has subscribed to Sentinel events.
+#[derive(Debug)]
+struct Listener {
+    client: Weak<Client>,
+    group: ClientGroup,
+    /// The master that the client is assumed to use.
+    master: Option<NodeAddress>,
+    /// Whether its subscription may be an application's catch-all pattern. It then gets events only
+    /// once its address has asked for the master.
+    is_tentative: bool,
+}
+
+/// A message on one of the Sentinel channels.
+struct SentinelEvent {
+    channel: &'static str,
+    text: String,
+}
+
+/// Returns the events for a change of the master from `old` to `new`.
+fn events_of(service: &str, [old, new]: [SocketAddr; 2]) -> [SentinelEvent; 2] {
+    let old = format!("{service} {} {}", old.ip(), old.port());
+    [
+        SentinelEvent { channel: DOWN, text: format!("master {old}") },
+        SentinelEvent { channel: SWITCH, text: format!("{old} {} {}", new.ip(), new.port()) },
+    ]
+}
+
+/// Returns whether a pattern may be an application's, which expects no Sentinel events.
+fn is_catch_all(name: &[u8], client: &Client) -> bool {
+    name.starts_with(b"*") && !client.entrance().sentinel
+}
+
+/// Returns whether a subscription gets the events of `channel`. A catch-all pattern gets them only
+/// in Lettuce, which listens to sentinels in that way.
+fn receives(kind: ChannelKind, name: &[u8], channel: &str, client: &Client) -> bool {
+    let is_lettuce =
+        || client.entrance().port == Port::Client && client.info().library.starts_with(b"Lettuce");
+    match kind {
+        ChannelKind::Plain => name == channel.as_bytes(),
+        ChannelKind::Pattern => {
+            glob::matches(name, channel.as_bytes()) && (!is_catch_all(name, client) || is_lettuce())
+        }
+        ChannelKind::Shard => false,
+    }
+}
+
+/// Sends an event to each of the client's subscriptions that gets it.
+fn deliver(event: &SentinelEvent, client: &Client) {
+    let subscriptions = client.subscriptions();
+    let Some((_, mailbox)) = &subscriptions.delivery else { return };
+    for kind in [ChannelKind::Plain, ChannelKind::Pattern] {
+        let is_wanted = |name: &&Bytes| receives(kind, name, event.channel, client);
+        for name in subscriptions.names.of(kind).iter().filter(is_wanted) {
+            let mut out = Vec::new();
+            let mut message = Encoder::new(&mut out, mailbox.proto());
+            if kind == ChannelKind::Pattern {
+                message.push(4);
+                message.bulk("pmessage");
+                message.bulk(name);
+            } else {
+                message.push(3);
+                message.bulk("message");
+            }
+            message.bulk(event.channel);
+            message.bulk(&event.text);
+            mailbox.tell(out.into());
+        }
+    }
+}
+
+impl SentinelEvents {
+    /// Returns the table of the subscriptions on the sentinel port.
+    pub(in crate::server) const fn channels(&self) -> &Arc<Channels> {
+        &self.channels
+    }
+
+    /// Records that Sentinel is in use.
+    pub(in crate::server) fn note_use(&self) {
+        self.is_in_use.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether a node in a minority closes a connection to `port` after it has refused a
+    /// command. It does so on the client port if Sentinel is in use, because most Sentinel clients
+    /// ask for another master only when their connection ends. This affects all clients of that
+    /// port, because Sentinel clients cannot be distinguished from the others.
+    #[cold]
+    pub(in crate::server) fn closes_after_refusal(&self, port: Port) -> bool {
+        port == Port::Client && self.is_in_use.load(Ordering::Relaxed)
+    }
+
+    /// Registers `client` as a listener if one of its new subscriptions gets Sentinel events.
+    pub(in crate::server) fn note_subscriptions(
+        &self,
+        client: &Arc<Client>,
+        kind: ChannelKind,
+        names: &[&[u8]],
+        backend: &dyn Backend,
+    ) {
+        let is_for_events = |name: &&&[u8]| {
+            [DOWN, SWITCH].iter().any(|channel| receives(kind, name, channel, client))
+        };
+        let mut names = names.iter().filter(is_for_events).peekable();
+        if names.peek().is_none() {
+            return;
+        }
+        let is_tentative = names.all(|name| is_catch_all(name, client));
+        let masters = backend.sentinel_masters();
+        let group = ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view);
+        let master = masters.master(group).filter(|_| !is_tentative || masters.is_in_use(group));
+        let listener = Listener { client: Arc::downgrade(client), group, master, is_tentative };
+        lock(&self.listeners).entry(client.id()).or_insert(listener).is_tentative &= is_tentative;
+        self.has_listener.notify_one();
+    }
+}
+
+impl Server {
+    /// Declares that clients use Sentinel, even if none has asked this node.
+    pub(crate) fn expect_sentinel_clients(&self) {
+        self.sentinel.note_use();
+    }
+
+    /// Publishes Sentinel events until `stop` is signalled.
+    pub(crate) async fn run_sentinel<B: Backend>(self: Arc<Self>, backend: Arc<B>, mut stop: Stop) {
+        loop {
+            let groups = self.unsettled_sentinel_groups(|| backend.sentinel_masters());
+            if !groups.is_empty() {
+                stop.until(backend.confirm_masters(groups.clone())).await;
+                self.publish_sentinel_events(&backend.sentinel_masters(), &groups);
+            }
+            let is_heard = !lock(&self.sentinel.listeners).is_empty();
+            let next = self.clock.now() + CHECK_INTERVAL;
+            tokio::select! {
+                biased;
+                () = stop.stopped() => return,
+                () = sleep_until(&*self.clock, next), if is_heard => {}
+                () = self.sentinel.has_listener.notified(), if !is_heard => {}
+            }
+        }
+    }
+
+    /// Returns the groups of the listeners whose master has changed or needs a check, ascending.
+    pub(crate) fn unsettled_sentinel_groups(
+        &self,
+        masters: impl FnOnce() -> Masters,
+    ) -> Vec<ClientGroup> {
+        let mut listeners = lock(&self.sentinel.listeners);
+        listeners.retain(|_, listener| listener.client.strong_count() > 0);
+        if listeners.is_empty() {
+            return Vec::new();
+        }
+        let masters = masters();
+        let mut states = BTreeMap::new();
+        let mut groups = BTreeSet::new();
+        for listener in listeners.values() {
+            let group = listener.group;
+            let state = || (masters.master(group), masters.is_settled(group));
+            let (master, is_settled) = *states.entry(group).or_insert_with(state);
+            let is_heard = !listener.is_tentative || masters.is_in_use(group);
+            if is_heard && master.is_some() && (master != listener.master || !is_settled) {
+                groups.insert(group);
+            }
+        }
+        groups.into_iter().collect()
+    }
+
+    /// Tells the listeners in `groups`, whose masters have been confirmed, of any change.
+    pub(crate) fn publish_sentinel_events(&self, masters: &Masters, groups: &[ClientGroup]) {
+        let mut changes = Vec::new();
+        for listener in lock(&self.sentinel.listeners).values_mut() {
+            if groups.binary_search(&listener.group).is_ok()
+                && let Some(new) = masters.master(listener.group)
+                && let Some(old) = listener.master.replace(new)
+                && old.address != new.address
+            {
+                changes.extend(listener.client.upgrade().zip(Some([old.address, new.address])));
+            }
+        }
+        for (client, change) in changes {
+            for event in events_of(&masters.view.service, change) {
+                deliver(&event, &client);
+            }
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! The choice of a Sentinel client's master.
+//!
+//! Client addresses are hashed into a fixed number of *groups*. A group gets a master when one of
+//! its clients first asks, and keeps it until that node fails or stops. The nodes share these
+//! *assignments*. The choice is a rendezvous hash, so nodes that make it concurrently agree.
+//!
+//! Where assignments cannot be shared, the master is the node that has run the longest. That is
+//! stable too, but does not spread the clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use chickadee_base::types::{Generation, NodeId};
+use chickadee_cluster::MasterAssignment;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::server::sentinel::view::{Availability, NodeAddress, SentinelNode, SentinelView};
+
+/// The clients that share a master. Clients with TLS have groups of their own, because a node may
+/// lack a TLS port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientGroup {
+    hash: u8,
+    tls: bool,
+}
+
+impl ClientGroup {
+    /// Returns the group of a client at `address`. A client on loopback reaches the other nodes
+    /// from the address of this host, so that address determines its group.
+    pub(in crate::server) fn of(address: IpAddr, tls: bool, view: &SentinelView) -> Self {
+        let host = view.me.client.map(|own| own.ip());
+        let host = host.filter(|host| address.to_canonical().is_loopback() && !host.is_loopback());
+        let address = match host.unwrap_or(address) {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        };
+        let [hash, ..] = xxh3_64(&address.octets()).to_le_bytes();
+        Self { hash, tls }
+    }
+
+    /// Returns the key of the group's assignment.
+    pub(crate) fn number(self) -> u16 {
+        u16::from_le_bytes([self.hash, u8::from(self.tls)])
+    }
+}
+
+/// The generations of a member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Generations {
+    pub(crate) current: Generation,
+    /// The one with which its process started, if that is known.
+    pub(crate) first: Option<Generation>,
+}
+
+/// The masters of all groups of clients, as one node knows them at one moment.
+#[derive(Clone, Debug)]
+pub struct Masters {
+    pub(crate) view: SentinelView,
+    /// The other active nodes that are not dead. A suspicion alone moves no clients.
+    pub(crate) live: Vec<SentinelNode>,
+    /// The active members of the ring, including dead ones.
+    pub(crate) active: BTreeMap<NodeId, Generations>,
+    /// The assignments by group number; `None` if they cannot be shared.
+    pub(crate) assignments: Option<BTreeMap<u16, MasterAssignment>>,
+}
+
+impl Masters {
+    pub(in crate::server) const fn unassigned(view: SentinelView) -> Self {
+        Self { view, live: Vec::new(), active: BTreeMap::new(), assignments: None }
+    }
+
+    /// Removes nodes that have failed a check.
+    pub(crate) fn without(mut self, failed: &[NodeId]) -> Self {
+        self.view.others.retain(|node| !failed.contains(&node.id));
+        self.live.retain(|node| !failed.contains(&node.id));
+        self
+    }
+
+    /// Returns the master of a group, or `None` if this node knows no node that would serve it.
+    pub(in crate::server) fn master(&self, group: ClientGroup) -> Option<NodeAddress> {
+        let me = match self.view.availability {
+            Availability::Refusing => return None,
+            Availability::Stopping => None,
+            Availability::Ready | Availability::NotReady => self.view.me.as_master(group.tls),
+        };
+        let rank = |node: &NodeAddress| match self.assignments {
+            Some(_) => xxh3_64_with_seed(&node.id.0.to_le_bytes(), group.hash.into()),
+            None => self.active.get(&node.id).map_or(u64::MAX, |it| it.current.0),
+        };
+        let candidates = self.view.serving_nodes().filter_map(|node| node.as_master(group.tls));
+        self.incumbent(group).or_else(|| candidates.min_by_key(|it| (rank(it), it.id))).or(me)
+    }
+
+    fn assignment(&self, group: ClientGroup) -> Option<MasterAssignment> {
+        self.assignments.as_ref()?.get(&group.number()).copied()
+    }
+
+    /// Returns the assigned master, unless it has failed or stopped.
+    fn incumbent(&self, group: ClientGroup) -> Option<NodeAddress> {
+        let assignment = self.assignment(group)?;
+        let displaced = assignment.displaced.filter(|(node, generation)| {
+            let first = self.active.get(node).and_then(|it| it.first);
+            self.is_serving(*node) && first.is_none_or(|first| first <= *generation)
+        });
+        let id = displaced.map_or(assignment.node, |(node, _)| node);
+        self.view.serving_nodes().chain(&self.live).find(|it| it.id == id)?.as_master(group.tls)
+    }
+
+    fn is_serving(&self, id: NodeId) -> bool {
+        self.view.serving_nodes().any(|node| node.id == id)
+    }
+
+    /// Returns the assignment to record for a group, if its master is not the recorded one.
+    pub(crate) fn change(&self, group: ClientGroup) -> Option<MasterAssignment> {
+        self.assignments.as_ref()?;
+        let node = self.master(group)?.id;
+        let old = self.assignment(group);
+        let is_minority = self.view.serving_nodes().count() * 2 < self.active.len();
+        let displaced = old.filter(|_| is_minority).and_then(|old| {
+            old.displaced.or_else(|| Some((old.node, self.active.get(&old.node)?.current)))
+        });
+        old.is_none_or(|old| old.node != node).then_some(MasterAssignment { node, displaced })
+    }
+
+    /// Returns the nodes to ping before the masters of `groups` are named. Before a master is
+    /// replaced these are all nodes, because this node may be the one that is cut off.
+    pub(crate) fn nodes_to_check(&self, groups: &[ClientGroup]) -> BTreeSet<NodeId> {
+        let masters = groups.iter().filter_map(|group| Some(self.master(*group)?.id));
+        let replaces =
+            groups.iter().any(|it| self.assignment(*it).is_some() && self.change(*it).is_some());
+        masters.chain(self.view.others.iter().filter(|_| replaces).map(|node| node.id)).collect()
+    }
+
+    /// Returns a node to compare the assignments with, if this node is about to name itself. It may
+    /// have been replaced while it was stalled or cut off.
+    pub(crate) fn witness(&self, groups: &[ClientGroup]) -> Option<NodeId> {
+        self.assignments.as_ref()?;
+        let me = self.view.me.id;
+        groups.iter().filter_map(|group| self.master(*group)).find(|master| master.id == me)?;
+        let others = self.view.others.iter().map(|node| node.id);
+        others.min_by_key(|node| node.0.wrapping_sub(me.0))
+    }
+
+    /// Returns whether a client of the group may have asked for its master.
+    pub(super) fn is_in_use(&self, group: ClientGroup) -> bool {
+        self.assignments.is_none() || self.assignment(group).is_some()
+    }
+
+    /// Returns whether the group's master is recorded, and there is no sign of its failure.
+    pub(super) fn is_settled(&self, group: ClientGroup) -> bool {
+        self.change(group).is_none() && self.master(group).is_none_or(|it| self.is_serving(it.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::sentinel::view::tests::view;
+
+    /// Returns what node 2 knows of three nodes. Node `n` has started with generation `n`.
+    fn three() -> Masters {
+        let view = view(Availability::Ready, &[1, 3]);
+        let active = [1_u64, 2, 3].map(|number| {
+            let current = Generation(number);
+            (NodeId(number.into()), Generations { current, first: Some(current) })
+        });
+        let assignments = Some(BTreeMap::new());
+        Masters { live: view.others.clone(), view, active: active.into(), assignments }
+    }
+
+    /// Asks for the master of 30 groups, and records the assignments.
+    fn ask(masters: &mut Masters) -> Vec<u128> {
+        let ask = |hash| {
+            let group = ClientGroup { hash, tls: false };
+            if let Some(change) = masters.change(group) {
+                masters.assignments.as_mut().unwrap().insert(group.number(), change);
+            }
+            Some(masters.master(group)?.id.0)
+        };
+        (0..30).filter_map(ask).collect()
+    }
+
+    #[test]
+    fn only_a_failure_moves_clients_and_only_those_of_the_failed_node() {
+        let mut masters = three();
+        let first = ask(&mut masters);
+        assert_eq!(first.iter().collect::<BTreeSet<_>>().len(), 3);
+        masters.view = view(Availability::Ready, &[3, 4]);
+        assert_eq!(ask(&mut masters), first, "after a suspicion and a join");
+        masters = masters.without(&[NodeId(1)]);
+        let second = ask(&mut masters);
+        assert!(first.iter().zip(&second).all(|(old, new)| (old == new) == (*old != 1)));
+        masters.view = view(Availability::Ready, &[1, 3, 4]);
+        assert_eq!(ask(&mut masters), second, "after a return");
+    }
+
+    #[test]
+    fn a_minority_keeps_only_the_clients_of_nodes_that_have_restarted() {
+        let mut masters = three();
+        let first = ask(&mut masters);
+        masters = masters.without(&[NodeId(1), NodeId(3)]);
+        assert_eq!(ask(&mut masters), [2; 30]);
+        masters = Masters { assignments: masters.assignments, ..three() };
+        masters.active.get_mut(&NodeId(1)).unwrap().current = Generation(9);
+        masters.active.get_mut(&NodeId(3)).unwrap().first = Some(Generation(9));
+        let expected: Vec<_> = first.iter().map(|node| if *node == 1 { 1 } else { 2 }).collect();
+        assert_eq!(ask(&mut masters), expected);
+    }
+
+    #[test]
+    fn without_assignments_the_master_is_the_oldest_node_that_serves() {
+        for (availability, others, master) in [
+            (Availability::Ready, &[1, 3][..], Some(1)),
+            (Availability::Ready, &[3], Some(2)),
+            (Availability::NotReady, &[3], Some(3)),
+            (Availability::NotReady, &[], Some(2)),
+            (Availability::Stopping, &[3], Some(3)),
+            (Availability::Stopping, &[], None),
+            (Availability::Refusing, &[1], None),
+        ] {
+            let view = view(availability, others);
+            let mut masters = Masters { view, assignments: None, ..three() };
+            assert_eq!(ask(&mut masters).pop(), master, "{availability:?} with {others:?}");
+        }
+    }
+
+    #[test]
+    fn the_numbers_of_groups_stay() {
+        let mut golden = chickadee_base::golden::Golden::open("client_groups");
+        for (address, tls) in [("10.1.2.3", false), ("2001:db8::7", true)] {
+            let group = ClientGroup::of(address.parse().unwrap(), tls, &three().view);
+            golden.check(address, &group.number().to_be_bytes());
+        }
+        golden.finish();
+    }
+
+    #[test]
+    fn all_forms_of_a_hosts_address_are_in_one_group() {
+        let group = |text: &str| ClientGroup::of(text.parse().unwrap(), false, &three().view);
+        for other in ["::ffff:10.0.0.2", "127.0.0.1", "::1"] {
+            assert_eq!(group(other), group("10.0.0.2"), "{other}");
+        }
+        assert_ne!(group("10.0.0.3"), group("10.0.0.2"));
+    }
+}

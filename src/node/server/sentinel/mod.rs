@@ -1,0 +1,38 @@
+//! The node as a Redis Sentinel, through which a standalone client finds a node that works.
+//!
+//! Any node serves any key, so each client can have a master of its own. But some clients compare
+//! the answers of the sentinels, and take each difference for a failover. So all nodes name the
+//! same master to one client address, until that master fails or stops.
+//!
+//! - `view` has the nodes and their addresses.
+//! - `masters` chooses the master of a client.
+//! - `events` tells subscribed clients when their master changes. Some clients ask for the master
+//!   only once, and then rely on these events.
+//!
+//! `commands::sentinel` writes the replies to `SENTINEL`.
+
+pub(super) mod events;
+pub(super) mod masters;
+pub(super) mod view;
+
+use chickadee_command::{CommandSpec, Id};
+
+/// Returns whether a command may run on the sentinel port, which serves no keys.
+pub(super) fn is_sentinel_port_command(row: &CommandSpec) -> bool {
+    let family = row.name.split('|').next().unwrap_or_default();
+    matches!(family, "sentinel" | "client" | "command")
+        || matches!(
+            row.id,
+            Id::Auth
+                | Id::Hello
+                | Id::Quit
+                | Id::Ping
+                | Id::Echo
+                | Id::Info
+                | Id::Role
+                | Id::Subscribe
+                | Id::Unsubscribe
+                | Id::PSubscribe
+                | Id::PUnsubscribe
+        )
+}

@@ -1,0 +1,497 @@
+//! Joining or forming a cluster: asking seeds, and answering the join requests of other nodes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee_base::types::{Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
+use chickadee_base::{audit, log};
+
+use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
+use crate::membership::service::FormError;
+use crate::membership::service::admission::{admit, same_cluster};
+use crate::membership::service::facts::founding;
+use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, SeedState};
+use crate::membership::service::peer_calls::{JoinRoute, Outcome, PING_BUDGET, SeedReport, Target};
+use crate::membership::service::task::MembershipTask;
+use crate::membership::service::upgrade::levels_of_join;
+use crate::wire::hello::is_answer_of_older_release;
+use crate::wire::member::{
+    Affiliation, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState,
+};
+use crate::{CallError, Caller};
+
+/// The interval at which a starter (a node that is still looking for a cluster) asks its seeds.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The delay before a starter logs that it is waiting. Seeds that are running have normally
+/// answered by then.
+const WAITING_LOG_DELAY: Duration = Duration::from_secs(2);
+
+impl MembershipTask {
+    pub(super) fn search_for_cluster(&mut self, now: Instant) {
+        if self.rounds.search <= now {
+            self.rounds.search = now + SEARCH_INTERVAL;
+            self.ask_seeds();
+        }
+        self.expire_mismatch(now);
+        match self.forming.as_mut().map(|forming| forming.decide(now)) {
+            Some(Decision::Form) => self.form(now),
+            Some(Decision::Wait(why)) => {
+                if why != self.waiting_for {
+                    self.waiting_for = why;
+                    self.changed = true;
+                }
+                self.log_waiting(now);
+            }
+            None => {}
+        }
+    }
+
+    /// Logs which nodes this node waits for, once its seeds had time to answer.
+    fn log_waiting(&mut self, now: Instant) {
+        let settled =
+            self.forming.as_ref().is_some_and(|forming| forming.waited(now) >= WAITING_LOG_DELAY);
+        if settled
+            && self.throttles.last_waiting_reason != self.waiting_for
+            && self.throttles.waiting.try_log(now).is_some()
+        {
+            self.throttles.last_waiting_reason.clone_from(&self.waiting_for);
+            log::warn!(waiting_for = %self.waiting_for, "no cluster yet");
+        }
+    }
+
+    pub(super) fn join_request(&self, affiliation: Affiliation) -> Bytes {
+        let join = Join {
+            protocol: self.level.join_level(),
+            cluster: self.facts.name.clone(),
+            identity: self.core.identity().clone(),
+            incarnation: 0,
+            meta: self.own.clone(),
+            formed: self.is_formed(),
+            first: self.forming.as_ref().is_some_and(ClusterSearch::claims_priority),
+            levels: Trailer(Some(self.levels())),
+            affiliation: Trailer(Some(affiliation)),
+        };
+        (self.client.codec.encode)(MemberRequest::Join(Box::new(join)))
+    }
+
+    pub(super) fn send_join(&mut self, route: JoinRoute, address: String) {
+        if self.in_flight >= MEMBER_CALLS_MAX {
+            return;
+        }
+        if let Some(seed) = route.seed.and_then(|seed| self.seeds.get_mut(seed)) {
+            seed.asking = true;
+        }
+        let request = self.join_request(self.lineage.affiliation(route.seed_rank.is_some()));
+        // A seed's name may resolve to several addresses. If this node is a member, it skips those
+        // of known live members. As a starter, it asks them all.
+        let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
+        let asking = self.client.clone().ask_seed(address, request, alive);
+        self.spawn(async move { Outcome::Join { route, report: asking.await } });
+    }
+
+    pub(super) fn alive_addresses(&self) -> Arc<[SocketAddr]> {
+        let alive = self.core.members().filter(|member| !member.is_gone());
+        alive.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
+    }
+
+    pub(super) fn handle_seed_report(
+        &mut self,
+        now: Instant,
+        route: JoinRoute,
+        report: SeedReport,
+    ) {
+        let SeedReport { myself, others, answers, strangers, incompatible, unresolved, failure } =
+            report;
+        let failed = || SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
+        let others = unresolved.is_none().then_some(others);
+        let mut state = unresolved.map_or_else(failed, SeedState::Unresolved);
+        for (at, why) in strangers {
+            self.note_closed(now, at, None, RefuserKind::Stranger, why);
+        }
+        for (at, why) in incompatible {
+            // The node may be a member of a cluster, but its incompatible release keeps it from
+            // saying so. Treat it as a member, so that this node does not form a second cluster.
+            self.note_mismatch(now, at, &why);
+            let is_older = is_answer_of_older_release(&why, self.level.own());
+            let kind = if is_older { RefuserKind::Older } else { RefuserKind::Member };
+            self.note_closed(now, at, None, kind, why);
+        }
+        for (at, node, answer) in answers {
+            state = self.handle_answer(now, route, at, node, answer);
+        }
+        if myself {
+            state = SeedState::Myself;
+        }
+        let Some(index) = route.seed else { return };
+        if let Some(seed) = self.seeds.get_mut(index) {
+            seed.asking = false;
+        }
+        if let Some(forming) = &mut self.forming {
+            forming.note_seed(index, state);
+            forming.note_addresses(index, others);
+        }
+    }
+
+    /// Handles one node's answer to this node's join request.
+    fn handle_answer(
+        &mut self,
+        now: Instant,
+        route: JoinRoute,
+        at: SocketAddr,
+        node: NodeId,
+        answer: MemberAnswer,
+    ) -> SeedState {
+        let (kind, why) = match answer {
+            MemberAnswer::Joined(cluster) => match self.handle_joined(now, node, *cluster) {
+                Ok(()) => return SeedState::Starter,
+                Err(why) => (RefuserKind::Member, why.to_owned()),
+            },
+            MemberAnswer::Starter { node, first } => {
+                self.lineage.drop_contact(at);
+                if let Some(forming) = &mut self.forming {
+                    forming.note_starter(now, at, node, first);
+                }
+                return SeedState::Starter;
+            }
+            MemberAnswer::Refused(refusal @ JoinRefusal::OtherClusterId { id }) => {
+                match self.handle_other_id(now, route, at, node, id) {
+                    Some(kind) => (kind, refusal.to_string()),
+                    None => return SeedState::Failed(refusal.to_string()),
+                }
+            }
+            MemberAnswer::Refused(refusal) => {
+                self.parts.metrics.joins_failed.increment(1);
+                if self.throttles.refused.try_log(now).is_some() {
+                    log::warn!(seed = %node, %refusal, "seed refused this node");
+                }
+                if refusal.is_version_mismatch() {
+                    self.note_mismatch(now, at, &refusal.to_string());
+                }
+                (self.kind_of(&refusal), refusal.to_string())
+            }
+            MemberAnswer::Same
+            | MemberAnswer::State(_)
+            | MemberAnswer::Pong { .. }
+            | MemberAnswer::Done
+            | MemberAnswer::Keys(_)
+            | MemberAnswer::Busy => (RefuserKind::Unclear, "busy".to_owned()),
+        };
+        self.lineage.renew_contact(now, at);
+        self.note_closed(now, at, Some(node), kind, why.clone());
+        SeedState::Failed(why)
+    }
+
+    /// Classifies the other node of a refused join, whichever of the two has asked.
+    fn kind_of(&self, refusal: &JoinRefusal) -> RefuserKind {
+        if matches!(refusal, JoinRefusal::ReleaseTooNew { node, .. } if *node == self.own.node) {
+            RefuserKind::Older
+        } else if *refusal == JoinRefusal::Leaving {
+            RefuserKind::Unclear
+        } else {
+            RefuserKind::Member
+        }
+    }
+
+    fn note_closed(
+        &mut self,
+        now: Instant,
+        at: SocketAddr,
+        node: Option<NodeId>,
+        kind: RefuserKind,
+        why: String,
+    ) {
+        if let Some(forming) = &mut self.forming {
+            forming.note_rejection(now, at, node, kind, why);
+        }
+    }
+
+    /// Joins the cluster of a seed or, if this node is already a member of a cluster, merges the
+    /// two. The error is the reason why the seed's answer is unusable.
+    pub(super) fn handle_joined(
+        &mut self,
+        now: Instant,
+        seed: NodeId,
+        cluster: MembershipState,
+    ) -> Result<(), &'static str> {
+        if cluster.facts.name != self.facts.name || cluster.records.len() > MEMBERS_MAX {
+            log::warn!(%seed, "answer of a seed is not usable");
+            return Err("its answer is not usable");
+        }
+        self.lineage.note_joined(cluster.id.0, !self.is_formed());
+        if self.is_formed() {
+            self.merge(now, cluster);
+            let state = self.state();
+            self.notify(seed, MemberRequest::Push(Box::new(state)));
+            self.exchange_keys(seed);
+            return Ok(());
+        }
+        self.enter_cluster(now);
+        self.parts.metrics.joins.increment(1);
+        let me = self.own.node;
+        let before = cluster.records.iter().find(|record| record.identity.node == me);
+        let stays_on_ring = before.is_some_and(|record| {
+            record.identity.phase.on_ring() && record.state != MemberState::Left && !record.removed
+        });
+        let phase = if stays_on_ring { Phase::Returning } else { Phase::Joining };
+        let members = cluster.records.len();
+        self.facts = cluster.facts.clone();
+        self.core.set_ring_grace(now, self.facts.ring_grace);
+        let announced = cluster.records.first().map(|record| record.identity.clone());
+        self.merge(now, cluster);
+        if matches!(self.core.identity().phase, Phase::Joining | Phase::Returning) {
+            self.core.set_phase(now, phase);
+        }
+        log::info!(cluster = %self.facts.name, %seed, members, %phase, "joined the cluster");
+        if let Some(identity) = announced {
+            self.core.announce(now, identity);
+        }
+        // The cluster may encrypt gossip with a key that this node does not have yet.
+        self.exchange_keys(seed);
+        self.push_pull_with_some();
+        Ok(())
+    }
+
+    /// Ends the search for a cluster.
+    fn enter_cluster(&mut self, now: Instant) {
+        self.forming = None;
+        self.changed = true;
+        self.mismatch = None;
+        // A cluster that was stopped as a whole starts node by node. So the members that this node
+        // knew before its restart, and has not seen since, block an upgrade of the cluster level
+        // for the duration of `ring_grace`: they may return with an older release.
+        self.former.until = now + self.facts.ring_grace;
+    }
+
+    /// Forms a cluster on the operator's command, unless a member of an existing one has recently
+    /// refused this node.
+    pub(super) fn form_on_command(&mut self, now: Instant) -> Result<(), FormError> {
+        let forming = self.forming.as_ref().ok_or(FormError::Formed)?;
+        if let Some(by) = forming.refused_by(now) {
+            return Err(FormError::Refused(by));
+        }
+        self.form(now);
+        Ok(())
+    }
+
+    pub(super) fn form(&mut self, now: Instant) {
+        self.lineage.form(now, self.facts.revision == 0);
+        self.facts = founding(&self.facts, self.own.node);
+        self.level.form(now);
+        self.enter_cluster(now);
+        self.core.set_ring_grace(now, self.facts.ring_grace);
+        // Become active at once, because there is no node to sync from.
+        self.core.set_phase(now, Phase::Active);
+        log::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
+    }
+
+    /// Asks every seed that has no request in flight. Even a node that is already a member resolves
+    /// the seeds' host names again, because a name may now include the address of another cluster,
+    /// or of a node behind a healed partition.
+    pub(super) fn ask_seeds(&mut self) {
+        for index in 0..self.seeds.len() {
+            if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking && !seed.is_reused)
+            {
+                let address = seed.address.clone();
+                let seed_rank = seed.is_configured.then_some(index);
+                self.send_join(JoinRoute { seed: Some(index), seed_rank }, address);
+            }
+        }
+    }
+
+    pub(super) fn serve_join(&mut self, now: Instant, from: Caller, join: Join) -> MemberAnswer {
+        let node = join.identity.node;
+        if from.node != node || join.meta.node != node {
+            if let Some(others) = self.throttles.refusing.try_log(now) {
+                let caller = from.node;
+                let text = "join under another node id refused";
+                log::warn!(target: audit::TARGET, %caller, %node, others, text);
+            }
+            return MemberAnswer::Busy;
+        }
+        self.yield_to_older_cluster(now, &join);
+        if let Err(refusal) = same_cluster(&join, &self.facts, &self.levels()) {
+            return self.refuse(now, &join, refusal);
+        }
+        if node == self.own.node {
+            return self.serve_own_id(now, from, &join);
+        }
+        if !self.leaving.is_empty() || self.has_left {
+            return MemberAnswer::Refused(JoinRefusal::Leaving);
+        }
+        if let Some(refusal) = self.refuse_stranger(now, &join) {
+            return MemberAnswer::Refused(refusal);
+        }
+        let is_sought = self.is_sought_by(&join);
+        if let Some(forming) = &mut self.forming {
+            let me = self.own.node;
+            let first = forming.claims_priority();
+            if join.formed && is_sought {
+                // A member is looking for its absent seed, which is this node. Send that member a
+                // join request at once.
+                let why = "a member that is looking for this node".to_owned();
+                forming.note_rejection(now, join.meta.peer, Some(node), RefuserKind::Member, why);
+                let route = JoinRoute { seed: None, seed_rank: Some(self.seeds.len()) };
+                self.send_join(route, join.meta.peer.to_string());
+            } else if !join.formed {
+                forming.note_starter(now, join.meta.peer, node, join.first);
+                self.level.note_starter(&levels_of_join(&join), join.identity.phase);
+                if let Some(theirs) = join.affiliation.0 {
+                    self.lineage.note_starter(now, theirs);
+                }
+            }
+            if self.forming.as_ref().is_some_and(ClusterSearch::meets_older_cluster) {
+                // This keeps a starter that does not know the older cluster from forming another.
+                return MemberAnswer::Busy;
+            }
+            return MemberAnswer::Starter { node: me, first };
+        }
+        self.look_for_predecessor(&join);
+        if let Some(holder) = self.stopping_holder_of_name(&join) {
+            // A refusal would keep the joiner from ever forming a cluster if all members stop.
+            self.check_stopped(holder);
+            return MemberAnswer::Busy;
+        }
+        self.admit_or_refuse(now, join)
+    }
+
+    fn admit_or_refuse(&mut self, now: Instant, join: Join) -> MemberAnswer {
+        match admit(&join, &self.core, &self.own, &self.metas) {
+            Err(refusal) => self.refuse(now, &join, refusal),
+            Ok(replaced) => {
+                if let Some(dead) = replaced {
+                    self.core.forget(now, dead);
+                }
+                self.lineage.note_admission(join.affiliation.0);
+                let before = self.state();
+                self.merge_levels(&levels_of_join(&join));
+                self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);
+                self.metas.merge(join.meta);
+                self.core.apply_records(
+                    now,
+                    &[MemberRecord {
+                        identity: join.identity,
+                        incarnation: join.incarnation,
+                        state: MemberState::Alive,
+                        removed: false,
+                        meta: None,
+                    }],
+                );
+                self.changed = true;
+                MemberAnswer::Joined(Box::new(before))
+            }
+        }
+    }
+
+    /// Answers a join under this node's own id. The request comes from this node itself, or from a
+    /// node with a copy of this node's data folder.
+    fn serve_own_id(&mut self, now: Instant, from: Caller, join: &Join) -> MemberAnswer {
+        let holder = self.core.identity().gossip;
+        let yours = join.identity.gossip;
+        if from.generation == self.first_generation && holder == yours {
+            return MemberAnswer::Done;
+        }
+        if self.core.identity().phase == Phase::Paused {
+            // This process is stopping, so the joiner is taken to be the same node, restarted
+            // elsewhere. It is not refused, and can ask again.
+            return MemberAnswer::Busy;
+        }
+        self.refuse(now, join, JoinRefusal::IdInUse { node: self.own.node, holder, yours })
+    }
+
+    /// Checks whether the joiner has taken over the address of a live member, which must then have
+    /// died, although the cluster has not noticed yet. This node pings that address in the
+    /// background, so the result affects only a later request of the joiner.
+    fn look_for_predecessor(&mut self, join: &Join) {
+        let node = join.identity.node;
+        let at = join.meta.peer;
+        if self.in_flight < MEMBER_CALLS_MAX && self.others_at(at, node).next().is_some() {
+            let asking = self.client.clone().node_at(at);
+            self.spawn(async move {
+                let is_there = asking.await == Some(node);
+                if is_there { Outcome::Successor { at, node } } else { Outcome::Done }
+            });
+        }
+    }
+
+    /// Returns the live member that has the joiner's name and has announced its stop. That may be
+    /// this node.
+    fn stopping_holder_of_name(&self, join: &Join) -> Option<Identity> {
+        let alive = self.core.members().filter(|member| !member.is_gone());
+        let mut identities = alive.map(|member| &member.identity).chain([self.core.identity()]);
+        let holder = identities.find(|identity| {
+            matches!(identity.phase, Phase::Paused | Phase::Leaving)
+                && identity.node != join.identity.node
+                && self.metas.get(identity.node).is_some_and(|meta| meta.name == join.meta.name)
+        });
+        holder.cloned()
+    }
+
+    /// Pings a paused member in the background. It answers for as long as it hands over its slots.
+    /// A leaving member needs no ping, because it announces that it has left.
+    fn check_stopped(&mut self, member: Identity) {
+        let is_paused_peer = member.phase == Phase::Paused && member.node != self.own.node;
+        if !is_paused_peer || self.in_flight >= MEMBER_CALLS_MAX {
+            return;
+        }
+        let ping = MemberRequest::Ping { suspected: None };
+        let call = self.client.clone().call(Target::Member(member.node), ping, PING_BUDGET);
+        self.spawn(async move {
+            match call.await {
+                Err(CallError::Unreachable(_) | CallError::TimedOut | CallError::Lost) => {
+                    Outcome::Stopped(member)
+                }
+                Ok(_) | Err(_) => Outcome::Done,
+            }
+        });
+    }
+
+    /// Declares a paused member dead ahead of gossip, unless it has returned meanwhile.
+    pub(super) fn handle_stopped(&mut self, now: Instant, stopped: &Identity) {
+        if self.core.member(stopped.node).is_some_and(|member| member.identity == *stopped) {
+            self.core.declare_dead(now, stopped.node);
+        }
+    }
+
+    /// Iterates over the live members other than `node` whose peer address is `at`.
+    fn others_at(&self, at: SocketAddr, node: NodeId) -> impl Iterator<Item = NodeId> {
+        let alive = self.core.members().filter(|member| !member.is_gone());
+        let others = alive.map(|member| member.identity.node).filter(move |other| *other != node);
+        others.filter(move |other| self.metas.get(*other).is_some_and(|meta| meta.peer == at))
+    }
+
+    /// Declares the other members with the peer address `at` dead, ahead of gossip, because `node`
+    /// answers at that address.
+    pub(super) fn handle_successor(&mut self, now: Instant, at: SocketAddr, node: NodeId) {
+        for dead in self.others_at(at, node).collect::<Vec<_>>() {
+            log::info!(node = %dead, successor = %node, %at, "member declared dead: another node answers at its address");
+            self.core.declare_dead(now, dead);
+        }
+    }
+
+    fn refuse(&mut self, now: Instant, join: &Join, refusal: JoinRefusal) -> MemberAnswer {
+        if let Some(others) = self.throttles.refusing.try_log(now) {
+            let node = join.identity.node;
+            let peer = join.meta.peer;
+            log::warn!(target: audit::TARGET, %node, %peer, %refusal, others, "join refused");
+        }
+        if refusal.is_version_mismatch() {
+            let reason = format!(
+                "{} runs version {} and asked to join at level {}; this node runs version {} at level {}",
+                join.meta.name,
+                join.meta.version,
+                join.protocol,
+                self.own.version,
+                self.level.join_level()
+            );
+            self.note_mismatch(now, join.meta.peer, &reason);
+            if let kind @ RefuserKind::Older = self.kind_of(&refusal) {
+                let node = Some(join.identity.node);
+                self.note_closed(now, join.meta.peer, node, kind, refusal.to_string());
+            }
+        }
+        MemberAnswer::Refused(refusal)
+    }
+}

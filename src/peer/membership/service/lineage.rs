@@ -1,0 +1,257 @@
+//! The rules of the cluster id, as a state machine without I/O.
+//!
+//! Gossip and lanes address a node by its id, so a `Join` is the only way into a cluster. A node
+//! refuses the `Join` of a *stranger*, a node of another cluster, and names its own cluster id. The
+//! sender may then *choose* that cluster, and ask again. It does so in three cases:
+//!
+//! - It knows the responder as a member. One of them has missed a change of the id.
+//! - It is unattached, and the responder is a configured seed. It chooses one cluster, because it
+//!   would connect two clusters that both admitted it.
+//! - Both nodes have just formed a cluster, and each is a configured seed of the other.
+//!
+//! When two clusters merge, the lower id wins.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chickadee_base::types::{ClusterFacts, ClusterId, Instant, NodeId};
+
+use crate::limits::STARTERS_MAX;
+use crate::membership::service::forming::{NEW_CLUSTER_PERIOD, STARTER_TIMEOUT};
+use crate::wire::member::{Affiliation, Attachment};
+
+/// The time for which a contact is kept. A member asks its seeds three times within it.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The time for which a choice waits for the answers of further seeds.
+const CHOICE_DELAY: Duration = Duration::from_millis(250);
+
+/// A node with another cluster id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ForeignNode {
+    pub(super) node: NodeId,
+    pub(super) peer: SocketAddr,
+    pub(super) cluster: ClusterId,
+    /// Whether this node knows it as a member, or did so before its own start.
+    pub(super) is_known: bool,
+}
+
+/// The recent refusals between this node and a foreign one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Contact {
+    pub(super) with: ForeignNode,
+    /// The position of the foreign node among the configured seeds, if it answered as one.
+    pub(super) seed_rank: Option<usize>,
+    /// Whether it has just formed its cluster, and has this node as a configured seed.
+    is_fellow_founder: bool,
+    since: Instant,
+    until: Instant,
+}
+
+/// The cluster that this node belongs to, and its contacts with other clusters.
+///
+/// After any input, call [`Self::ensure_id`] if this node is in a cluster, then [`Self::expire`]
+/// and [`Self::choose`].
+#[derive(Debug)]
+pub(super) struct Lineage {
+    id: Option<ClusterId>,
+    attachment: Attachment,
+    /// The time at which the new cluster that this node has formed becomes established.
+    new_until: Option<Instant>,
+    /// The cluster that this node asks to enter.
+    choice: Option<ClusterId>,
+    /// The stored id of another starter, and the time at which that starter last asked.
+    starter_id: Option<(ClusterId, Instant)>,
+    contacts: BTreeMap<SocketAddr, Contact>,
+}
+
+impl Lineage {
+    pub(super) const fn new(stored: Option<ClusterId>) -> Self {
+        let attachment =
+            if stored.is_some() { Attachment::Established } else { Attachment::Unattached };
+        let contacts = BTreeMap::new();
+        Self { id: stored, attachment, new_until: None, choice: None, starter_id: None, contacts }
+    }
+
+    pub(super) const fn id(&self) -> Option<ClusterId> {
+        self.id
+    }
+
+    /// Returns this node's part of a `Join`.
+    pub(super) const fn affiliation(&self, is_to_seed: bool) -> Affiliation {
+        Affiliation { id: self.id, attachment: self.attachment, choice: self.choice, is_to_seed }
+    }
+
+    /// Records the id of another starter. A cluster that this node forms must admit that starter.
+    pub(super) fn note_starter(&mut self, now: Instant, theirs: Affiliation) {
+        if let Some(id) = theirs.id.filter(|_| theirs.is_to_seed) {
+            self.starter_id = Some((id, now));
+        }
+    }
+
+    /// Records that this node forms a cluster. `is_new` is false if it was in one before its start.
+    pub(super) fn form(&mut self, now: Instant, is_new: bool) {
+        let starter = self.starter_id.filter(|(_, at)| now.saturating_since(*at) < STARTER_TIMEOUT);
+        self.id = self.id.or(self.choice).or_else(|| starter.map(|(id, _)| id));
+        if is_new && self.id.is_none() {
+            self.new_until = Some(now + NEW_CLUSTER_PERIOD);
+        } else {
+            self.attachment = Attachment::Established;
+        }
+    }
+
+    /// Gives the cluster an id if it has none.
+    pub(super) fn ensure_id(&mut self, facts: &ClusterFacts) {
+        self.id.get_or_insert_with(|| ClusterId::derive(facts));
+    }
+
+    /// Returns whether the sender of a `Join` may enter this node's cluster. `is_known` says
+    /// whether this node knows the sender as a member.
+    pub(super) fn admits(&self, theirs: Affiliation, is_known: bool) -> bool {
+        let is_ours = self.id.is_none() || theirs.id == self.id || theirs.choice == self.id;
+        // A member without an id runs the previous release, and has missed the raise to level 4.
+        let was_away =
+            theirs.attachment != Attachment::Unattached && (is_known || theirs.id.is_none());
+        is_ours || was_away || self.yields_to(theirs)
+    }
+
+    /// Returns whether this node gives up the cluster that it has just formed alone. It is then a
+    /// seed with an empty data folder, which its cluster has found.
+    fn yields_to(&self, theirs: Affiliation) -> bool {
+        self.attachment == Attachment::Unattached
+            && self.choice.is_none()
+            && theirs.is_to_seed
+            && theirs.id.is_some()
+    }
+
+    /// Records that this node has admitted another one.
+    pub(super) fn note_admission(&mut self, theirs: Option<Affiliation>) {
+        if let Some(theirs) = theirs.filter(|it| self.id.is_none() || self.yields_to(*it)) {
+            self.id = theirs.id;
+        }
+        self.attach();
+    }
+
+    /// Records that the cluster with the id `theirs` has admitted this node.
+    pub(super) fn note_joined(&mut self, theirs: Option<ClusterId>, was_starter: bool) {
+        if was_starter {
+            self.id = theirs.or(self.id);
+        }
+        let choice = self.choice.take();
+        self.contacts.retain(|_, contact| ![choice, theirs].contains(&Some(contact.with.cluster)));
+        self.attach();
+    }
+
+    const fn attach(&mut self) {
+        self.attachment =
+            if self.new_until.is_some() { Attachment::Founder } else { Attachment::Established };
+    }
+
+    /// Merges the id that a member has. Returns whether it has replaced another one.
+    pub(super) fn merge(&mut self, theirs: Option<ClusterId>) -> bool {
+        let before = self.id;
+        self.id = before.into_iter().chain(theirs).min();
+        before.is_some() && before != self.id
+    }
+
+    /// Records that a foreign node has refused this node.
+    pub(super) fn note_responder(&mut self, now: Instant, with: ForeignNode, rank: Option<usize>) {
+        if let Some(contact) = self.contact(now, with) {
+            contact.seed_rank = contact.seed_rank.into_iter().chain(rank).min();
+        }
+    }
+
+    /// Records that this node has refused a foreign node. Returns whether to ask the seeds now,
+    /// because the two clusters merge if a seed leads to that node's cluster.
+    pub(super) fn note_caller(
+        &mut self,
+        now: Instant,
+        with: ForeignNode,
+        theirs: Affiliation,
+    ) -> bool {
+        let is_fellow = self.new_until.is_some()
+            && theirs.attachment == Attachment::Founder
+            && theirs.is_to_seed;
+        let Some(contact) = self.contact(now, with) else { return false };
+        let was_fellow = std::mem::replace(&mut contact.is_fellow_founder, is_fellow);
+        is_fellow && !was_fellow
+    }
+
+    /// Renews or creates the contact with a node; `None` if there are too many.
+    fn contact(&mut self, now: Instant, with: ForeignNode) -> Option<&mut Contact> {
+        let earlier = self.contacts.remove(&with.peer).filter(|contact| contact.with == with);
+        let until = now + CONTACT_TIMEOUT;
+        let new = Contact { with, seed_rank: None, is_fellow_founder: false, since: now, until };
+        let contact = Contact { until, ..earlier.unwrap_or(new) };
+        (self.contacts.len() < STARTERS_MAX)
+            .then(|| self.contacts.entry(with.peer).or_insert(contact))
+    }
+
+    /// Keeps the contact with a node that refuses this node for another reason than its id.
+    pub(super) fn renew_contact(&mut self, now: Instant, peer: SocketAddr) {
+        if let Some(contact) = self.contacts.get_mut(&peer) {
+            contact.until = now + CONTACT_TIMEOUT;
+        }
+    }
+
+    /// Drops the contact with a node that is in no cluster any more.
+    pub(super) fn drop_contact(&mut self, peer: SocketAddr) {
+        self.contacts.remove(&peer);
+    }
+
+    /// Drops the contacts that are old or no longer foreign, and a choice that has no contact left.
+    pub(super) fn expire(&mut self, now: Instant, is_live_member: impl Fn(NodeId) -> bool) {
+        if self.new_until.take_if(|until| *until <= now).is_some() {
+            self.attach();
+        }
+        self.contacts.retain(|_, Contact { with, until, .. }| {
+            let id = Some(with.cluster);
+            now < *until && !is_live_member(with.node) && (id != self.id || id == self.choice)
+        });
+        self.choice = self.choice.filter(|id| self.contacts_with(*id).next().is_some());
+    }
+
+    /// Chooses a cluster to enter, and returns it if the choice is new. Prefers the cluster of a
+    /// known member, then that of most seeds, then that of the first seed.
+    pub(super) fn choose(&mut self, now: Instant, have_seeds_answered: bool) -> Option<ClusterId> {
+        let candidates = || self.contacts.values().filter(|contact| self.may_choose(contact));
+        let is_due = |contact: &Contact| now.saturating_since(contact.since) >= CHOICE_DELAY;
+        if self.choice.is_some() || !(have_seeds_answered || candidates().any(is_due)) {
+            return None;
+        }
+        let best = candidates().max_by_key(|Contact { with, seed_rank, .. }| {
+            let seeds = self.contacts_with(with.cluster).filter(|it| it.seed_rank.is_some());
+            (with.is_known, seeds.count(), Reverse(*seed_rank))
+        })?;
+        self.choice = Some(best.with.cluster);
+        if self.attachment == Attachment::Unattached && self.id.is_some() {
+            // The id of a single new node must not replace that of the cluster which admits it.
+            self.id = self.choice;
+        }
+        self.choice
+    }
+
+    fn may_choose(&self, contact: &Contact) -> bool {
+        let follows_seed = match self.attachment {
+            Attachment::Unattached => true,
+            Attachment::Founder => {
+                self.contacts_with(contact.with.cluster).any(|it| it.is_fellow_founder)
+            }
+            Attachment::Established => false,
+        };
+        contact.with.is_known || (follows_seed && contact.seed_rank.is_some())
+    }
+
+    pub(super) fn contacts_with(&self, id: ClusterId) -> impl Iterator<Item = &Contact> {
+        self.contacts.values().filter(move |contact| contact.with.cluster == id)
+    }
+
+    /// Iterates over the foreign nodes whose cluster only an operator can merge with this one.
+    pub(super) fn strangers(&self) -> impl Iterator<Item = ForeignNode> {
+        let stays_out =
+            |it: &&Contact| self.choice != Some(it.with.cluster) && !self.may_choose(it);
+        self.contacts.values().filter(stays_out).map(|contact| contact.with)
+    }
+}

@@ -1,0 +1,182 @@
+//! The cluster id in the membership task: refusing and reporting the nodes of other clusters, and
+//! merging on an operator's command. The rules are in [`lineage`](super::lineage).
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use chickadee_base::log;
+use chickadee_base::metrics::level;
+use chickadee_base::types::{ClusterId, Instant, MemberState, NodeId};
+use thiserror::Error;
+use tokio::sync::oneshot;
+
+use crate::membership::service::forming::RefuserKind;
+use crate::membership::service::lineage::{Contact, ForeignNode};
+use crate::membership::service::peer_calls::{JoinRoute, Outcome, SeedReport};
+use crate::membership::service::task::MembershipTask;
+use crate::wire::member::{Affiliation, Attachment, Join, JoinRefusal, MemberAnswer};
+
+/// The id of this node's cluster, and those of the clusters that it keeps out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterIds {
+    /// The id of this node's cluster, once it has one.
+    pub own: Option<ClusterId>,
+    /// The ids of the other clusters.
+    pub foreign: BTreeSet<ClusterId>,
+}
+
+/// The reason why the operator's command did not merge two clusters.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum MergeError {
+    /// This node knows no address of that cluster. Nothing changed.
+    #[error("this node has no contact with another cluster {0}: see `chickadee status`")]
+    Unknown(ClusterId),
+    /// The other cluster refused this node, or did not answer. The command can be repeated.
+    #[error("the other cluster did not admit this node: {0}")]
+    Failed(String),
+    /// The member service is stopping.
+    #[error("the node is stopping")]
+    Stopping,
+}
+
+/// The channel for the result of the operator's command.
+pub(super) type MergeReply = oneshot::Sender<Result<(), MergeError>>;
+
+impl MembershipTask {
+    /// Returns whether `node` is a member that has not left, or was one before this node's start.
+    fn knows(&self, node: NodeId) -> bool {
+        match self.core.member(node) {
+            Some(member) => member.state != MemberState::Left,
+            None => self.last_known.contains(&node),
+        }
+    }
+
+    fn update_lineage(&mut self, now: Instant) {
+        let is_formed = self.is_formed();
+        if is_formed {
+            self.lineage.ensure_id(&self.facts);
+        }
+        // If the answer that admits a starter is lost, gossip still tells it of the members. It
+        // must keep its contacts with them, because it needs its choice to ask again.
+        let is_fellow = |node| is_formed && self.core.member(node).is_some_and(|it| !it.is_gone());
+        self.lineage.expire(now, is_fellow);
+    }
+
+    /// Returns the refusal of a `Join` whose sender neither has nor has chosen this cluster's id.
+    pub(super) fn refuse_stranger(&mut self, now: Instant, join: &Join) -> Option<JoinRefusal> {
+        self.update_lineage(now);
+        let theirs = join.affiliation.0?;
+        let id = self.lineage.id()?;
+        let node = join.identity.node;
+        let is_known = self.knows(node);
+        // A starter admits nobody, so a node without an id need not choose it.
+        if self.lineage.admits(theirs, is_known) || (!self.is_formed() && theirs.id.is_none()) {
+            return None;
+        }
+        if let Some(cluster) = theirs.id.filter(|_| theirs.attachment != Attachment::Unattached) {
+            let caller = ForeignNode { node, peer: join.meta.peer, cluster, is_known };
+            if self.lineage.note_caller(now, caller, theirs) {
+                self.ask_seeds();
+            }
+        }
+        Some(JoinRefusal::OtherClusterId { id })
+    }
+
+    /// Returns whether the member that sent `join` is looking for this starter, rather than for an
+    /// earlier owner of its address. `join` must have passed [`Self::refuse_stranger`].
+    pub(super) fn is_sought_by(&self, join: &Join) -> bool {
+        let Some(theirs) = join.affiliation.0.filter(|it| it.id.is_some()) else { return true };
+        let is_new_seed = theirs.is_to_seed && self.facts.revision == 0;
+        is_new_seed || self.lineage.id().is_some() || self.knows(join.identity.node)
+    }
+
+    /// Handles the answer that the node at `peer` is in `cluster`. Returns how that delays the
+    /// forming of a cluster; `None` if a stranger merely has the address of a former member.
+    pub(super) fn handle_other_id(
+        &mut self,
+        now: Instant,
+        route: JoinRoute,
+        peer: SocketAddr,
+        node: NodeId,
+        cluster: ClusterId,
+    ) -> Option<RefuserKind> {
+        let responder = ForeignNode { node, peer, cluster, is_known: self.knows(node) };
+        self.lineage.note_responder(now, responder, route.seed_rank);
+        if !self.lineage.strangers().any(|stranger| stranger == responder) {
+            return Some(RefuserKind::Unclear);
+        }
+        if route.seed_rank.is_some() {
+            return Some(RefuserKind::Stranger);
+        }
+        if self.is_formed()
+            && let Some(seed) = route.seed.and_then(|index| self.seeds.get_mut(index))
+        {
+            seed.is_reused = true;
+        }
+        None
+    }
+
+    /// Asks a newly chosen cluster for admission, and publishes changes of the cluster ids.
+    pub(super) fn review_lineage(&mut self, now: Instant) {
+        self.update_lineage(now);
+        let have_seeds_answered = self.seeds.iter().all(|seed| !seed.asking);
+        let is_staying = !self.has_left && self.leaving.is_empty();
+        // Entering a cluster would raise the level of a folder whose own cluster may still run.
+        let must_wait = self.level.is_retired()
+            && self.forming.as_ref().is_some_and(|search| search.may_meet_older_cluster(now));
+        if is_staying
+            && !must_wait
+            && let Some(choice) = self.lineage.choose(now, have_seeds_answered)
+        {
+            let contacts: Vec<Contact> = self.lineage.contacts_with(choice).copied().collect();
+            for Contact { with, seed_rank, .. } in contacts {
+                self.send_join(JoinRoute { seed: None, seed_rank }, with.peer.to_string());
+            }
+        }
+        let before = self.ids.borrow().clone();
+        let mut ids = ClusterIds { own: self.lineage.id(), foreign: BTreeSet::new() };
+        for ForeignNode { node, peer, cluster, .. } in self.lineage.strangers() {
+            if ids.foreign.insert(cluster) && !before.foreign.contains(&cluster) {
+                log::warn!(id = %cluster, %peer, %node, "another cluster of this name was kept out");
+            }
+        }
+        if let Some(id) = ids.own.filter(|_| ids.own != before.own) {
+            log::info!(%id, "cluster id adopted");
+        }
+        if ids != before {
+            self.parts.metrics.foreign_clusters.set(level(ids.foreign.len()));
+            self.ids.send_replace(ids);
+        }
+    }
+
+    /// Asks the cluster `id` for admission, on the operator's command.
+    pub(super) fn merge_on_command(&mut self, id: ClusterId, reply: MergeReply) {
+        let Some(peer) = self.lineage.contacts_with(id).map(|it| it.with.peer).next() else {
+            let _caller_may_have_gone = reply.send(Err(MergeError::Unknown(id)));
+            return;
+        };
+        log::info!(%id, %peer, "merge with another cluster requested");
+        let affiliation = Affiliation { choice: Some(id), ..self.lineage.affiliation(true) };
+        let request = self.join_request(affiliation);
+        let asking = self.client.clone().ask_seed(peer.to_string(), request, Arc::default());
+        self.spawn(async move { Outcome::Merge { report: asking.await, reply } });
+    }
+
+    /// Handles the answer to the request of [`Self::merge_on_command`].
+    pub(super) fn finish_merge(
+        &mut self,
+        now: Instant,
+        mut report: SeedReport,
+    ) -> Result<(), MergeError> {
+        let merged = match report.answers.pop() {
+            Some((_, node, MemberAnswer::Joined(cluster))) => {
+                self.handle_joined(now, node, *cluster).map_err(str::to_owned)
+            }
+            Some((_, _, MemberAnswer::Refused(refusal))) => Err(refusal.to_string()),
+            Some((peer, ..)) => Err(format!("the node at {peer} is starting or busy")),
+            None => Err(report.failure.unwrap_or_else(|| "no answer".to_owned())),
+        };
+        merged.map_err(MergeError::Failed)
+    }
+}
