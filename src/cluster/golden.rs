@@ -463,11 +463,11 @@ async fn the_indexes_of_large_values_keep_their_bytes() {
     }
 
     // A transaction fetches the tables of a collection in chunks, numbered after its blocks.
-    let writes = (0..300).map(|n| format!("zadd k {n} {n:02000}")).collect();
+    let writes = (0..70).map(|n| format!("zadd k {n} {n:01100}")).collect();
     let written = Sample { name: "tables", writes, reads: &[] }.written();
     let shard = written.context.store.lock(slot());
     let entry = shard.find(slot(), b"\x02k").unwrap();
-    for cell in 0..8 {
+    for cell in 0..15 {
         let chunk = copy_cell(entry, blocks_of(entry).count() + cell);
         golden.check_postcard(&format!("table-chunk.{cell}"), &chunk);
     }

@@ -1,9 +1,8 @@
 //! A snapshot that a release took during transactions opens, and their intents are resolved as that
 //! release resolves them.
 
-use std::fs;
 use std::path::Path;
-use std::thread;
+use std::{fs, thread};
 
 use crate::release::{fixtures, recorded_releases};
 use crate::stored::{Contents, assert_reads, contents, opened, read};
@@ -31,7 +30,9 @@ pub(crate) fn save_during_transactions(cluster: &Cluster, round: usize) -> Vec<S
                             .iter()
                             .map(|key| format!("{key} <{key}/{round}/{step}>"))
                             .collect();
-                        for line in ["MULTI", &format!("MSET {}", pairs.join(" ")), "EXEC"] {
+                        let write = format!("MSET {}", pairs.join(" "));
+                        // A single node commits without a ledger, unless the transaction publishes.
+                        for line in ["MULTI", &write, "PUBLISH steps done", "EXEC"] {
                             read(&mut client, line);
                         }
                     }
