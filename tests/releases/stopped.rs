@@ -15,7 +15,7 @@ use crate::release::{
     LONG_TIMEOUTS, cluster_level, cluster_of, fixture, fixtures, recorded_releases,
 };
 use crate::stored::{identity, install, read};
-use crate::support::resp::{Client, bulk};
+use crate::support::resp::Client;
 use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 
 /// The fixture of three stopped nodes, within those of a release.
@@ -198,13 +198,12 @@ fn a_first_node_without_seeds_finds_its_former_members_of_every_release() {
 fn the_folder_of_52cd4e5_keeps_its_cluster_id_and_its_provisional_writes() {
     let name = format!("52cd4e5/{PROVISIONAL}");
     let mut cluster = started(Path::new(PROGRAM), &name, Seeding::All);
-    wait_for("the node serves its provisional write", || {
-        (cluster.client(0).try_run(&["GET", PROVISIONAL_KEY]).ok()? == bulk("kept")).then_some(())
-    });
     let node = &mut cluster.nodes[0];
+    // The snapshot is outdated, so the node does not serve it without its former members.
+    node.wait_logged("formed the cluster");
     assert_eq!(node.terminate(), Some(0));
     assert_eq!(cluster_id(node).unwrap(), recorded(&name).id.unwrap());
-    // The other nodes have not returned, so the write is still listed.
+    // The start would have set aside a list that it cannot decode.
     let list = fs::read(node.data().join(PROVISIONAL_FILE)).unwrap();
     assert!(String::from_utf8_lossy(&list).contains(PROVISIONAL_KEY));
 }
