@@ -4,6 +4,23 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn pending_entries_are_indexed_by_consumer() {
+    for line in [
+        "xpending $stream group",
+        "xpending $stream group - + 9 idle",
+        "xinfo consumers $stream group",
+        "xreadgroup group group idle streams $stream 0",
+        "xgroup delconsumer $stream group idle",
+    ] {
+        let [scanned, indexed] = without_and_with_index().await;
+        let (expected, scan) = scanned.run(line, Way::Direct).await;
+        let (reply, cost) = indexed.run(line, Way::Direct).await;
+        assert!(reply == expected && !reply.starts_with(b"-"), "{reply:?}");
+        assert!(2 * cost.blocks < scan.blocks, "{line}: {scan:?}, {cost:?}");
+    }
+}
+
+/// Returns two clusters with the same pending entries.
+async fn without_and_with_index() -> [Cluster; 2] {
     let [scanned, indexed] = [(); 2].map(|()| Cluster::new());
     for cluster in [&scanned, &indexed] {
         let add = "for i = 1, 8000 do redis.call('xadd', KEYS[1], i .. '-1', 'f', 'v') end";
@@ -19,16 +36,5 @@ async fn pending_entries_are_indexed_by_consumer() {
         let claim = format!("xclaim $stream group {consumer} 0 {ids} retrycount 1 force justid");
         scanned.prepare(&claim).await;
     }
-    for line in [
-        "xpending $stream group",
-        "xpending $stream group - + 9 idle",
-        "xinfo consumers $stream group",
-        "xreadgroup group group idle streams $stream 0",
-        "xgroup delconsumer $stream group idle",
-    ] {
-        let (expected, scan) = scanned.run(line, Way::Direct).await;
-        let (reply, cost) = indexed.run(line, Way::Direct).await;
-        assert!(reply == expected && !reply.starts_with(b"-"), "{reply:?}");
-        assert!(2 * cost.blocks < scan.blocks, "{line}: {scan:?}, {cost:?}");
-    }
+    [scanned, indexed]
 }

@@ -296,6 +296,11 @@ mod tests {
 
     /// Runs a command on a slot of this node, and returns the first line of its reply.
     fn run(shared: &ClusterState, args: &[&[u8]]) -> String {
+        let out = reply_to(shared, args);
+        String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
+    }
+
+    fn reply_to(shared: &ClusterState, args: &[&[u8]]) -> Vec<u8> {
         let (row, run) = operation(args);
         let mut out = Vec::new();
         let now = shared.context.clock.wall();
@@ -303,7 +308,7 @@ mod tests {
         let executed =
             shared.primary.read_or_write(operation, (&mut out).into(), &mut ToDrive::new());
         assert!(!matches!(executed, ExecutionResult::NotPrimary(_)), "this node is the primary");
-        String::from_utf8_lossy(&out).chars().take_while(|it| *it != '\r').collect()
+        out
     }
 
     fn one_of_two() -> std::sync::Arc<ClusterState> {
@@ -537,8 +542,8 @@ mod tests {
     fn a_watch_notices_a_short_lived_key_among_many_deletions() {
         let shared = one_of_two();
         make_primary(&shared, b"k");
-        assert_eq!(run(&shared, &[b"WATCH", b"k"]), "$13");
-        let missing = command::WatchedState::default().to_bytes();
+        let watch = reply_to(&shared, &[b"WATCH", b"k"]);
+        let missing = command::WatchedState::from_reply(&watch).unwrap().to_bytes();
         let commit = || exec(&shared, &[&[b"WATCH", b"k", &missing]]);
         assert_eq!(commit(), "*0\r\n");
         assert_eq!(run(&shared, &[b"SET", b"k", b"v"]), "+OK");

@@ -129,7 +129,7 @@ impl Simulation {
     fn deliver(&mut self, message: Message) {
         match message {
             Message::Question { of, from, about, request } => {
-                let answer = self.nodes.get(&of).map(|(shared, _)| answer(shared, &request));
+                let answer = self.nodes.get(&of).map(|(shared, _)| answer(shared, from, &request));
                 let answer = answer.ok_or(CallError::TimedOut);
                 self.in_flight.push(Message::Answer { to: from, from: of, about, answer });
             }
@@ -194,11 +194,15 @@ impl Simulation {
 }
 
 /// Returns a node's answer to a request.
-fn answer(shared: &ClusterState, request: &[u8]) -> Bytes {
+fn answer(shared: &ClusterState, from: NodeId, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
         Request::SlotReport { known, heard, .. } => shared.ownership.answer_report(known, heard),
         Request::Terms { slots, claims } => {
             Response::Terms(shared.ownership.describe_copies(NodeId(1), &slots, claims.as_deref()))
+        }
+        Request::Exclude(absent) => {
+            shared.roles.exclude(&absent, from);
+            Response::Present(true)
         }
         other => panic!("nobody asks {other:?}"),
     }
