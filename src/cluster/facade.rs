@@ -544,7 +544,7 @@ impl ClusterHandle {
     }
 
     /// Returns the error that replaces a write's reply if its outcome is unknown. Call this after
-    /// awaiting [`acknowledgements`].
+    /// awaiting `acknowledgements`.
     pub fn unknown_outcome(&self, awaited: &PendingWrite, proto: Proto) -> Option<Bytes> {
         unknown_outcome(&self.shared.context, awaited, proto)
     }

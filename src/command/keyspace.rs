@@ -290,7 +290,7 @@ impl dyn Keyspace + '_ {
         self.peek(name).map(EntryView::string).transpose()
     }
 
-    /// Like [`Self::string`], for a range. A missing key reads as an empty string.
+    /// Like `string`, for a range. A missing key reads as an empty string.
     pub(super) fn string_part(
         &mut self,
         name: &[u8],
@@ -299,7 +299,7 @@ impl dyn Keyspace + '_ {
         self.get_part(name, range).unwrap_or_default().require_string()
     }
 
-    /// Like [`Self::string_part`], without counting an access.
+    /// Like `string_part`, without counting an access.
     pub(super) fn peek_string_part(
         &mut self,
         name: &[u8],

@@ -21,7 +21,9 @@ pub mod cluster {
         Transaction, View, WatchedKey,
     };
     pub mod fault_injection {
-        pub use chickadee_cluster::fault_injection::{Rule, break_rule};
+        pub use chickadee_cluster::fault_injection::Rule;
+        #[cfg(feature = "simulation")]
+        pub use chickadee_cluster::fault_injection::break_rule;
     }
 }
 
@@ -91,6 +93,7 @@ pub mod net {
     pub use chickadee_base::runtime::net::{
         DetachedTcp, Net, QuicSocket, TcpListener, TcpStream, UdpSocket, outgoing_address,
     };
+    #[cfg(feature = "simulation")]
     pub mod simulated {
         pub use chickadee_base::runtime::net::simulated::{Fate, Hook, set_hook};
     }

@@ -13,9 +13,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::hlc;
+use chickadee_base::log;
 use chickadee_base::runtime::tasks::{Latch, lock};
 use chickadee_base::types::{Generation, NodeId};
-use chickadee_base::{hlc, log};
 use chickadee_peer::membership::service::MemberTable;
 
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};

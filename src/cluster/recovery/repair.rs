@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::hlc;
+use chickadee_base::log;
 use chickadee_base::metrics::{Metrics, level};
 use chickadee_base::runtime::beat;
 use chickadee_base::runtime::clock::SharedClock;
@@ -28,7 +30,6 @@ use chickadee_base::runtime::tasks::Stop;
 use chickadee_base::types::{
     Db, Event, Generation, NodeId, Slot, SlotSet, Term, Version, ledger_slot,
 };
-use chickadee_base::{hlc, log};
 use chickadee_peer::CallError;
 use chickadee_peer::wire::message::{ListedEntry, Request, Response};
 use chickadee_peer::wire::replication::{Item, ReplicationOp};

@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chickadee_base::config::{Acks, MinorityPolicy};
+use chickadee_base::hlc;
+use chickadee_base::log;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{
     Generation, Instant, MemberState, NodeId, Phase, Quorum, SlotSet, WallMillis,
 };
-use chickadee_base::{hlc, log};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::split::{ExclusionNotice, Severity};
 

@@ -13,9 +13,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::hlc;
+use chickadee_base::log;
 use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::types::Phase;
-use chickadee_base::{hlc, log};
 use chickadee_cluster::{Loaded, OutdatedSnapshot, SnapshotFate, SnapshotLag, UNKNOWN_CLOCK};
 
 use super::NodeState;

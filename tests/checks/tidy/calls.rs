@@ -62,13 +62,9 @@ fn calls(files: &[&Source]) -> Calls {
     }
     // Two types of the same name cannot be distinguished here, so the methods of both are ignored.
     let mut unique: BTreeSet<String> = methods.keys().map(|(object, _)| object.clone()).collect();
-    unique.retain(|object| {
-        let kinds = ["struct", "enum"].map(|kind| format!("{kind} {object}"));
-        let defines = |file: &&&Source| {
-            kinds.iter().any(|kind| word_positions(&file.code, kind).next().is_some())
-        };
-        files.iter().filter(defines).count() == 1
-    });
+    let declared: Vec<BTreeSet<String>> =
+        files.iter().map(|file| declared_types(&file.code)).collect();
+    unique.retain(|object| declared.iter().filter(|it| it.contains(object)).count() == 1);
     methods.retain(|(object, _), _| unique.contains(object));
     let defined: Vec<(&Source, BTreeSet<String>)> =
         files.iter().map(|file| (*file, functions(&file.code).collect())).collect();
@@ -86,13 +82,16 @@ fn calls(files: &[&Source]) -> Calls {
             called(body, "self").for_each(|name| note(object, name));
             called(body, "Self").for_each(|name| note(object, name));
         }
+        let words: BTreeSet<&str> = file.code.split(|c| !is_word(c)).collect();
         for object in &types {
-            called(&file.code, object).for_each(|name| note(object, name));
+            let is_named = words.contains(object.as_str());
+            if is_named {
+                called(&file.code, object).for_each(|name| note(object, name));
+            }
             // If the file does not mention the type, a variable with the type's usual name may have
             // another type. A field or an accessor with that name is always taken to have this
             // type.
-            let is_named = word_positions(&file.code, object).next().is_some();
-            for variable in variable_names(object) {
+            for variable in variable_names(object).into_iter().filter(|it| words.contains(&**it)) {
                 let fields = file.code.replace(&format!(".{variable}()"), &format!(".{variable}"));
                 let fields = fields.replace(&format!(".{variable}"), &format!(" {FIELD}"));
                 called(&fields, FIELD).for_each(|name| note(object, name));
@@ -131,6 +130,14 @@ fn objects(code: &str) -> impl Iterator<Item = (&str, &str)> {
         Some((name, body.split("\n}").next()?))
     });
     blocks.filter(|(name, _)| name.starts_with(char::is_uppercase))
+}
+
+/// Returns the names of the structs and enums that a text defines.
+fn declared_types(text: &str) -> BTreeSet<String> {
+    let names = |kind: &'static str| {
+        word_positions(text, kind).map(move |at| word(&text[at + kind.len()..]))
+    };
+    names("struct ").chain(names("enum ")).collect()
 }
 
 /// Returns the names of the functions that a text defines.

@@ -42,12 +42,12 @@ fn fault(file: &Source) -> Option<String> {
 
 #[test]
 fn cluster_names_only_the_commands_on_keys_that_it_issues() {
-    let mut files = product();
+    let mut files: Vec<&Source> = product().iter().collect();
     files.retain(|file| file.path.starts_with("src/cluster/"));
     for (path, _) in ISSUED {
         assert!(files.iter().any(|file| file.path.ends_with(path)), "{path} is missing");
     }
-    assert_tidy(&files.iter().filter_map(fault).collect::<Vec<_>>());
+    assert_tidy(&files.into_iter().filter_map(fault).collect::<Vec<_>>());
 }
 
 #[test]

@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use calls::call_faults;
 use chickadee::config::settings::SETTINGS;
@@ -286,7 +287,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         message: "an internal crate logs through log.rs, which sets the target",
         names: &["tracing"],
-        files: &["log.rs", "cli/"],
+        files: &["log.rs", "metrics/process.rs", "cli/"],
     },
     Restriction {
         message: "a queue has a bound",
@@ -342,7 +343,12 @@ fn rust_files(folder: &str) -> Vec<Source> {
 }
 
 /// Returns the files of `src/`, except test modules and their children.
-fn product() -> Vec<Source> {
+fn product() -> &'static [Source] {
+    static FILES: LazyLock<Vec<Source>> = LazyLock::new(read_product);
+    &FILES
+}
+
+fn read_product() -> Vec<Source> {
     let all = rust_files("src");
     let mut tests = Vec::new();
     for file in &all {

@@ -49,6 +49,9 @@ impl Source {
 
     /// Returns the numbers of the code lines that contain `name` as a whole path or word.
     pub(crate) fn lines_with(&self, name: &str) -> Vec<usize> {
+        if !self.code.contains(name) {
+            return Vec::new();
+        }
         let hits = |line: &str| word_positions(line, name).next().is_some();
         self.code.lines().enumerate().filter(|(_, l)| hits(l)).map(|(n, _)| n + 1).collect()
     }
@@ -95,6 +98,9 @@ fn lex(text: &str) -> (String, Vec<(usize, String)>) {
 
 /// Returns the end of the comment or literal that begins at `at`, or `at` if none does.
 fn token_end(chars: &[char], at: usize) -> usize {
+    if !matches!(chars[at], '/' | 'r' | 'b' | '"' | '\'') {
+        return at;
+    }
     let rest = &chars[at..];
     let starts = |text: &str| text.chars().enumerate().all(|(n, c)| rest.get(n) == Some(&c));
     let word_before = at > 0 && is_word(chars[at - 1]);

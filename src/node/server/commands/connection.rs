@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use chickadee_base::audit;
+use chickadee_base::log;
 use chickadee_base::resp::{Encoder, Proto, errors};
 use chickadee_base::types::{Db, Instant};
-use chickadee_base::{audit, log};
 use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandError, CommandSpec, Id, REDIS_VERSION};
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chickadee_base::audit;
+use chickadee_base::log;
 use chickadee_base::types::{Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
-use chickadee_base::{audit, log};
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
