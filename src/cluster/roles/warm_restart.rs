@@ -261,7 +261,7 @@ impl Roles {
     }
 
     /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
-    /// before [`settle_outdated`](Self::settle_outdated).
+    /// before `settle_outdated`.
     pub(crate) fn begin_loading_outdated(&self) {
         *lock(&self.warm_restart.outdated) = OutdatedState::Pending;
         // If this node's clock was ahead and has been corrected, that happened before loading, so

@@ -24,7 +24,7 @@ const QUERY_RUNS_MAX: usize = 4;
 impl Transactor {
     /// Runs a slow or conflicting script: first on a script thread without key locks, and then with
     /// key locks if that attempt conflicted with a write or met a key lock. The whole call ends
-    /// within [`Transactions::transaction_timeout`].
+    /// within `transaction_timeout`.
     pub(crate) async fn run_long_script(
         self: &Arc<Self>,
         Envelope { row, run, context, .. }: &Envelope<'_>,
@@ -82,7 +82,7 @@ impl Transactor {
         Ok(if scope == Scope::NoKeys { RunResult::OutOfScope(None) } else { RunResult::Long })
     }
 
-    /// Calls [`Transactions::run_unlocked`] on whichever script thread is free first. If the script
+    /// Calls `run_unlocked` on whichever script thread is free first. If the script
     /// needs more memory than the spare thread allows, runs it again on the main one. The result is
     /// `SCRIPTS_BUSY` if no suitable thread becomes free within the time limit of a script.
     async fn run_on_free_thread(

@@ -149,6 +149,10 @@ class Library:
             return str(value or "")
         if "id" in value and "path" in value:
             arguments = self.text(value["args"])
+            alias = self.items.get(value["id"], {}).get("inner", {}).get("type_alias")
+            if alias and not arguments and value["id"] not in self.names:
+                # An alias without a public path is no part of the interface.
+                return self.text(alias["type"])
             return self.name(value["id"]) + (f"<{arguments}>" if arguments else "")
         if value == {"generic": "Self"}:
             return self.self_name
