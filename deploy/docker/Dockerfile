@@ -12,8 +12,8 @@ COPY . .
 # procedural macros, which cannot be static.
 RUN target=$(rustc -vV | sed -n 's/^host: //p') \
     && RUSTFLAGS="-C target-feature=+crt-static" \
-        cargo build --release --locked --target "$target" \
-    && install -D --strip "target/$target/release/chickadee" /image/usr/bin/chickadee \
+        cargo build --profile packaged --locked --target "$target" \
+    && install -D --strip "target/$target/packaged/chickadee" /image/usr/bin/chickadee \
     && mkdir /data
 
 FROM scratch
