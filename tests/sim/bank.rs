@@ -76,14 +76,8 @@ struct Teller<'b> {
     entries: usize,
 }
 
-fn outcome(reply: &io::Result<Reply>, stays_connected: bool) -> Outcome {
+fn outcome(reply: &io::Result<Reply>) -> Outcome {
     match reply {
-        // A script can wait for a stalled or cut-off node until its time limit. It has no effect.
-        Ok(Reply::Error(text))
-            if !stays_connected && text.starts_with(b"ERR the script took longer") =>
-        {
-            Outcome::Refused
-        }
         Ok(Reply::Error(text)) if text.starts_with(b"ERR outcome unknown") => Outcome::Unknown,
         Ok(Reply::Error(text)) => {
             let text = String::from_utf8_lossy(text);
@@ -147,8 +141,7 @@ pub(crate) async fn trade(
         let ledger = &ledger;
         Teller { number, client, rng, ledger, stays_connected, entries: 0 }.work(&over)
     });
-    let (_, counts) =
-        join(join_all(tellers), count_simultaneously(stays_connected, &nodes, &over)).await;
+    let (_, counts) = join(join_all(tellers), count_simultaneously(&nodes, &over)).await;
     let mut client = Client::new(vec![settled.await]);
     ledger.into_inner().check(&mut client).await;
     for (owner, expected) in counts.into_iter().enumerate() {
@@ -167,7 +160,6 @@ fn counters(owner: usize) -> [String; 2] {
 /// Has several clients of one node increment their own counters, all at the same moments. Returns
 /// the values that each client's counters may have.
 async fn count_simultaneously(
-    stays_connected: bool,
     nodes: &[SocketAddr],
     over: impl Fn() -> bool,
 ) -> Vec<RangeInclusive<i64>> {
@@ -182,7 +174,7 @@ async fn count_simultaneously(
             let requests = request(&["INCR", "{left}:rounds"])
                 + &request(&["EVAL", script, "2", &left, &right]);
             let reply = client.pipeline(requests.as_bytes(), 2).await.into_iter().nth(1);
-            outcome(&reply.ok_or_else(|| io::ErrorKind::TimedOut.into()), stays_connected)
+            outcome(&reply.ok_or_else(|| io::ErrorKind::TimedOut.into()))
         });
         for (count, outcome) in counts.iter_mut().zip(join_all(requests).await) {
             let least = count.start() + i64::from(outcome == Outcome::Applied);
@@ -227,10 +219,7 @@ impl Teller<'_> {
     }
 
     fn record(&self, entry: String, reply: &io::Result<Reply>, journals: usize) {
-        self.ledger
-            .borrow_mut()
-            .entries
-            .insert(entry, (outcome(reply, self.stays_connected), journals));
+        self.ledger.borrow_mut().entries.insert(entry, (outcome(reply), journals));
     }
 
     /// Puts the elements into a queue, once.
@@ -242,8 +231,7 @@ impl Teller<'_> {
         );
         let reply =
             self.client.run_within(TIMEOUT, &["EVAL", &script, "2", "filled", QUEUES[0]]).await;
-        self.ledger.borrow_mut().has_elements |=
-            outcome(&reply, self.stays_connected) == Outcome::Applied;
+        self.ledger.borrow_mut().has_elements |= outcome(&reply) == Outcome::Applied;
     }
 
     async fn transfer_by_script(&mut self, from: usize, to: usize) {
@@ -306,7 +294,7 @@ impl Teller<'_> {
         if let Some(name) = ARCHIVE.get(from) {
             let reply = self.client.run_within(TIMEOUT, &["RENAME", name, ARCHIVE[1 - from]]).await;
             if !matches!(&reply, Ok(Reply::Error(text)) if text.ends_with(b"no such key")) {
-                outcome(&reply, self.stays_connected);
+                outcome(&reply);
             }
             return;
         }
@@ -325,7 +313,7 @@ impl Teller<'_> {
             args[0] = "BLMOVE";
             args.push("0.3");
         }
-        outcome(&self.client.run_within(TIMEOUT, &args).await, self.stays_connected);
+        outcome(&self.client.run_within(TIMEOUT, &args).await);
     }
 
     async fn read(&mut self) {
@@ -340,7 +328,7 @@ impl Teller<'_> {
             0 | 1 => self.send(&[&[vec!["MULTI"]], &reads[..], &[vec!["EXEC"]]].concat()).await,
             _ => self.send(&[["MGET"].into_iter().chain(names).collect()]).await,
         };
-        if outcome(&reply, self.stays_connected) != Outcome::Applied || !self.stays_connected {
+        if outcome(&reply) != Outcome::Applied || !self.stays_connected {
             return;
         }
         let reply = reply.expect("it was applied");
@@ -369,7 +357,7 @@ impl Teller<'_> {
     async fn flush(&mut self) {
         if self.rng.random_ratio(1, 8) {
             let commands = [vec!["SELECT", "9"], vec!["FLUSHDB"], vec!["SELECT", "0"]];
-            outcome(&self.send(&commands).await, self.stays_connected);
+            outcome(&self.send(&commands).await);
         }
     }
 }
