@@ -11,6 +11,9 @@ pub const FIRST_LEVEL: u16 = 1;
 /// The oldest level at which this release runs: the newest of the previous release.
 pub const OLDEST_LEVEL: u16 = 4;
 
+/// The level from which a node may send the messages that 0.4.0 does not understand.
+pub const LEVEL_FIVE: u16 = 5;
+
 /// The advice to an operator whose nodes run releases that cannot work together.
 pub const MISMATCH_REMEDY: &str = "Upgrade the node that runs the older release, or stop it. \
     If its cluster is below level 4, upgrade through 0.4.0 and raise the level with `chickadee \
