@@ -79,7 +79,13 @@ impl AdminClient {
                 let node = Field(&status).at("node");
                 let advice = match node.at("socket").text() {
                     Some(socket) if Path::new(socket).exists() => {
-                        return Ok(Self::Unix(socket.into()));
+                        // Nodes on different hosts usually have the same path.
+                        let local = Self::Unix(socket.into());
+                        let found: Value = local.get("/v1/status").await?;
+                        if found["node"]["id"] == node.0["id"] {
+                            return Ok(local);
+                        }
+                        format!("because here {} belongs to another node", node.at("socket"))
                     }
                     Some(_) => format!("where the socket is {}", node.at("socket")),
                     None => "with --socket".to_owned(),

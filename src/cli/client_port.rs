@@ -1,8 +1,13 @@
-//! Finds the client port of the node whose admin API a verb uses, and the login for it.
+//! Connects to the client port of a node that the admin API describes.
+//!
+//! From the caller's host, a node's address may lead to another server: loopback and private
+//! addresses exist many times. So each connection asks for the node's id before it sends a password
+//! or a command. This prevents mistakes; it is no defence against an impostor.
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, UdpSocket};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use chickadee_base::config::keys;
@@ -14,15 +19,14 @@ use chickadee_base::runtime::input_file::InputFile;
 use chickadee_base::types::text_file;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::net::TcpStream;
 
 use crate::cli::admin_client::AdminClient;
-use crate::cli::connection::{Connection, Endpoint, error_text};
+use crate::cli::answer::Field;
+use crate::cli::connection::{Connection, Endpoint, error_text, is_chickadee};
 use crate::cli::failure::Failure;
-use crate::cli::resp_client::{connect_failure, refusal};
-
-/// How long each candidate for the client port may take to answer.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::cli::limits::{CLIENT_PORT_OPEN_TIMEOUT, CLIENT_PORT_PROBE_TIMEOUT};
+use crate::cli::resp_client::connect_failure;
+use crate::cli::sources::machine;
 
 /// The largest password file.
 const FILE_MAX: usize = 1 << 20;
@@ -30,53 +34,177 @@ const FILE_MAX: usize = 1 << 20;
 /// The number of hex digits at the end of `run_id` that are those of the node id.
 const SHARED_DIGITS: usize = 12;
 
-/// Returns the client port of the node that has this status. If its advertised address is out of
-/// reach, the port may be forwarded to the host at which the admin API was reached.
-pub(super) async fn client_endpoint(
-    admin_client: &AdminClient,
-    status: &Value,
-) -> Result<Endpoint, Failure> {
-    let address = SocketAddr::deserialize(&status["addresses"]["client"]);
-    let address = address.map_err(|error| admin_client.unreadable(&error))?;
-    let advertised = Endpoint {
-        host: address.ip().to_string(),
-        port: address.port(),
-        tls: None,
-        user: std::env::var_os(USER_VARIABLE),
-        password: password()?,
-    };
-    let forwarded =
-        advertised.sibling(admin_client.host().trim_matches(['[', ']']), address.port());
-    if address.ip().is_unspecified() || forwarded.host == advertised.host {
-        return Ok(forwarded);
+/// The releases that lack `HELLO 2 NODEID`.
+const OLDER_RELEASES: [&str; 4] = ["0.1.", "0.2.", "0.3.", "0.4."];
+
+/// An address, and the node that must answer there.
+#[derive(Clone)]
+pub(super) struct ClientPort {
+    pub(super) endpoint: Endpoint,
+    id: String,
+    name: String,
+    /// Whether the node shows its id only after a login.
+    is_older: bool,
+    /// Whether the node does not advertise this address, or means another host's loopback by it.
+    is_guess: bool,
+}
+
+impl ClientPort {
+    /// Connects to the node that has this status. If its advertised address does not lead to it,
+    /// the port may be forwarded to the host at which the admin API was reached.
+    pub(super) async fn locate(
+        admin_client: &AdminClient,
+        status: &Value,
+    ) -> Result<(Self, Connection), Failure> {
+        let address = SocketAddr::deserialize(&status["addresses"]["client"]);
+        let address = address.map_err(|error| admin_client.unreadable(&error))?;
+        let endpoint = Endpoint {
+            host: address.ip().to_string(),
+            port: address.port(),
+            tls: None,
+            user: std::env::var_os(USER_VARIABLE),
+            password: password()?,
+        };
+        let is_guess = matches!(admin_client, AdminClient::Tcp(_))
+            && is_foreign_loopback(address, &status["addresses"]["gossip"]);
+        let advertised = Self::new(endpoint, Field(status).at("node"), is_guess);
+        Box::pin(advertised.open_or_try(admin_client.host().trim_matches(['[', ']']))).await
     }
-    if matches!(within(PROBE_TIMEOUT, TcpStream::connect(address)).await, Some(Ok(_))) {
-        return Ok(advertised);
+
+    /// Returns the client port in a row of `/v1/members`, with the same credentials.
+    pub(super) fn of_member(&self, member: Field<'_>) -> Option<Self> {
+        let address = SocketAddr::deserialize(&member.0["client"]).ok()?;
+        let endpoint = self.endpoint.sibling(&address.ip().to_string(), address.port());
+        Some(Self::new(endpoint, member, is_foreign_loopback(address, &member.0["gossip"])))
     }
-    let id = status["node"]["id"].as_str().unwrap_or_default();
-    match within(PROBE_TIMEOUT, verify_node(&forwarded, id)).await {
-        Some(Ok(())) => Ok(forwarded),
-        Some(Err(Failure::Failed(why))) => Err(Failure::Failed(format!(
-            "{advertised} cannot be reached, and at {forwarded}: {why}"
-        ))),
+
+    fn new(endpoint: Endpoint, node: Field<'_>, is_guess: bool) -> Self {
+        let version = node.cell("version");
+        let is_older = OLDER_RELEASES.iter().any(|release| version.starts_with(release));
+        Self { endpoint, id: node.cell("id"), name: node.cell("name"), is_older, is_guess }
+    }
+
+    /// Connects to this address or, failing that, to the same port of `host`.
+    async fn open_or_try(&self, host: &str) -> Result<(Self, Connection), Failure> {
+        let mut opening = std::pin::pin!(self.open());
+        let early = within(CLIENT_PORT_PROBE_TIMEOUT, &mut opening).await;
+        let mut elsewhere = String::new();
+        if host != self.endpoint.host && !early.as_ref().is_some_and(has_reached_node) {
+            let endpoint = self.endpoint.sibling(host, self.endpoint.port);
+            let forwarded = Self { endpoint, is_guess: true, ..self.clone() };
+            let opened = forwarded.open_within(CLIENT_PORT_PROBE_TIMEOUT).await;
+            match opened {
+                Ok(connection) => return Ok((forwarded, connection)),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    return Err(connect_failure(&forwarded.endpoint, &error));
+                }
+                Err(error) => elsewhere = format!("; at {}: {error}", forwarded.endpoint),
+            }
+        }
         // The advertised address may be only slow.
-        Some(Err(_)) | None => Ok(advertised),
+        let opened = match early {
+            Some(opened) => opened,
+            None => opening.await,
+        };
+        let Self { name, endpoint, .. } = self;
+        let advice =
+            if self.is_guess { ". Run this on the node's host, or forward that port" } else { "" };
+        opened.map(|connection| (self.clone(), connection)).map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => connect_failure(endpoint, &error),
+            _ => Failure::Unreachable(format!(
+                "cannot reach the client port of {name} at {endpoint}: {error}{elsewhere}{advice}"
+            )),
+        })
+    }
+
+    /// Connects, verifies that the server is the node, and logs in.
+    pub(super) async fn open(&self) -> io::Result<Connection> {
+        self.open_within(CLIENT_PORT_OPEN_TIMEOUT).await
+    }
+
+    /// Like [`Self::open`], with another timeout.
+    pub(super) async fn open_within(&self, timeout: Duration) -> io::Result<Connection> {
+        let open = async {
+            let mut connection = Connection::open_anonymous(&self.endpoint).await?;
+            let reply = connection.call(&[b"HELLO", b"2", b"NODEID"]).await;
+            let reply =
+                reply.map_err(|it| io::Error::other(format!("the connection was lost: {it}")))?;
+            match error_text(&reply) {
+                None if matches!(&reply, Reply::Bulk(id) if id == self.id.as_bytes()) => {
+                    connection.log_in(&self.endpoint).await?;
+                }
+                // The server refuses the connection, for example at its limit of clients.
+                Some(text) if !text.contains("HELLO") && !text.starts_with("NOAUTH") => {
+                    return Err(io::Error::other(text));
+                }
+                Some(_) if self.is_older => self.log_in_at_older(&mut connection).await?,
+                _ => return Err(another_server()),
+            }
+            Ok(connection)
+        };
+        within(timeout, Box::pin(open)).await.unwrap_or_else(|| Err(io::Error::other("no answer")))
+    }
+
+    /// Identifies a node of an older release by `INFO`, if possible before the login.
+    async fn log_in_at_older(&self, connection: &mut Connection) -> io::Result<()> {
+        if let Reply::Bulk(info) = connection.call(&[b"INFO", b"server"]).await? {
+            self.check_run_id(&info)?;
+            return connection.log_in(&self.endpoint).await;
+        }
+        if self.is_guess {
+            let why = "no password was sent, because a node before 0.5.0 cannot identify itself";
+            return Err(io::Error::other(why));
+        }
+        connection.log_in(&self.endpoint).await?;
+        if let Reply::Bulk(info) = connection.call(&[b"INFO", b"server"]).await? {
+            return self.check_run_id(&info);
+        }
+        // A user without `INFO` can learn only the kind of server.
+        let hello = connection.call(&[b"HELLO", b"2"]).await?;
+        match error_text(&hello) {
+            Some(text) => Err(io::Error::new(ErrorKind::PermissionDenied, text)),
+            None if is_chickadee(&hello) => Ok(()),
+            None => Err(another_server()),
+        }
+    }
+
+    fn check_run_id(&self, info: &[u8]) -> io::Result<()> {
+        let end = self.id.len().checked_sub(SHARED_DIGITS).and_then(|at| self.id.get(at..));
+        let is_own =
+            |line: &str| line.starts_with("run_id:") && end.is_some_and(|end| line.ends_with(end));
+        if String::from_utf8_lossy(info).lines().any(is_own) {
+            Ok(())
+        } else {
+            Err(another_server())
+        }
     }
 }
 
-/// Fails unless the server is the node `id`. A developer's machine may run its own on that port.
-async fn verify_node(endpoint: &Endpoint, id: &str) -> Result<(), Failure> {
-    let asked = async { Connection::open(endpoint).await?.call(&[b"INFO", b"server"]).await };
-    let reply = asked.await.map_err(|error| connect_failure(endpoint, &error))?;
-    if let Reply::Bulk(info) = &reply
-        && let Some(end) = id.len().checked_sub(SHARED_DIGITS).and_then(|at| id.get(at..))
-        && String::from_utf8_lossy(info)
-            .lines()
-            .any(|it| it.starts_with("run_id:") && it.ends_with(end))
-    {
-        return Ok(());
+fn another_server() -> io::Error {
+    io::Error::other("another server answers")
+}
+
+/// Returns whether the node has accepted or refused the login.
+fn has_reached_node(opened: &io::Result<Connection>) -> bool {
+    opened.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::PermissionDenied)
+}
+
+/// Returns whether `client` is a loopback address of another host. A node on this host occupies
+/// its gossip address here; one behind a tunnel does not.
+fn is_foreign_loopback(client: SocketAddr, gossip: &Value) -> bool {
+    let is_taken = |address: SocketAddr| {
+        UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    };
+    client.ip().to_canonical().is_loopback() && !SocketAddr::deserialize(gossip).is_ok_and(is_taken)
+}
+
+/// Returns the password file that a node with the variables of this process would use.
+fn password_file() -> Option<PathBuf> {
+    let row = find(keys::PASSWORD_FILE)?;
+    match std::env::var_os(row.variable()) {
+        Some(path) => (!path.is_empty()).then(|| path.into()),
+        None => machine().credentials.remove(row.credential?),
     }
-    Err(refusal(error_text(&reply).unwrap_or_else(|| "another server answers".to_owned())))
 }
 
 /// Returns the given password. In a node's container, the default is the first of its own file.
@@ -85,12 +213,11 @@ fn password() -> Result<Option<OsString>, Failure> {
     if given.is_some() || std::env::var_os(USER_VARIABLE).is_some() {
         return Ok(given);
     }
-    let path = find(keys::PASSWORD_FILE).and_then(|row| std::env::var_os(row.variable()));
-    let Some(path) = path.filter(|path| !path.is_empty()) else { return Ok(None) };
+    let Some(path) = password_file() else { return Ok(None) };
     let fault = |why: String| {
         Failure::Usage(format!("cannot read the password file {}: {why}", path.display()))
     };
-    let file = InputFile::read(Path::new(&path), FILE_MAX).map_err(|it| fault(it.to_string()))?;
+    let file = InputFile::read(&path, FILE_MAX).map_err(|it| fault(it.to_string()))?;
     let text = file.text().map_err(|error| fault(format!("it {error}")))?;
     Ok(text_file::entries(&text).next().map(|(_, line)| line.into()))
 }

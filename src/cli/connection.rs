@@ -71,6 +71,12 @@ pub(super) fn error_text(reply: &Reply) -> Option<String> {
     if let Reply::Error(text) = reply { Some(printable(text)) } else { None }
 }
 
+/// Returns whether a reply to `HELLO 2` comes from a node of Chickadee.
+pub(super) fn is_chickadee(hello: &Reply) -> bool {
+    let is_marker = |item: &Reply| matches!(item, Reply::Bulk(it) if it.starts_with(b"chickadee"));
+    matches!(hello, Reply::Array(items) if items.iter().any(is_marker))
+}
+
 /// A connection, logged in if its endpoint has a password. After an error it must be dropped.
 pub(super) struct Connection {
     incoming: Incoming,
@@ -174,7 +180,8 @@ impl Connection {
         Ok(connection)
     }
 
-    async fn open_anonymous(endpoint: &Endpoint) -> io::Result<Self> {
+    /// Connects without sending anything.
+    pub(super) async fn open_anonymous(endpoint: &Endpoint) -> io::Result<Self> {
         let connect = async {
             let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
             stream.set_nodelay(true)?;
@@ -198,7 +205,8 @@ impl Connection {
         Self { incoming, writer: Box::new(writer) }
     }
 
-    async fn log_in(&mut self, endpoint: &Endpoint) -> io::Result<()> {
+    /// Logs in if the endpoint has credentials. A refusal has the kind `PermissionDenied`.
+    pub(super) async fn log_in(&mut self, endpoint: &Endpoint) -> io::Result<()> {
         let Some(password) = &endpoint.password else { return Ok(()) };
         let mut args = vec![b"AUTH".as_slice()];
         args.extend(endpoint.user.iter().chain([password]).map(|text| text.as_encoded_bytes()));

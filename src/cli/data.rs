@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Data;
-use crate::cli::client_port::client_endpoint;
+use crate::cli::client_port::ClientPort;
 use crate::cli::delete_pattern::{PatternArgs, delete_pattern};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format, Output, Page, printable, span};
@@ -50,7 +50,8 @@ pub(super) async fn data(
 /// Asks the node for its client address, connects there, logs in, and selects the database.
 pub(super) async fn connect(admin_client: &AdminClient, db: Db) -> Result<RespClient, Failure> {
     let status: Value = admin_client.get("/v1/status").await?;
-    let mut client = RespClient::connect(&client_endpoint(admin_client, &status).await?).await?;
+    let (port, connection) = ClientPort::locate(admin_client, &status).await?;
+    let mut client = RespClient::new(connection, &port.endpoint);
     if db.get() != 0 {
         client.run(&[b"SELECT", db.get().to_string().as_bytes()]).await?;
     }

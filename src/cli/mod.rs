@@ -9,7 +9,7 @@
 //! | `serve`, `run_node`, `sources`, `logging`, `reload`, `service`, `notify_socket` | running a node |
 //! | `dev`, `dev_nodes` | running a throwaway cluster |
 //! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
-//! | `client_port` | the address of a node's client port, and the login |
+//! | `client_port` | finds a node's client port, verifies the node, and logs in |
 //! | `connection` | RESP over TCP or TLS, to a node or to another server |
 //! | `answer`, `lenient`, `renamed` | reading the responses of any release |
 //! | `inspect`, `report`, `wait`, `top`, `usage`, `doctor` | verbs that inspect |

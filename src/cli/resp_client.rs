@@ -24,11 +24,8 @@ pub(super) struct RespClient {
 }
 
 impl RespClient {
-    /// Connects to a node's client address, and logs in.
-    pub(super) async fn connect(endpoint: &Endpoint) -> Result<Self, Failure> {
-        let connection = Connection::open(endpoint).await;
-        let connection = connection.map_err(|error| connect_failure(endpoint, &error))?;
-        Ok(Self { connection, address: endpoint.to_string() })
+    pub(super) fn new(connection: Connection, endpoint: &Endpoint) -> Self {
+        Self { connection, address: endpoint.to_string() }
     }
 
     /// Runs one command; an error reply is a failure.

@@ -11,7 +11,7 @@ use chickadee_base::resp::Proto;
 use chickadee_base::ring::slot_of;
 use chickadee_base::runtime::platform::{processor_time, resident_memory};
 use chickadee_base::runtime::tasks::BoxFuture;
-use chickadee_base::types::{ByteSize, Db, Instant, SPAN_SECONDS, Slot};
+use chickadee_base::types::{ByteSize, Db, Instant, NodeId, SPAN_SECONDS, Slot};
 use chickadee_cluster::{
     Bundles, ClusterHandle, CommandCall, Port, RemoteClients, ReplySink, SaveMode, StartResult,
     Transaction, WatchedKey,
@@ -216,6 +216,10 @@ impl Backend for FrontEnd {
 
     fn acked_replicas(&self) -> usize {
         self.node.shared.other_copies()
+    }
+
+    fn node_id(&self) -> NodeId {
+        self.node.me
     }
 
     fn facts(&self) -> ServerFacts {

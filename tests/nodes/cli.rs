@@ -600,7 +600,7 @@ fn client_port(
     let serving = std::thread::spawn(move || {
         let (stream, _) = listener.accept().unwrap();
         let mut reader = BufReader::new(stream.try_clone().unwrap());
-        for (expected, answer) in turns {
+        for (expected, answer) in [("HELLO 2 NODEID", "$2\r\n0f\r\n")].into_iter().chain(turns) {
             assert_eq!(read_command(&mut reader), expected);
             (&stream).write_all(answer.as_bytes()).unwrap();
         }

@@ -8,10 +8,10 @@ use chickadee_base::runtime::clock::within;
 use chickadee_base::types::{Slot, SlotSet};
 use futures_util::future::join_all;
 
-use crate::cli::connection::{Endpoint, error_text};
+use crate::cli::connection::{Endpoint, error_text, is_chickadee};
 use crate::cli::failure::Failure;
 use crate::cli::import::nodes::NODE_SILENCE_MAX;
-use crate::cli::import::replies::{calls_of, is_chickadee, map_entry, slot_ranges};
+use crate::cli::import::replies::{calls_of, map_entry, slot_ranges};
 use crate::cli::import::report::Report;
 use crate::cli::import::source::Source;
 use crate::cli::output::printable;

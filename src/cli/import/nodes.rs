@@ -11,18 +11,17 @@ use std::time::Duration;
 
 use chickadee_base::resp::Reply;
 use chickadee_base::ring::slot_of;
-use chickadee_base::runtime::clock::within;
 use chickadee_base::types::SLOTS;
 use futures_util::future::{join_all, select_all};
 use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
-use crate::cli::client_port::client_endpoint;
-use crate::cli::connection::{Connection, Endpoint, error_text};
+use crate::cli::client_port::ClientPort;
+use crate::cli::connection::{Connection, error_text};
 use crate::cli::copies::{RingMembers, WriteSafety};
 use crate::cli::failure::Failure;
-use crate::cli::import::replies::{info_field, info_text, is_chickadee, map_entry, slot_ranges};
+use crate::cli::import::replies::{info_field, info_text, map_entry, slot_ranges};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::import::stops::Stops;
 use crate::cli::resp_client::connect_failure;
@@ -50,7 +49,7 @@ pub(super) struct Nodes {
 struct Node {
     name: String,
     /// Its client port. A restart may change it.
-    endpoint: RefCell<Endpoint>,
+    port: RefCell<ClientPort>,
     stops: Stops,
     /// The number of copies that a write has when this node acknowledges it.
     acked_copies: usize,
@@ -62,7 +61,7 @@ struct Node {
 impl Node {
     async fn new(
         name: String,
-        endpoint: Endpoint,
+        port: ClientPort,
         cluster_address: Option<SocketAddr>,
         mut connection: Connection,
     ) -> Self {
@@ -75,11 +74,11 @@ impl Node {
             Ok(Reply::Integer(replicas)) => usize::try_from(replicas).unwrap_or(0) + 1,
             Ok(_) | Err(_) => 1,
         };
-        Self { name, endpoint: RefCell::new(endpoint), stops, acked_copies, cluster_address, stats }
+        Self { name, port: RefCell::new(port), stops, acked_copies, cluster_address, stats }
     }
 
-    fn endpoint(&self) -> Endpoint {
-        self.endpoint.borrow().clone()
+    fn port(&self) -> ClientPort {
+        self.port.borrow().clone()
     }
 
     /// Looks up the node's address again, if the admin API answers.
@@ -87,7 +86,7 @@ impl Node {
         let members: Value = admin.get("/v1/members").await.ok()?;
         let member =
             Field(&members).items().find(|it| it.cell("name") == self.name && runs(*it))?;
-        self.endpoint.replace(probe(&self.endpoint(), member).await.ok()?.endpoint());
+        self.port.replace(probe(&self.port(), member).await.ok()?.port());
         Some(())
     }
 }
@@ -112,10 +111,10 @@ impl Nodes {
     pub(super) async fn discover(admin: &AdminClient, report: &Report) -> Result<Self, Failure> {
         let status: Value = admin.get("/v1/status").await?;
         let members: Value = admin.get("/v1/members").await?;
-        let endpoint = client_endpoint(admin, &status).await?;
+        let (port, connection) = ClientPort::locate(admin, &status).await?;
         let status = Field(&status);
         let mut connection =
-            connect(&endpoint).await.map_err(|error| connect_failure(&endpoint, &error))?;
+            prepare(connection).await.map_err(|error| connect_failure(&port.endpoint, &error))?;
         if status.0["store"]["keys"].as_u64().is_some_and(|keys| keys > 0) {
             report.note("The cluster has keys. Those that the source has too are replaced.");
         }
@@ -123,10 +122,10 @@ impl Nodes {
         let limit = limit.as_ref().and_then(|reply| map_entry(reply, b"proto-max-bulk-len"));
         let name = status.at("node").at("name").to_string();
         let cluster_address = address(status.at("addresses").at("cluster"));
-        let own = Node::new(name, endpoint.clone(), cluster_address, connection).await;
+        let own = Node::new(name, port.clone(), cluster_address, connection).await;
         let others =
             Field(&members).items().filter(|member| !member.at("self").is_true() && runs(*member));
-        let probed = join_all(others.map(|member| probe(&endpoint, member))).await;
+        let probed = join_all(others.map(|member| probe(&port, member))).await;
         let mut nodes = Self {
             reachable: vec![own],
             unreachable: Vec::new(),
@@ -149,8 +148,9 @@ impl Nodes {
     /// Reads the slot map from the first node's cluster port, if that can be reached.
     async fn learn_slots(&mut self) -> Option<()> {
         let own = self.reachable.first()?;
-        let endpoint = Endpoint { port: own.cluster_address?.port(), ..own.endpoint() };
-        let mut connection = Connection::open(&endpoint).await.ok()?;
+        let mut port = own.port();
+        port.endpoint.port = own.cluster_address?.port();
+        let mut connection = port.open().await.ok()?;
         let reply = connection.call(&[b"CLUSTER", b"SLOTS"]).await.ok()?;
         for range in slot_ranges(&reply)? {
             let primary = range.host.parse().ok().map(|ip| SocketAddr::new(ip, range.port));
@@ -180,9 +180,9 @@ impl Nodes {
     pub(super) async fn connect_near(&self, index: usize) -> Result<Connection, String> {
         let mut failure = String::new();
         for node in self.reachable.iter().cycle().skip(index).take(self.count()) {
-            match connect(&node.endpoint()).await {
+            match connect(&node.port()).await {
                 Ok(connection) => return Ok(connection),
-                Err(error) => failure = format!("{}: {error}", node.endpoint()),
+                Err(error) => failure = format!("{}: {error}", node.port().endpoint),
             }
         }
         Err(failure)
@@ -192,7 +192,7 @@ impl Nodes {
     pub(super) async fn watch(&self, admin: &AdminClient) -> Infallible {
         let watch = async |node: &Node| -> Infallible {
             loop {
-                if let Ok(connection) = connect(&node.endpoint()).await {
+                if let Ok(connection) = connect(&node.port()).await {
                     let _an_unannounced_stop_counts_as_a_crash =
                         node.stops.listen(connection).await;
                 } else {
@@ -207,8 +207,7 @@ impl Nodes {
     /// Reports the evictions since the import began, and fails if the cluster may have lost a write
     /// since then.
     pub(super) async fn audit(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
-        let read =
-            async |node: &Node| Stats::read(&mut connect(&node.endpoint()).await.ok()?).await;
+        let read = async |node: &Node| Stats::read(&mut connect(&node.port()).await.ok()?).await;
         let later = join_all(self.reachable.iter().map(async |node| match read(node).await {
             None if node.relocate(admin).await.is_some() => read(node).await,
             stats => stats,
@@ -274,7 +273,7 @@ impl Nodes {
             let name = member.cell("name");
             !self.unreachable.contains(&name) && self.reachable.iter().all(|it| it.name != name)
         };
-        let own = &self.reachable[0].endpoint();
+        let own = &self.reachable[0].port();
         let newcomers = Field(members).items().filter(|member| runs(*member)).filter(is_new);
         for node in join_all(newcomers.map(|member| probe(own, member))).await {
             match node {
@@ -304,36 +303,25 @@ fn address(field: Field<'_>) -> Option<SocketAddr> {
     field.text()?.parse().ok()
 }
 
-/// Connects to a member with the credentials of `own`, the endpoint of the node whose admin API the
-/// import uses. If the member cannot be reached, returns its name as the error.
-async fn probe(own: &Endpoint, member: Field<'_>) -> Result<Node, String> {
+/// Connects to a member with the credentials of `own`. If the member cannot be reached, returns its
+/// name as the error.
+async fn probe(own: &ClientPort, member: Field<'_>) -> Result<Node, String> {
     let name = member.at("name").to_string();
-    let Some(client) = address(member.at("client")) else { return Err(name) };
-    let endpoint = own.sibling(&client.ip().to_string(), client.port());
-    // A loopback address of a remote cluster would lead to some other server on this machine.
-    let is_local = own.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-    if client.ip().is_loopback() && !is_local {
-        return Err(name);
-    }
-    let Ok(connection) = connect(&endpoint).await else { return Err(name) };
-    Ok(Node::new(name, endpoint, address(member.at("cluster")), connection).await)
+    let Some(port) = own.of_member(member) else { return Err(name) };
+    let Ok(connection) = connect(&port).await else { return Err(name) };
+    Ok(Node::new(name, port, address(member.at("cluster")), connection).await)
 }
 
-/// Connects to a node, and verifies that the server is a Chickadee node. During a migration, a
-/// node's address, when used from another machine, may lead to the Redis that is being imported
-/// instead.
-async fn connect(endpoint: &Endpoint) -> io::Result<Connection> {
-    let opened = within(NODE_SILENCE_MAX, Connection::open(endpoint)).await;
-    let mut connection = opened.unwrap_or_else(|| Err(io::Error::other("no answer")))?;
+async fn connect(port: &ClientPort) -> io::Result<Connection> {
+    prepare(port.open_within(NODE_SILENCE_MAX).await?).await
+}
+
+async fn prepare(mut connection: Connection) -> io::Result<Connection> {
     connection.set_silence_max(NODE_SILENCE_MAX);
     // Check now that the user may run `SELECT`. If it were refused later in a pipeline, the import
     // would send the following keys to the wrong database.
     if let Some(error) = error_text(&connection.call(&[b"SELECT", b"0"]).await?) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, error));
     }
-    if is_chickadee(&connection.call(&[b"HELLO", b"2"]).await?) {
-        Ok(connection)
-    } else {
-        Err(io::Error::other("the server there is not Chickadee"))
-    }
+    Ok(connection)
 }

@@ -38,12 +38,6 @@ pub(super) fn map_entry<'a>(reply: &'a Reply, name: &[u8]) -> Option<&'a str> {
     })
 }
 
-/// Returns whether a reply to `HELLO 2` comes from a node of Chickadee.
-pub(super) fn is_chickadee(hello: &Reply) -> bool {
-    let is_marker = |item: &Reply| matches!(item, Reply::Bulk(it) if it.starts_with(b"chickadee"));
-    matches!(hello, Reply::Array(items) if items.iter().any(is_marker))
-}
-
 /// A range of consecutive slots, and the address of the master that serves them.
 pub(super) struct SlotRange {
     first: Slot,

@@ -263,6 +263,12 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async {})
     }
 
+    /// Returns the id of this node. Clients may ask before a login, so it should be cheap.
+    #[doc(hidden)]
+    fn node_id(&self) -> NodeId {
+        self.topology().me
+    }
+
     /// Returns the statistics and addresses of this node.
     fn facts(&self) -> ServerFacts;
 }

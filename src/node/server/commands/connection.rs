@@ -72,6 +72,10 @@ fn execute(
         (Id::WaitAof, [_, local, count, timeout]) => wait_aof([local, count, timeout], &mut reply)?,
         (Id::Select, [_, number]) => select(number, context, &mut reply)?,
         (Id::Auth, _) => auth(args, context, &mut reply)?,
+        // The command line asks this before it sends a password.
+        (Id::Hello, [_, b"2", option]) if option.eq_ignore_ascii_case(b"NODEID") => {
+            reply.bulk(context.backend.node_id().to_string());
+        }
         (Id::Hello, _) => hello(args, context, out)?,
         (Id::Quit, _) => {
             reply.ok();
