@@ -91,7 +91,27 @@ fn reuse_large_buffers() {
     }
 }
 
+/// Limits the lookup of host names to the sources that are built into glibc, and returns whether
+/// that succeeded. Any other source in `nsswitch.conf` is a shared library, which can crash a
+/// static program. The program reads no other database of that file.
+#[cfg(all(unix, target_env = "gnu"))]
+#[expect(unsafe_code, reason = "glibc has no other interface; see the decisions")]
+fn use_built_in_resolvers() -> bool {
+    use std::ffi::{c_char, c_int};
+
+    unsafe extern "C" {
+        fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
+    }
+    // SAFETY: The declaration is that of `nss.h`. Both strings are static and end with a null byte,
+    // and no other thread runs yet.
+    unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) == 0 }
+}
+
 fn main() -> ExitCode {
+    #[cfg(all(unix, target_env = "gnu"))]
+    if cfg!(target_feature = "crt-static") {
+        assert!(use_built_in_resolvers(), "glibc cannot set up the lookup of host names");
+    }
     #[cfg(all(unix, target_env = "gnu"))]
     reuse_large_buffers();
     chickadee::cli::run(std::env::args_os())

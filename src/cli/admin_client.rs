@@ -8,6 +8,7 @@ use bytes::Bytes;
 use chickadee_base::config::keys;
 use chickadee_base::config::settings::find;
 use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::net::os_resolve;
 use chickadee_base::runtime::tasks;
 use chickadee_base::types::text::escaped;
 use chickadee_node::admin::status::Refusal;
@@ -234,7 +235,8 @@ impl AdminClient {
             |error: io::Error| Failure::Unreachable(format!("no node answers at {self}: {error}"));
         match self {
             Self::Tcp(address) => {
-                let stream = TcpStream::connect(address.as_str()).await.map_err(unreachable)?;
+                let addresses = os_resolve(address).await.map_err(unreachable)?;
+                let stream = TcpStream::connect(addresses.as_slice()).await.map_err(unreachable)?;
                 // Send the IP address as `Host`, because a node rejects host names that it does not
                 // know.
                 let host = stream.peer_addr().map_err(unreachable)?.to_string();

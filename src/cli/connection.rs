@@ -8,6 +8,7 @@ use std::{fmt, io};
 use bytes::{Buf, BytesMut};
 use chickadee_base::resp::{Encoder, Proto, Reply};
 use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::net::os_resolve;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -183,7 +184,8 @@ impl Connection {
     /// Connects without sending anything.
     pub(super) async fn open_anonymous(endpoint: &Endpoint) -> io::Result<Self> {
         let connect = async {
-            let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
+            let addresses = os_resolve(&format!("{}:{}", endpoint.host, endpoint.port)).await?;
+            let stream = TcpStream::connect(addresses.as_slice()).await?;
             stream.set_nodelay(true)?;
             let Some(config) = &endpoint.tls else { return Ok(Self::over(stream)) };
             let name = ServerName::try_from(endpoint.host.clone()).map_err(io::Error::other)?;

@@ -144,7 +144,7 @@ impl Net {
     /// Resolves `host:port` to a sorted list of addresses. An empty result is an error.
     pub async fn resolve(self, host_port: &str) -> io::Result<Vec<SocketAddr>> {
         let mut addresses: Vec<SocketAddr> = match self {
-            Self::Os => tokio::net::lookup_host(host_port).await?.collect(),
+            Self::Os => os_resolve(host_port).await?,
             #[cfg(feature = "simulation")]
             Self::Simulated => simulated::resolve(host_port)?,
         };
@@ -155,6 +155,27 @@ impl Net {
         }
         Ok(addresses)
     }
+}
+
+/// Resolves `host:port` in the operating system's order of preference. If that fails for a name of
+/// this host, returns loopback: many hosts know their own name only through a module of glibc that
+/// a static program cannot load.
+#[doc(hidden)]
+pub async fn os_resolve(host_port: &str) -> io::Result<Vec<SocketAddr>> {
+    tokio::net::lookup_host(host_port).await.map(Iterator::collect).or_else(|error| {
+        let system = rustix::system::uname();
+        let own = own_address(host_port, &system.nodename().to_string_lossy());
+        own.map(|address| vec![address]).ok_or(error)
+    })
+}
+
+/// Returns loopback if `host_port` names the host `own_name`, or the domain `localhost`.
+fn own_address(host_port: &str, own_name: &str) -> Option<SocketAddr> {
+    let (host, port) = host_port.rsplit_once(':')?;
+    let host = host.strip_suffix('.').unwrap_or(host);
+    let is_own = host.eq_ignore_ascii_case(own_name)
+        || host.rsplit('.').next()?.eq_ignore_ascii_case("localhost");
+    is_own.then_some(SocketAddr::from(([127, 0, 0, 1], port.parse().ok()?)))
 }
 
 /// Returns the source address for outgoing connections: the IP address of `listen`, with any port.

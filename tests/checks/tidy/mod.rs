@@ -290,6 +290,11 @@ const RESTRICTIONS: &[Restriction] = &[
         files: &["log.rs", "metrics/process.rs", "cli/"],
     },
     Restriction {
+        message: "a static program can crash when glibc looks up a user or a group",
+        names: &["home_dir", "getpwuid_r", "getpwnam_r", "getgrgid_r", "getgrnam_r"],
+        files: &[],
+    },
+    Restriction {
         message: "a queue has a bound",
         names: &["unbounded_channel", "UnboundedSender"],
         files: &[],
