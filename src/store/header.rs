@@ -5,12 +5,12 @@
 //! fields are sums over the data (counts, digest) and floors, which only the store maintains. In
 //! this module, a *value* is an entry that is neither a tombstone nor the slot's ledger.
 
-use chickadee_base::types::{Db, NodeId, Version};
+use chickadee_base::types::{Db, NodeId, Version, ledger_slot};
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
 
 use super::copy::SlotCopy;
-use super::digest::EntryShare;
+use super::digest::{EntryShare, db_of};
 use super::header_sums::KeyCounts;
 
 /// The cluster state of one slot at one node, and sums over its data.
@@ -139,6 +139,17 @@ impl SlotHeader {
     pub fn floor(&self, db: Db) -> Version {
         let own = self.floors.dbs.iter().find(|(of, _)| *of == db);
         own.map_or(self.floors.all, |(_, floor)| self.floors.all.max(*floor))
+    }
+
+    /// Returns the floor of a stored key. The ledger is stored with database 0, but has the intents
+    /// of all databases.
+    #[inline]
+    pub(super) fn floor_of(&self, stored_key: &[u8]) -> Version {
+        if ledger_slot(stored_key).is_some() {
+            self.floors.all
+        } else {
+            self.floor(db_of(stored_key))
+        }
     }
 
     /// Iterates over the floors that are set: first the one for all databases (`None`), then those

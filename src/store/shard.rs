@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use chickadee_base::hlc::{self, Hlc};
 use chickadee_base::types::{
-    BodyRef, Db, Draws, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_slot,
+    BodyRef, Db, Draws, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_key, ledger_slot,
 };
 
 use super::budget::Budget;
@@ -279,7 +279,7 @@ impl Shard {
     /// Merges a record from another node. The higher version wins; at equal versions a tombstone
     /// wins. Merging records and floors is commutative, associative and idempotent.
     pub fn merge(&mut self, slot: Slot, record: RecordRef<'_>) -> MergeOutcome {
-        if record.version <= self.header(slot).floor(db_of(record.key)) {
+        if record.version <= self.header(slot).floor_of(record.key) {
             return MergeOutcome::Older;
         }
         let hash = self.key_hash(record.key);
@@ -415,7 +415,8 @@ impl Shard {
     }
 
     /// Removes all entries of a database (`None`: all databases) at or below `floor`, and prevents
-    /// their return. Returns `false` if the floor was already that high.
+    /// their return. Returns `false` if the floor was already that high. The ledger, or its
+    /// tombstone, is removed only with all databases.
     ///
     /// If the floor is above all stored versions, as it is for a flush whose version this node
     /// assigned, whole tables are detached and freed in steps. Otherwise the affected entries are
@@ -424,6 +425,19 @@ impl Shard {
         if !self.data_mut(slot).header.raise_floor(db, floor) {
             return false;
         }
+        let key = &ledger_key(slot);
+        let ledger = (db == Some(db_of(key))).then(|| self.find(slot, key)).flatten();
+        let ledger = ledger.map(|it| (it.version(), it.value().map(<[u8]>::to_vec)));
+        self.remove_flushed(slot, db, floor);
+        if let Some((version, value)) = ledger {
+            let body = value.as_deref().map_or(BodyRef::Tombstone, BodyRef::String);
+            self.merge(slot, RecordRef { key, version, expires_at: None, body });
+        }
+        true
+    }
+
+    /// Removes the entries at or below a new floor. Those of database 0 include the ledger.
+    fn remove_flushed(&mut self, slot: Slot, db: Option<Db>, floor: Version) {
         self.tally.invalidate();
         let dbs = self.header(slot).dbs();
         let is_affected = |of: &Db| db.is_none_or(|db| db == *of);
@@ -432,7 +446,7 @@ impl Shard {
             dbs.iter().for_each(|of| data.header.reset_db(*of));
             let table = mem::take(&mut data.table);
             self.discard(table);
-            return true;
+            return;
         }
         for of in dbs.iter().filter(|of| is_affected(of)) {
             let (first, last) = hashes_of(*of);
@@ -449,7 +463,6 @@ impl Shard {
             }
         }
         self.charge();
-        true
     }
 
     /// Removes a database's entries at or below a floor, one by one.

@@ -1,10 +1,12 @@
 //! The ledger of a slot: its intents and commit records.
 //!
 //! The ledger is one entry of the slot, under a key that no client can name. Replication, sync,
-//! repair and snapshots treat it like any other entry. It is never evicted, and a flush that
-//! removes it stores it again at once, under a version above the floor.
+//! repair and snapshots treat it like any other entry. It is never evicted, and a flush of one
+//! database leaves it as it is at each copy: a replica that has missed a finish still needs that
+//! intent. A flush of all databases stores it again at once, under a version above the floor.
 
 use chickadee_base::log;
+use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_peer::wire::transaction::{LedgerRecord, Writes, WrittenKey, decode_ledger};
@@ -61,7 +63,10 @@ impl KeyLocks {
         shard.set_floor(slot, db, floor);
         let op = ReplicationOp::Floor { db, version: floor };
         let mut group = Group::of(&Item { slot, term, op });
-        if let Some(ledger) = ledger.filter(|_| !shard.header(slot).has_ledger()) {
+        // A replica of release 0.4.0 drops its ledger with database 0.
+        let may_be_dropped = db == Some(Db::default()) && self.context.level() < LEVEL_FIVE;
+        if let Some(ledger) = ledger.filter(|_| may_be_dropped || !shard.header(slot).has_ledger())
+        {
             let clock = shard.clock_mut().tick(self.context.clock.wall(), floor.clock);
             let record = RecordRef {
                 key: &ledger_key(slot),

@@ -78,6 +78,36 @@ async fn a_replica_that_misses_the_finish_keeps_a_moved_value_through_two_flushe
     assert_eq!(cluster.run(HOME, &["eval", LENGTH_IN_2, "1", "B"]).await, LENGTH);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_misses_the_finish_keeps_other_databases_through_a_flush_of_database_0() {
+    for script in ["call('move', b, 2)", "call('append', b, '') call('copy', b, b, 'db', 2)"] {
+        let cluster = Cluster::new();
+        assert_eq!(cluster.run(0, &["setrange", "B", "9000", "x"]).await, LENGTH);
+        finish_without_replica(&cluster, script).await;
+        assert!(flush(&cluster, Some(0)).await);
+        cluster.fail_over(PARTICIPANT);
+        assert!(cluster.has_values(["1", ""]).await, "{script}");
+        assert_eq!(cluster.run(HOME, &["eval", LENGTH_IN_2, "1", "B"]).await, LENGTH, "{script}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_after_a_flush_of_database_0_removes_a_finished_intent() {
+    let cluster = Cluster::new();
+    finish_without_replica(&cluster, "call('select', 2) call('set', b, 1)").await;
+    assert!(flush(&cluster, Some(0)).await);
+    assert!(ledger_len(&cluster, REPLICA) > 0);
+    let slot = cluster.slot(PARTICIPANT);
+    let transfer = &cluster.nodes[PARTICIPANT].services.transfer;
+    let slots = [slot].into_iter().collect();
+    assert_eq!(transfer.repair_with(NodeId(REPLICA as u128), &slots).await.unwrap(), 1);
+    tokio::time::sleep(MOMENT).await;
+    for node in [PARTICIPANT, REPLICA] {
+        let shard = cluster.nodes[node].shared.context.store.lock(slot);
+        assert!(!shard.header(slot).has_ledger() && shard.header(slot).keys() == 1);
+    }
+}
+
 fn ledger_len(cluster: &Cluster, node: usize) -> usize {
     let slot = cluster.slot(PARTICIPANT);
     ledger::value(&cluster.nodes[node].shared.context.store.lock(slot), slot).unwrap().len()
