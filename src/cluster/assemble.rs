@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use chickadee_base::metrics::{Metrics, level};
 use chickadee_base::runtime::clock::{SharedClock, SteadyClock};
 use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::running_clock::RunningClock;
 use chickadee_base::runtime::tasks::Executor;
 use chickadee_peer::Peers;
 use chickadee_peer::membership::service::MemberTable;
@@ -79,6 +80,7 @@ impl ClusterState {
             options,
             store: parts.store,
             clock: Arc::clone(&parts.clock) as SharedClock,
+            running_clock: RunningClock::new(Arc::clone(&parts.clock) as SharedClock),
             rng: parts.rng,
             metrics: parts.metrics,
             view: ArcSwap::from_pointee(View::build(parts.table, &BTreeMap::new(), None)),

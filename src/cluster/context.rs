@@ -10,6 +10,7 @@ use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::metrics::Metrics;
 use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::running_clock::RunningClock;
 use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_base::types::{
     ByteSize, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis,
@@ -95,6 +96,8 @@ pub(super) struct NodeContext {
     pub(super) options: ClusterOptions,
     pub(super) store: Arc<Store>,
     pub(super) clock: SharedClock,
+    /// The clock for the time limits of scripts.
+    pub(super) running_clock: RunningClock,
     pub(super) rng: Randomness,
     pub(super) metrics: Metrics,
     /// The members and the placement.

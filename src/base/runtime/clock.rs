@@ -62,7 +62,7 @@ pub async fn sleep_until(clock: &dyn Clock, at: Instant) {
 /// reading after any longer suspension measures it.
 const LAG_CHECK_NANOS: u64 = 10_000_000;
 
-fn nanos(span: Duration) -> u64 {
+pub(super) fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 

@@ -1,6 +1,7 @@
 //! Access to the host. The simulation replaces the clock, the randomness and the sockets.
 //!
 //! - `clock`: monotonic and wall-clock time.
+//! - `running_clock`: monotonic time without the node's stalls.
 //! - `beat`: the waits between the runs of periodic tasks.
 //! - `rng`: seedable randomness.
 //! - `net`, `quic_socket`, `unix_socket`: TCP, UDP and Unix sockets.
@@ -19,6 +20,7 @@ pub mod net;
 pub mod platform;
 pub mod quic_socket;
 pub mod rng;
+pub mod running_clock;
 pub mod stripe;
 pub mod tasks;
 pub mod unix_socket;

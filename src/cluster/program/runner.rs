@@ -46,6 +46,7 @@ use super::time::write_time;
 use super::{Programs, steps as program};
 use crate::call::program::Program;
 use crate::call::{args_len, hazard};
+use crate::context::NodeContext;
 use crate::fault_injection::inject_into;
 use crate::limits::{ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX};
 use crate::publisher::audience::{ChannelQuery, local_audience};
@@ -477,10 +478,10 @@ impl Runner<'_> {
 
     /// Checks that there is time for another slow command.
     fn check_time(&mut self) -> Result<(), Stop> {
-        let clock = &self.programs.context.clock;
+        let NodeContext { clock, running_clock, .. } = &*self.programs.context;
         match self.options.pace {
             Pace::Long(limits) => self.programs.check_script_limits(self.work, limits),
-            Pace::Plain(Some(deadline)) if clock.now() >= deadline => Err(Stop::Time),
+            Pace::Plain(Some(deadline)) if running_clock.now() >= deadline => Err(Stop::Time),
             Pace::Brief | Pace::Plain(None) if clock.roughly() > self.began + BRIEF_TIME => {
                 self.interrupt(RunResult::Long)
             }

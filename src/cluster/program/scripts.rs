@@ -233,7 +233,7 @@ pub(crate) struct ScriptLimits {
     /// The value of `Scripts::kills` when the script began. The script stops if that counter
     /// changes.
     pub(crate) kills: u64,
-    /// The script's deadline.
+    /// The script's deadline, on the node's running clock.
     pub(crate) deadline: Instant,
     /// Whether the script runs on the spare thread.
     pub(crate) is_on_spare: bool,
@@ -286,7 +286,7 @@ impl Programs {
         let kills = self.scripts.kills.load(Ordering::Relaxed);
         ScriptLimits {
             kills,
-            deadline: self.context.clock.now() + self.scripts.time_limit(),
+            deadline: self.context.running_clock.now() + self.scripts.time_limit(),
             is_on_spare: false,
         }
     }
@@ -304,7 +304,7 @@ impl Programs {
         // Bound the work as well as the time, because a simulated clock does not advance while a
         // script runs.
         let most = self.scripts.time_limit().as_micros().saturating_mul(WORK_PER_MICROSECOND_MAX);
-        let is_over = self.context.clock.now() >= until || work as u128 > most;
+        let is_over = self.context.running_clock.now() >= until || work as u128 > most;
         if is_over { Err(Stop::Time) } else { Ok(()) }
     }
 

@@ -43,7 +43,7 @@ struct LoadLimits<'s> {
 
 impl Commands for LoadLimits<'_> {
     fn charge_work(&mut self, work: usize) -> Result<(), Stop> {
-        let now = self.programs.context.clock.now();
+        let now = self.programs.context.running_clock.now();
         self.work = self.work.saturating_add(work);
         // The deadline is set at the first call of this method, so the time for compiling does not
         // count.

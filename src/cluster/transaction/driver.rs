@@ -105,7 +105,7 @@ impl<'c> Driver<'c> {
     /// Makes attempts until one commits, or the policy gives up. Returns whether it has written.
     pub(super) async fn commit(&mut self, policy: &mut impl Policy) -> Result<bool, Interruption> {
         let transactor = self.transactor;
-        let clock = &transactor.context.clock;
+        let clock = &transactor.context.running_clock;
         if self.permit.is_none() {
             let permit = within(self.time_left(), transactor.transactions.permits.acquire()).await;
             self.permit = permit.ok_or(Interruption::Timeout)?.ok();
@@ -205,16 +205,14 @@ impl<'c> Driver<'c> {
     /// Locks the wanted keys. A wait for other transactions does not count towards the script's
     /// time limit, and neither does a round for many keys.
     async fn acquire(&mut self, attempt: &mut Attempt<'_, '_>) -> Result<(), Interruption> {
-        let clock = &self.transactor.context.clock;
+        let clock = &self.transactor.context.running_clock;
         let began = clock.now();
         let waited = attempt.waited;
         let is_wide = self.is_wide(attempt);
         attempt.acquire(&self.wanted, self.may_wait).await?;
-        self.limits.deadline += if is_wide {
-            clock.now().saturating_since(began)
-        } else {
-            attempt.waited.saturating_sub(waited)
-        };
+        let took = clock.now().saturating_since(began);
+        self.limits.deadline +=
+            if is_wide { took } else { attempt.waited.saturating_sub(waited).min(took) };
         Ok(())
     }
 }

@@ -183,7 +183,9 @@ impl Policy for LoneProgram {
     ) -> Result<Run, Interruption> {
         let Transactor { context, programs, .. } = &**driver.transactor;
         let refused = |error: &str| Err(Interruption::Refused(error.to_owned()));
-        if !matches!(self.pace, Pace::Plain(_)) && context.clock.now() >= driver.limits.deadline {
+        if !matches!(self.pace, Pace::Plain(_))
+            && context.running_clock.now() >= driver.limits.deadline
+        {
             return refused(stop_error(Stop::Time));
         }
         let wall = context.clock.wall();
@@ -322,12 +324,12 @@ impl LoneProgram {
         let mut thread = None;
         self.is_heavy = self.is_heavy || self.walks_many_values(attempt);
         if matches!(self.pace, Pace::Long(_)) || self.is_heavy {
-            let since = context.clock.now();
+            let since = context.running_clock.now();
             let may_use_spare = !self.is_heavy && !self.needs_main_thread;
             let permit = programs.scripts.wait_for_turn(may_use_spare).await;
             driver.limits.is_on_spare = permit.is_spare();
             thread = Some(permit);
-            driver.limits.deadline += context.clock.now().saturating_since(since);
+            driver.limits.deadline += context.running_clock.now().saturating_since(since);
         }
         if let Pace::Long(limits) = &mut self.pace {
             *limits = driver.limits;
