@@ -78,12 +78,14 @@ backup:
   enabled: false
   schedule: "0 3 * * *"
   timeoutSeconds: 21600
-  # Each run replaces this file, even if the cluster is empty. "$(POD_NAME).rdb" keeps every backup.
+  # The newest backup. Earlier ones get their date in the name. A run that finds no key displaces none.
   file: backup.rdb
+  # The number of backups, including the newest.
+  keep: 7
   # Without it, the chart creates a claim that outlives the release. That may be pending until the first
   # run, and block `helm --wait`.
   existingClaim: ""
-  # At least twice one backup.
+  # At least keep + 1 backups.
   size: 8Gi
   storageClass: ""
   resources: {}

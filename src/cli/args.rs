@@ -150,6 +150,7 @@ pub(super) enum Verb {
     /// Write the keys of the whole cluster to a file that Redis loads
     #[command(after_help = examples![
         "chickadee export backup.rdb" => "all databases and function libraries",
+        "chickadee export backup.rdb --keep 7" => "and keep the six backups before it",
         "chickadee export dump.rdb --field-expiry drop" => "for Redis 7.0, which has no field expiry",
     ])]
     Export(ExportArgs),
@@ -379,6 +380,9 @@ pub(super) struct ImportArgs {
     /// The key of that certificate
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     pub(super) tls_key_file: Option<PathBuf>,
+    /// No effect: a backup job restores its file when only its verb is changed
+    #[arg(id = "keep", long = "keep", value_name = "COUNT")]
+    _keep: Option<u16>,
 }
 
 /// The database of a key.

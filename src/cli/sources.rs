@@ -22,6 +22,9 @@ const FILE_MAX: usize = 1 << 20;
 /// systemd passes to a service.
 pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
+/// The variable that names the data folder of a service or a container.
+pub(super) const STATE_VARIABLE: &str = "STATE_DIRECTORY";
+
 /// The folder from which the systemd units load the credentials. Each file has the name of its
 /// credential.
 const UNIT_FILES: &str = "/etc/chickadee";
@@ -35,7 +38,7 @@ pub(super) fn machine() -> Machine {
 fn machine_with(credentials: Option<PathBuf>) -> Machine {
     let folder = |name| std::env::var_os(name).map(PathBuf::from);
     this_machine(&Folders {
-        state: folder("STATE_DIRECTORY"),
+        state: folder(STATE_VARIABLE),
         runtime: folder("RUNTIME_DIRECTORY"),
         state_home: folder("XDG_STATE_HOME"),
         home: folder("HOME"),

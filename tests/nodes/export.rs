@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -428,4 +429,75 @@ fn an_export_fails_if_its_user_may_not_read_everything() {
         assert!(summary.code == Some(1) && summary.notes.contains("NOPERM"), "{user}: {summary:?}");
         assert_eq!(files, 0, "{user}");
     }
+}
+
+#[test]
+fn the_kept_backups_survive_a_total_loss_and_restore_the_keys() {
+    let mut cluster = Cluster::started(1, &[]);
+    let backup = Backup::new();
+    let unrelated = ["backup-final.rdb", "old-backup-2001-01-01T000000.000Z.rdb"];
+    let unrelated = unrelated.map(|name| backup.0.path().join(name));
+    for path in &unrelated {
+        fs::write(path, "").unwrap();
+    }
+    for night in 1..=5 {
+        run(&mut cluster.client(0), &format!("SET night {night}"));
+        assert_eq!(backup.write(&cluster.nodes[0], &["--keep=3"]).counts["written"], true);
+    }
+
+    cluster.nodes[0].kill();
+    fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
+    cluster.nodes[0].start();
+    cluster.wait_settled(1);
+    let node = &cluster.nodes[0];
+    for keep in ["--keep=3", "--keep=3", "--keep=1"] {
+        let summary = backup.write(node, &[keep]);
+        assert!(summary.notes.contains("has no keys"), "{summary:?}");
+        assert_eq!(summary.counts["written"], false);
+        let kept = summary.notes.lines().filter_map(|line| line.strip_prefix("Kept: "));
+        let restored = kept.map(|line| {
+            let output = node.cli(&["import", line.rsplit_once(" (").unwrap().0, keep]);
+            assert!(output.status.success(), "{output:?}");
+            bytes(cluster.client(0).run(&["GETDEL", "night"]))
+        });
+        assert_eq!(restored.collect::<Vec<_>>(), [b"5", b"4", b"3"]);
+    }
+    assert!(backup.path().exists() && unrelated.iter().all(|path| path.exists()));
+    assert_eq!(backup.files(), 5);
+}
+
+#[test]
+fn only_the_partial_files_of_ended_exports_are_removed() {
+    let cluster = Cluster::started(1, &[]);
+    let backup = Backup::new();
+    let unrelated = ["backup.rdb.mine.partial", "film.0123abcd.partial"];
+    for name in unrelated.into_iter().chain(["backup.rdb.0123abcd.partial"]) {
+        fs::write(backup.0.path().join(name), "some contents").unwrap();
+    }
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    silent.set_nonblocking(true).unwrap();
+    let mut command = program();
+    command.arg("export").arg(backup.0.path().join("monday.rdb"));
+    command.arg("--addr").arg(silent.local_addr().unwrap().to_string());
+    let mut running = command.spawn().unwrap();
+    let _connection = wait_for("the export has begun", || silent.accept().ok());
+
+    backup.write(&cluster.nodes[0], &[]);
+    assert_eq!(backup.files(), 4);
+    running.kill().unwrap();
+    running.wait().unwrap();
+    backup.write(&cluster.nodes[0], &[]);
+    assert_eq!(backup.files(), 3);
+    assert!(unrelated.iter().all(|name| backup.0.path().join(name).exists()));
+}
+
+#[test]
+fn a_signal_ends_an_export_whose_reader_stalls() {
+    let cluster = Cluster::started(1, &[]);
+    run(&mut cluster.client(0), "SETRANGE large 2000000 x");
+    let mut export = start(&cluster.nodes[0], Path::new("-"), &[]);
+    export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    assert!(Command::new("kill").arg(export.id().to_string()).status().unwrap().success());
+    wait_for("the export has ended", || export.try_wait().unwrap());
+    assert_eq!(finish(export).code, Some(143));
 }

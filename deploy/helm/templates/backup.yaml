@@ -40,6 +40,7 @@ spec:
                 - /usr/bin/chickadee
                 - export
                 - {{ print "/backup/" ($backup.file | default "backup.rdb") | quote }}
+                - --keep={{ $backup.keep | default 7 | int }}
                 - --addr={{ $name }}-admin:9400
               env:
                 - name: POD_NAME

@@ -3,17 +3,20 @@
 //! header is written last.
 
 use std::fs::{self, File};
-use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::runtime::tasks::run_blocking;
 use chickadee_command::rdb::crc64;
 use chickadee_command::rdb::format::{OP_END, OP_EXPIRY_MILLIS};
-use chickadee_command::rdb::write::{HEADER_LEN, header, put_string, wide_length};
+use chickadee_command::rdb::write::{header, put_string, wide_length};
 
+use crate::cli::export::partial;
 use crate::cli::failure::Failure;
 use crate::cli::output;
+use crate::cli::sources::STATE_VARIABLE;
 
 /// The number of bytes that are written or read at a time.
 const CHUNK: usize = 256 * 1024;
@@ -44,6 +47,12 @@ impl ExportFile {
             let path = path.display();
             return Err(Failure::Usage(format!("cannot export to {path}: name a regular file")));
         }
+        // This comes first, because those files may have filled the volume.
+        if let Err(error) = partial::remove_abandoned(&target)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            output::note(&format!("chickadee: cannot look for abandoned partial files: {error}"));
+        }
         Self::beside(target)
     }
 
@@ -52,7 +61,14 @@ impl ExportFile {
         if io::stdout().is_terminal() {
             return Err(Failure::Usage("cannot export to a terminal: redirect stdout".to_owned()));
         }
-        let mut file = Self::beside(std::env::temp_dir().join("chickadee-export"))?;
+        let create_in = |folder: PathBuf| Self::beside(folder.join("chickadee-export"));
+        // The image has no `/tmp`, and only its data folder is writable.
+        let spare =
+            std::env::var_os(STATE_VARIABLE).filter(|_| std::env::var_os("TMPDIR").is_none());
+        let mut file = match (create_in(std::env::temp_dir()), spare) {
+            (Err(_), Some(folder)) => create_in(folder.into())?,
+            (created, _) => created?,
+        };
         if let Some(name) = file.temporary.take() {
             fs::remove_file(&name).map_err(|error| cannot_write(&name, &error))?;
         }
@@ -60,14 +76,17 @@ impl ExportFile {
     }
 
     fn beside(target: PathBuf) -> Result<Self, Failure> {
-        let mut temporary = target.clone().into_os_string();
-        // A process id would repeat in containers, and collide with the file of a killed export.
-        temporary.push(format!(".{:08x}.partial", Randomness::from_system().below(1 << 32)));
-        let mut options = File::options();
-        let opened = options.read(true).write(true).create_new(true).mode(0o600).open(&temporary);
-        let file = opened.map_err(|error| cannot_write(Path::new(&temporary), &error))?;
-        let temporary = Some(temporary.into());
-        Ok(Self { file, target, temporary, written: 0, buffer: vec![0; HEADER_LEN] })
+        let (file, path) =
+            partial::create(&target).map_err(|error| cannot_write(&target, &error))?;
+        let buffer = partial::MARK.to_vec();
+        let mut file = Self { file, target, temporary: Some(path), written: 0, buffer };
+        file.with_file(|_| Ok(()))?;
+        Ok(file)
+    }
+
+    /// Returns the path that the file will have.
+    pub(super) fn target(&self) -> &Path {
+        &self.target
     }
 
     /// Returns the buffer of bytes that are not written yet, to append to. Call [`Self::spill`]
@@ -127,10 +146,10 @@ impl ExportFile {
         Ok(())
     }
 
-    /// Completes the file and gives it its name, or copies it to stdout. Returns its size.
+    /// Completes the contents, and returns their size.
     ///
     /// The header and some counts are written last, so the checksum needs a second pass.
-    pub(super) fn commit(mut self, version: u16) -> Result<u64, Failure> {
+    pub(super) fn finish(&mut self, version: u16) -> Result<u64, Failure> {
         self.buffer.push(OP_END);
         let end = self.position();
         self.with_file(|file| {
@@ -138,14 +157,21 @@ impl ExportFile {
             file.write_all_at(&checksum(file, end)?.to_le_bytes(), end)?;
             file.sync_all()
         })?;
-        if self.temporary.is_some() {
-            self.rename().map_err(|error| cannot_write(&self.target, &error))?;
-        } else {
-            let mut stdout = io::stdout().lock();
-            let copied = io::copy(&mut self.file, &mut stdout).and_then(|_| stdout.flush());
-            copied.map_err(|error| cannot_write(Path::new("to stdout"), &error))?;
-        }
         Ok(end + size_of::<u64>() as u64)
+    }
+
+    /// Gives the finished file its name, or copies it to stdout.
+    pub(super) async fn publish(mut self) -> Result<(), Failure> {
+        if self.temporary.is_some() {
+            return self.rename().map_err(|error| cannot_write(&self.target, &error));
+        }
+        // The reader may stall, and this thread must still handle signals.
+        let copied = run_blocking(move || {
+            let mut stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+            io::copy(&mut self.file, &mut stdout)
+        });
+        let copied = copied.await.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into()));
+        copied.map(drop).map_err(|error| cannot_write(Path::new("to stdout"), &error))
     }
 
     fn rename(&mut self) -> io::Result<()> {
@@ -153,8 +179,7 @@ impl ExportFile {
             fs::rename(temporary, &self.target)?;
         }
         self.temporary = None;
-        let folder = self.target.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or_else(|| Path::new(".")))?.sync_all()
+        File::open(partial::folder_of(&self.target))?.sync_all()
     }
 
     /// Writes the buffer to the file, and then runs `work`.
@@ -168,10 +193,8 @@ impl ExportFile {
 
 impl Drop for ExportFile {
     fn drop(&mut self) {
-        if let Some(temporary) = &self.temporary
-            && let Err(error) = fs::remove_file(temporary)
-        {
-            output::note(&format!("chickadee: cannot remove {}: {error}", temporary.display()));
+        if let Some(temporary) = &self.temporary {
+            partial::remove(temporary);
         }
     }
 }

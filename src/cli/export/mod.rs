@@ -13,13 +13,17 @@
 //! | `source` | sends commands, and retries them during a failover |
 //! | `recent` | removes the duplicates of a scan |
 //! | `file` | the output, which appears only when it is complete |
+//! | `partial` | temporary files, and the removal of abandoned ones |
+//! | `rotation` | keeps earlier backups under dated names |
 
 mod file;
 mod keys;
 mod large;
 mod large_stream;
 mod pages;
+mod partial;
 mod recent;
+mod rotation;
 mod source;
 mod stream_sizes;
 
@@ -33,6 +37,7 @@ use chickadee_command::rdb::write::{Dialect, SizeEncoding, put_string};
 use clap::ValueEnum;
 use file::ExportFile;
 use indicatif::ProgressBar;
+use rotation::Rotation;
 use source::{ReadError, Source};
 
 use crate::cli::admin_client::AdminClient;
@@ -52,6 +57,10 @@ pub(super) struct ExportArgs {
     /// `-` is stdout, by way of a temporary file in `$TMPDIR`
     #[arg(value_name = "FILE.rdb")]
     file: PathBuf,
+    /// Keep this many backups: earlier ones get their date in the name, and an export without keys
+    /// displaces none
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    keep: Option<u16>,
     /// How to write hash fields that have an expiry
     #[arg(long, value_enum, default_value_t = FieldExpiry::Redis)]
     field_expiry: FieldExpiry,
@@ -122,6 +131,9 @@ pub(super) async fn export(
     args: &ExportArgs,
     output: Output,
 ) -> Result<(), Failure> {
+    if args.is_for_stdout() && args.keep.is_some() {
+        return Err(Failure::Usage("--keep needs a file, not stdout".to_owned()));
+    }
     let progress = ProgressBar::new_spinner();
     let page = tokio::select! {
         biased;
@@ -165,14 +177,34 @@ async fn write_file(
         export.write_database(db).await?;
     }
     members.check_copies(admin_client, args.timeout, "Export").await?;
-    let Export { file, counts, progress, .. } = export;
+    let Export { mut file, counts, progress, .. } = export;
     let version = counts.version(dialect, sizes);
-    let bytes = file.commit(version)?;
+    let bytes = file.finish(version)?;
     progress.finish_and_clear();
     for note in counts.notes(dialect, sizes).into_iter().chain(members.note()) {
         output::note(&note);
     }
-    Ok(counts.page(args, version, bytes))
+    let mut page = counts.page(args, version, bytes);
+    page.json["written"] = deliver(file, args.keep, counts).await?.into();
+    Ok(page)
+}
+
+/// Publishes a finished file. Returns `false` if it was discarded to protect the backups.
+async fn deliver(file: ExportFile, keep: Option<u16>, counts: Counts) -> Result<bool, Failure> {
+    let Some(keep) = keep else { return file.publish().await.map(|()| true) };
+    let rotation = Rotation::new(file.target(), keep);
+    let is_wanted = counts.keys > 0 || rotation.backups()?.is_empty();
+    if is_wanted {
+        rotation.set_aside()?;
+        file.publish().await?;
+        rotation.prune()?;
+    } else {
+        output::note("No file was written, and the earlier backups are unchanged.");
+    }
+    for note in rotation.notes()? {
+        output::note(&note);
+    }
+    Ok(is_wanted)
 }
 
 impl Export {
@@ -211,6 +243,9 @@ impl Counts {
     /// Returns what the user has to know about the file.
     fn notes(self, dialect: Dialect, sizes: SizeEncoding) -> Vec<String> {
         let mut notes = Vec::new();
+        if self.keys == 0 {
+            notes.push("Warning: the cluster has no keys, so the export is empty.".to_owned());
+        }
         if self.expiring_hashes > 0 {
             let consequence = match dialect {
                 Dialect::Common => "These fields never expire in the file.",
