@@ -11,3 +11,5 @@ runs:
       run: |
         rustup component add clippy rustfmt
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
+        # A fetch from the checkout names this folder instead.
+        git config --global --add safe.directory "$GITHUB_WORKSPACE/.git"
