@@ -193,7 +193,8 @@ impl Serve for PeerService {
             Request::RunAllOnce(Raw(bundle), receipts) => {
                 executor.execute_bundle(bundle, Some(&receipts))
             }
-            Request::Round(round) => {
+            Request::Round(round, reading) => {
+                executor.programs.observe_reading(&reading);
                 shared.primary.peer_operations.add(1);
                 executor.serve_round(&round)
             }

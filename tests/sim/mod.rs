@@ -10,6 +10,9 @@
 //! - dropped and duplicated datagrams;
 //! - nodes that join or leave.
 //!
+//! In half of the worlds, the hosts' clocks also differ all the time (`clocks`). Keys expire during
+//! the faults (`bank`, `tracking`).
+//!
 //! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed
 //! *script*, which is a predefined sequence of faults (`stories`). Each world runs in its own
 //! process (`subprocess`), with seeded entropy (`entropy`). `scale` counts the traffic of larger
@@ -48,6 +51,7 @@
 
 mod bank;
 mod client;
+mod clocks;
 mod deletions;
 mod entropy;
 mod faults;

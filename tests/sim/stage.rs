@@ -33,6 +33,8 @@ pub(crate) struct Stage {
     running: Rc<RefCell<BTreeMap<usize, RunningNode>>>,
     /// The nodes that are to stop in order.
     stopping: Rc<RefCell<BTreeSet<usize>>>,
+    /// The clock offset of each host, in milliseconds.
+    skews: Rc<RefCell<BTreeMap<usize, i64>>>,
     seed: u64,
     configure: fn(&mut Config),
     nodes: usize,
@@ -55,6 +57,7 @@ impl Stage {
             sim,
             running: Rc::default(),
             stopping: Rc::default(),
+            skews: Rc::default(),
             seed,
             configure,
             nodes: 0,
@@ -70,15 +73,21 @@ impl Stage {
         self.nodes += 1;
         let running = Rc::clone(&self.running);
         let stopping = Rc::clone(&self.stopping);
+        let skews = Rc::clone(&self.skews);
         let storage = MemoryStorage::default();
         self.sim.host(name(index), move || {
             let running = Rc::clone(&running);
             let stopping = Rc::clone(&stopping);
+            let skews = Rc::clone(&skews);
             let storage = Arc::new(storage.clone());
             async move {
                 let elapsed =
                     u64::try_from(turmoil::sim_elapsed().unwrap_or_default().as_millis())?;
                 let clock = Arc::new(SimulatedClock::new(EPOCH.saturating_add(elapsed)));
+                let system = Arc::clone(&clock);
+                let apply_skew =
+                    || system.set_skew(skews.borrow().get(&index).copied().unwrap_or(0));
+                apply_skew();
                 let rng =
                     Randomness::from_seed((seed * 31 + index as u64) ^ elapsed.rotate_left(32));
                 let mut config = default_config(index);
@@ -89,6 +98,7 @@ impl Stage {
                 )
                 .await?;
                 while !stopping.borrow_mut().remove(&index) {
+                    apply_skew();
                     let verdict =
                         serde_json::to_value(node.status())?["verdict"]["said"].to_string();
                     running.borrow_mut().insert(index, (Arc::clone(node.cluster()), verdict));
@@ -127,6 +137,11 @@ impl Stage {
         for other in (0..self.nodes).filter(|other| *other != node) {
             self.sim.set_link_latency(name(node), name(other), latency);
         }
+    }
+
+    /// Sets the clock offset of a node's host, within a second.
+    pub(crate) fn set_skew(&self, node: usize, millis: i64) {
+        self.skews.borrow_mut().insert(node, millis);
     }
 
     pub(crate) fn heal(&self) {

@@ -12,11 +12,14 @@ use super::faults::Script;
 use super::splits::{check, defaults, short_grace};
 use super::stage::Stage;
 
-/// Returns whether a verdict is true of a world with `nodes` nodes that has settled. No script
-/// destroys all copies of a slot.
-pub(crate) fn is_true(verdict: &Verdict, script: &Script, nodes: usize) -> bool {
+/// Returns whether a verdict is true of a world that has settled, whose nodes have these clock
+/// offsets. No script destroys all copies of a slot.
+pub(crate) fn is_true(verdict: &Verdict, script: &Script, offsets: &[u64]) -> bool {
+    let nodes = offsets.len();
+    let differ_by = |millis| offsets.iter().any(|a| offsets.iter().any(|b| *a > b + millis));
     verdict.said.split(". ").all(|sentence| {
-        sentence.starts_with(&format!("All well: {nodes} node"))
+        sentence.starts_with(&format!("All well: {nodes} node")) && !differ_by(300)
+            || sentence.starts_with(super::clocks::VERDICT) && differ_by(20)
             || sentence.starts_with("Messages were dropped") && script.faults().next().is_some()
             || sentence.contains("dropped after a network split") && !script.stays_connected()
             || sentence.contains("not loaded whole") && script.forgetful

@@ -121,7 +121,9 @@ struct WorldState {
     storages: BTreeMap<usize, MemoryStorage>,
     /// The controls of each node's latest process.
     controls: BTreeMap<usize, NodeControls>,
-    /// The clock offset of each host, in milliseconds.
+    /// The permanent clock offset of each host, in milliseconds.
+    host_offsets: Vec<u64>,
+    /// The clock offsets that faults add.
     skews: BTreeMap<usize, i64>,
     /// Whether the clients should stop writing and check their keys.
     checking: bool,
@@ -220,9 +222,13 @@ impl World {
 
     /// Creates a world with a fixed script. Everything else is drawn from the seed.
     pub(crate) fn scripted(seed: u64, script: Script) -> Self {
-        let state = WorldState { wanted: (0..script.nodes).collect(), ..WorldState::default() };
         let faults = script.troubles.iter().flat_map(|episode| &episode.faults);
         let hosts = faults.map(|fault| fault.node + 1).fold(NODES.max(script.nodes), usize::max);
+        let state = WorldState {
+            wanted: (0..script.nodes).collect(),
+            host_offsets: super::clocks::host_offsets(seed, hosts),
+            ..WorldState::default()
+        };
         Self {
             seed,
             script,
@@ -357,7 +363,8 @@ impl World {
     /// Returns whether every node's verdict is true. Panics after [`SETTLING_MAX`].
     fn are_verdicts_true(&self, now: u64, since: u64) -> bool {
         let state = locked(&self.state);
-        let is_true = |verdict| verdicts::is_true(verdict, &self.script, state.wanted.len());
+        let offsets: Vec<_> = state.wanted.iter().map(|it| state.host_offsets[*it]).collect();
+        let is_true = |verdict| verdicts::is_true(verdict, &self.script, &offsets);
         let are_true = state.wanted.iter().all(|it| state.verdicts.get(it).is_some_and(is_true));
         let events =
             state.history.iter().filter(|(_, it)| it.starts_with("Fault") || it == "settled");
@@ -731,7 +738,8 @@ async fn run_node(
     }
     let storage = locked(&state).storages.entry(node).or_default().clone();
     let elapsed = millis(turmoil::sim_elapsed().unwrap_or_default());
-    let clock = Arc::new(SimulatedClock::new(EPOCH.saturating_add(elapsed)));
+    let offset = locked(&state).host_offsets[node];
+    let clock = Arc::new(SimulatedClock::new(EPOCH.saturating_add(elapsed + offset)));
     clock.set_skew(locked(&state).skews.get(&node).copied().unwrap_or(0));
     storage.set_stall(if script.slow_disks { SLOW_DISK_DELAY } else { Duration::ZERO });
     let stop = Arc::new(Notify::new());

@@ -566,7 +566,7 @@ mod tests {
     use std::sync::Arc;
 
     use chickadee_base::ring::slot_of;
-    use chickadee_base::types::Phase;
+    use chickadee_base::types::{Phase, Trailer};
     use chickadee_command::table::parse::resolve;
     use chickadee_peer::memory::MemoryNetwork;
     use chickadee_peer::wire::message::Request;
@@ -596,8 +596,10 @@ mod tests {
     impl Serve for FixedReplyPeer {
         fn serve(&self, _from: Caller, request: &[u8], _budget: Duration) -> ServerAnswer {
             match self.0 {
-                Some(_) if matches!(Request::decode(request), Some(Request::Round(_))) => {
-                    ServerAnswer::Now(Response::Round(vec![SlotResponse::Lost]).encode())
+                Some(_) if matches!(Request::decode(request), Some(Request::Round(..))) => {
+                    ServerAnswer::Now(
+                        Response::Round(vec![SlotResponse::Lost], Trailer(None)).encode(),
+                    )
                 }
                 Some(reply) => ServerAnswer::Now(Response::Reply(Raw(reply)).encode()),
                 None => ServerAnswer::Later(Box::pin(std::future::pending())),

@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chickadee_base::log;
 use chickadee_base::resp::errors;
 use chickadee_base::runtime::tasks::BoxFuture;
@@ -107,15 +108,20 @@ impl SlotExecutor {
         pending.responses
     }
 
+    /// Encodes the answer to a round, or to a request that has waited for locks.
+    pub(super) fn encode_responses(&self, responses: Vec<SlotResponse>) -> Bytes {
+        Response::Round(responses, self.programs.last_reading()).encode()
+    }
+
     /// Answers the round of another node.
     pub(crate) fn serve_round(self: &Arc<Self>, round: &Round) -> ServerAnswer {
         let pending = self.execute_round(round);
         if pending.awaited.is_empty() && pending.delivery.is_none() {
-            return ServerAnswer::Now(Response::Round(pending.responses).encode());
+            return ServerAnswer::Now(self.encode_responses(pending.responses));
         }
         let executor = Arc::clone(self);
         ServerAnswer::Later(Box::pin(async move {
-            Response::Round(executor.confirm_round(pending).await).encode()
+            executor.encode_responses(executor.confirm_round(pending).await)
         }))
     }
 }

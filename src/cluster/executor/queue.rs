@@ -42,11 +42,11 @@ const DRAIN_TIME: Duration = Duration::from_millis(1);
 /// The error of a request that has waited too long.
 pub(crate) const LOCKED: &str = "another transaction holds the keys";
 
-fn lock_response(response: SlotResponse) -> ServerAnswer {
-    ServerAnswer::Now(Response::Round(vec![response]).encode())
-}
-
 impl SlotExecutor {
+    fn lock_response(&self, response: SlotResponse) -> ServerAnswer {
+        ServerAnswer::Now(self.encode_responses(vec![response]))
+    }
+
     /// Returns the response to a peer's operation. An operation that found its keys locked is
     /// queued, and answered when it has run.
     pub(crate) fn respond(
@@ -159,8 +159,8 @@ impl SlotExecutor {
     ) -> Option<ServerAnswer> {
         let (answer, held) = match self.try_lock(id, slot, request) {
             (SlotResponse::Busy, _) => return None,
-            (response, None) => return Some(lock_response(response)),
-            (response, Some(held)) => (lock_response(response), held),
+            (response, None) => return Some(self.lock_response(response)),
+            (response, Some(held)) => (self.lock_response(response), held),
         };
         Some(ServerAnswer::Later(Box::pin(async move {
             acknowledgements(&[held]).await;
@@ -208,7 +208,7 @@ impl SlotExecutor {
         self.context.metrics.transactions.wait_timeouts.increment(expired.len() as u64);
         for Waiter { work, result, .. } in expired {
             let served = match &work {
-                Work::Lock(..) => lock_response(SlotResponse::Busy),
+                Work::Lock(..) => self.lock_response(SlotResponse::Busy),
                 Work::Command(request) => {
                     let Some(envelope) = Envelope::decode(request) else { continue };
                     let error = error_reply(proto_of(&envelope.run), &errors::try_again(LOCKED));

@@ -1,11 +1,13 @@
-//! The verdict on what a host provides to its node: certificates and a log collector.
+//! The verdict on what a host provides to its node: certificates, a log collector and a clock.
+
+use std::time::Duration;
 
 use chickadee_base::types::FigureId;
 
 use super::Level;
 use super::scene::Scene;
 use super::verdict::Verdict;
-use super::words::names;
+use super::words::{about, named, names};
 
 /// The verdict for a figure that is 1 while a fault lasts.
 struct HostFault {
@@ -61,6 +63,24 @@ pub(super) fn host_faults(scene: &Scene) -> impl Iterator<Item = Verdict> {
             cost: cost.to_owned(),
             advice: advice.to_owned(),
         })
+    })
+}
+
+/// Returns the verdict on system clocks that differ from the time on which the nodes agree.
+pub(super) fn has_wrong_clocks(scene: &Scene) -> Option<Verdict> {
+    let members = scene.members.iter().filter(|it| it.is_self || it.is_well());
+    let wrong: Vec<_> = members.filter(|it| it.figure(FigureId::CLOCK_ERROR_MILLIS) > 0).collect();
+    let error = match wrong.iter().map(|it| it.figure(FigureId::CLOCK_ERROR_MILLIS)).max()? {
+        millis @ ..10_000 => format!("about {} ms", (millis + 5) / 10 * 10),
+        millis => about(Duration::from_millis(millis)),
+    };
+    Some(Verdict {
+        level: Level::Care,
+        said: format!("The system clock differs from the cluster's time on {}.", named(&wrong)),
+        cost: format!(
+            "For applications with such a clock, `TIME` and `EXPIREAT` are off by {error}."
+        ),
+        advice: "Synchronize the clocks of all hosts: see `chronyc tracking`.".to_owned(),
     })
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Level;
 use super::disk::has_disk_faults;
-use super::host::host_faults;
+use super::host::{has_wrong_clocks, host_faults};
 use super::hot_spot::hot_spots;
 use super::scene::{Member, Scene, SlotsShort};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
@@ -82,6 +82,8 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
     let findings = findings.into_iter().flatten().chain(host_faults(scene));
     let judged = findings.reduce(|first, next| combine(first, &next));
     let judged = judged.or_else(|| has_slow_commands(scene));
+    let judged = judged.into_iter().chain(has_wrong_clocks(scene));
+    let judged = judged.reduce(|first, next| combine(first, &next));
     let judged = judged.unwrap_or_else(|| is_well(scene, observations));
     with_foreign_cluster(scene, with_hot_spots(scene, judged))
 }

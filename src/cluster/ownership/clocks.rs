@@ -7,9 +7,9 @@
 //! adjusts its own clock:
 //!
 //! - A node that is not serving adopts the time of the serving nodes.
-//! - A serving node follows its system clock. It follows a step of a second or more only after the
-//!   step has persisted for [`STEP_DELAY`], and only if the median of all members' system clocks
-//!   shows it too.
+//! - A serving node follows the median of all members' system clocks, so all nodes have one time
+//!   even if their hosts do not (module `alignment`). It follows a step of a second or more only
+//!   after the step has persisted for [`STEP_DELAY`].
 //!
 //! With an even number of clocks, any time between the two middle ones counts as the median. A
 //! member that does not answer counts as one whose clock has not stepped. So in a cluster of two,
@@ -27,6 +27,7 @@ use chickadee_base::runtime::tasks::{Latch, lock};
 use chickadee_base::types::{Instant, NodeId, Phase, WallMillis};
 
 use super::Ownership;
+use super::alignment::OffsetBounds;
 use crate::fault_injection::Rule;
 use crate::roles::Roles;
 use crate::view::View;
@@ -41,6 +42,8 @@ const AGREEMENT_MILLIS: u64 = STEP_MILLIS / 4;
 const STEP_DELAY: Duration = Duration::from_mins(5);
 /// The longest round trip that yields a usable measurement, in milliseconds.
 const ROUND_TRIP_MAX_MILLIS: u64 = 1_000;
+/// The milliseconds in which two clocks may drift apart by one.
+const DRIFT_PERIOD_MILLIS: u64 = 10_000;
 
 /// This node's clock and the latest samples of its peers' clocks.
 pub(crate) struct Clocks {
@@ -71,6 +74,21 @@ struct ClockSample {
 struct Offsets {
     own: i64,
     system: i64,
+    /// The most by which the round trip and rounding can have falsified them.
+    error: u64,
+}
+
+impl ClockSample {
+    /// Returns the bounds of the peer's node clock, if it has answered in this round.
+    fn node_clock(&self) -> Option<OffsetBounds> {
+        self.clocks.filter(|_| self.fresh).map(|it| OffsetBounds::around(it.own, it.error))
+    }
+
+    /// Returns the bounds of the peer's system clock, which widen with the sample's age.
+    fn system_clock(&self, now: WallMillis) -> Option<OffsetBounds> {
+        let drift = now.saturating_since(self.at) / DRIFT_PERIOD_MILLIS;
+        self.clocks.map(|it| OffsetBounds::around(it.system, it.error + drift))
+    }
 }
 
 impl Clocks {
@@ -118,7 +136,7 @@ impl Clocks {
         let clocks = (took <= ROUND_TRIP_MAX_MILLIS).then(|| {
             let half_way = sent_at.saturating_add(took / 2);
             let own = wall.0.cast_signed().saturating_sub(half_way.0.cast_signed());
-            Offsets { own, system: own.saturating_add(lead) }
+            Offsets { own, system: own.saturating_add(lead), error: took.div_ceil(2) + 1 }
         });
         lock(&self.samples).insert(node, ClockSample { at: now, clocks, fresh: true });
     }
@@ -142,9 +160,34 @@ impl Clocks {
             }
             median_offset(own)
         };
-        // If the local system clock is within `STEP_MILLIS` of the median, follow it instead,
-        // because it is measured more precisely than the clocks of peers.
-        if lead.abs_diff(middle) < STEP_MILLIS { lead } else { middle }
+        drop(samples);
+        if middle.unsigned_abs() < STEP_MILLIS {
+            return self.alignment(serves, placed, serving);
+        }
+        // If the local system clock has made the same step, follow it instead, because it is
+        // measured more precisely than the clocks of peers.
+        let has_stepped = lead.unsigned_abs() >= STEP_MILLIS && lead.abs_diff(middle) < STEP_MILLIS;
+        if has_stepped { lead } else { middle }
+    }
+
+    /// Returns the correction if no step is due. A clock that is a step away has no say in it.
+    fn alignment(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
+        let samples = lock(&self.samples);
+        let is_near = |clock: &OffsetBounds| clock.distance() < STEP_MILLIS;
+        let node_clocks = serving.iter().filter_map(|node| samples.get(node)?.node_clock());
+        let mut node_clocks: Vec<_> = node_clocks.filter(is_near).collect();
+        if !serves && !node_clocks.is_empty() {
+            return OffsetBounds::lower_median(&node_clocks).closest_to(0);
+        }
+        node_clocks.push(OffsetBounds::around(0, 0));
+        let agreed = OffsetBounds::lower_median(&node_clocks).closest_to(0);
+        let now = self.own.wall();
+        let system_clocks: Vec<_> = (placed.iter())
+            .map(|node| samples.get(node)?.system_clock(now))
+            .chain([Some(OffsetBounds::around(self.lead(), 0))])
+            .map(|clock| clock.filter(is_near).unwrap_or(OffsetBounds::UNKNOWN))
+            .collect();
+        OffsetBounds::median(&system_clocks).closest_to(agreed)
     }
 
     /// Records a step and returns whether it has persisted for [`STEP_DELAY`].
@@ -207,6 +250,16 @@ impl Ownership {
     pub(crate) fn clock_offset(&self, node: NodeId) -> Option<f64> {
         let system = lock(&self.clocks.samples).get(&node)?.clocks?.system;
         Some(seconds(system.saturating_sub(self.clocks.lead())))
+    }
+
+    /// Returns the milliseconds by which a member's system clock certainly differs from the node
+    /// clock, or `None` if there is no measurement.
+    pub(crate) fn clock_error(&self, node: NodeId) -> Option<u64> {
+        if node == self.context.options.me {
+            return Some(self.clocks.lead().unsigned_abs());
+        }
+        let now = self.context.clock.wall();
+        Some(lock(&self.clocks.samples).get(&node)?.system_clock(now)?.distance())
     }
 
     /// Returns the time, on this node's clock, at which a peer last answered a request for its slot
@@ -350,10 +403,34 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_small_correction_follows_the_local_system_clock() {
-        let scene = Fixture::new(&[Some((40, 40)), Some((-700, -700))]);
-        assert_eq!(scene.correction_after(300, true), 300);
-        assert_eq!(scene.correction_after(300, false), 300);
+    async fn a_small_correction_leads_to_the_time_of_the_cluster() {
+        let right = Some((0, 0));
+        let earlier = Some((-200, -200));
+        let cases: [(&[Peer], i64, i64); 9] = [
+            (&[], 300, 300),
+            (&[right, right], 300, 0),
+            (&[right, None], -300, 0),
+            (&[right, Some((0, HOUR))], 300, 0),
+            (&[right, Some((0, 300))], 300, 299),
+            (&[earlier, earlier], 0, -199),
+            (&[earlier], 0, -199),
+            (&[Some((200, 200))], 0, 0),
+            (&[Some((0, -200))], 0, 0),
+        ];
+        for (others, lead, expected) in cases {
+            assert_eq!(Fixture::new(others).correction_after(lead, true), expected, "{others:?}");
+        }
+        assert_eq!(Fixture::new(&[Some((200, 200))]).correction_after(0, false), 199);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn delayed_answers_move_no_clock() {
+        let scene = Fixture::new(&[None, None]);
+        let now = scene.clocks.own.wall();
+        for node in &scene.others {
+            scene.clocks.record_sample(*node, now, 0, now, now.saturating_add(900));
+        }
+        assert_eq!(scene.correction_after(-200, true), 0);
     }
 
     #[tokio::test(start_paused = true)]
@@ -386,9 +463,9 @@ mod tests {
         assert_eq!(lock(&scene.clocks.samples)[&NodeId(1)].clocks, None);
         scene.clocks.record_sample(NodeId(1), wall, 0, now, now.saturating_add(200));
         let clocks = lock(&scene.clocks.samples)[&NodeId(1)].clocks;
-        assert_eq!(clocks, Some(Offsets { own: 5_000, system: 5_000 }));
+        assert_eq!(clocks, Some(Offsets { own: 5_000, system: 5_000, error: 101 }));
         scene.clocks.shift(5_000);
         let clocks = lock(&scene.clocks.samples)[&NodeId(1)].clocks;
-        assert_eq!(clocks, Some(Offsets { own: 0, system: 0 }));
+        assert_eq!(clocks, Some(Offsets { own: 0, system: 0, error: 101 }));
     }
 }

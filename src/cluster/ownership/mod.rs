@@ -33,6 +33,7 @@
 
 mod after_fence;
 pub(super) mod agreement;
+mod alignment;
 mod attempt;
 mod clocks;
 mod exchange;

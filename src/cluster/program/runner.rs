@@ -224,17 +224,6 @@ enum Interruption {
 }
 
 impl Programs {
-    /// Returns a reading of `TIME` that no other script on the same keys gets.
-    pub(crate) fn unique_time(&self, scope: Scope) -> u64 {
-        let now = self.context.clock.wall_micros();
-        if scope != Scope::Cluster {
-            return self.script_clock.next(now, 0, 1);
-        }
-        let view = self.context.view.load();
-        let rank = view.peers().filter(|peer| *peer < view.me).count();
-        self.script_clock.next(now, rank, view.peers().count() + 1)
-    }
-
     pub(super) fn draft_options(
         &self,
         now: WallMillis,
@@ -637,11 +626,13 @@ impl Runner<'_> {
     /// Returns the next reading of `TIME`.
     fn read_time(&mut self) -> u64 {
         self.readings += 1;
-        match (self.options.history.pinned_time(), self.first_reading) {
+        let reading = match (self.options.history.pinned_time(), self.first_reading) {
             (Some(pinned), _) if self.readings <= PINNED_READINGS_MAX => pinned + self.readings - 1,
             (_, Some(first)) => first.max(self.programs.context.clock.wall_micros()),
             (_, None) => *self.first_reading.insert(self.programs.unique_time(self.options.scope)),
-        }
+        };
+        self.programs.script_clock.advance_to(reading);
+        reading
     }
 
     /// Runs one of the few commands without keys.

@@ -1,15 +1,25 @@
 //! `TIME` in a script. Scripts name entries by it, so no two of them get the same reading.
+//!
+//! Scripts also store it, and compute the time since. The clocks of nodes agree only to within a
+//! round trip, and a rate limiter would credit that difference with every call. So the messages of
+//! transactions carry the last reading, as in a Lamport clock: it reaches a primary with the
+//! writes, and the next coordinator with the locks.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chickadee_base::resp::Encoder;
+use chickadee_base::types::Trailer;
+use chickadee_peer::wire::transaction::LastReading;
 
-/// The lead over the clock, in microseconds, that shows that the clock was set back.
-const LEAD_MAX: u64 = 100_000;
+use super::Programs;
+use super::runner::Scope;
+
+/// The lead over the clock, in microseconds, that shows that a clock was stepped.
+const LEAD_MAX: u64 = 1_000_000;
 /// The most nodes that divide the microseconds among them.
 const SHARES_MAX: usize = 16;
 
-/// The last reading that a script of this node has received.
+/// The last reading that a script has received, here or at a peer; 0 if none is known.
 #[derive(Default)]
 pub(super) struct ScriptClock(AtomicU64);
 
@@ -25,6 +35,43 @@ impl ScriptClock {
         let (Ok(last) | Err(last)) =
             self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(after(last)));
         after(last)
+    }
+
+    /// Makes all further readings later than this one.
+    pub(super) fn advance_to(&self, reading: u64) {
+        self.0.fetch_max(reading, Ordering::Relaxed);
+    }
+
+    fn last(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Programs {
+    /// Returns a reading of `TIME` that no other script on the same keys gets.
+    pub(crate) fn unique_time(&self, scope: Scope) -> u64 {
+        let now = self.context.clock.wall_micros();
+        if scope != Scope::Cluster {
+            return self.script_clock.next(now, 0, 1);
+        }
+        let view = self.context.view.load();
+        let rank = view.peers().filter(|peer| *peer < view.me).count();
+        self.script_clock.next(now, rank, view.peers().count() + 1)
+    }
+
+    /// Returns the last reading, for a message to a peer.
+    pub(crate) fn last_reading(&self) -> LastReading {
+        Trailer(Some(self.script_clock.last()).filter(|last| *last > 0))
+    }
+
+    /// Notes the last reading of a peer, unless its clock is a step ahead.
+    pub(crate) fn observe_reading(&self, reading: &LastReading) {
+        if let Some(reading) = reading.0
+            && reading > self.script_clock.last()
+            && reading <= self.context.clock.wall_micros() + LEAD_MAX
+        {
+            self.script_clock.advance_to(reading);
+        }
     }
 }
 
@@ -43,9 +90,9 @@ mod tests {
     fn readings_differ_within_a_node_and_between_nodes() {
         let readings = |rank| {
             let clock = ScriptClock::default();
-            [900_000, 900_000, 899_000, 30].map(|now| clock.next(now, rank, 3))
+            [9_000_000, 9_000_000, 8_500_000, 30].map(|now| clock.next(now, rank, 3))
         };
-        assert_eq!(readings(0), [900_000, 900_003, 900_006, 30]);
-        assert_eq!(readings(2), [900_002, 900_005, 900_008, 32]);
+        assert_eq!(readings(0), [9_000_000, 9_000_003, 9_000_006, 30]);
+        assert_eq!(readings(2), [9_000_002, 9_000_005, 9_000_008, 32]);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{Db, Figures, NodeId, Quorum, SLOTS, Slot, SlotSet, Span};
+use chickadee_base::types::{Db, FigureId, Figures, NodeId, Quorum, SLOTS, Slot, SlotSet, Span};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::SlotReport;
 
@@ -19,6 +19,8 @@ use crate::view::View;
 
 /// How long a node lacks its majority before it reports that, unless the silent voters are dead.
 const MINORITY_REPORTED_AFTER: Duration = Duration::from_secs(2);
+/// The error of a system clock from which the verdict reports it. NTP keeps clocks much closer.
+const NOTICEABLE_CLOCK_ERROR_MILLIS: u64 = 50;
 
 /// The number of in-sync copies of each slot, on responsive nodes.
 struct CopyCounts(Box<[u8]>);
@@ -150,6 +152,12 @@ impl StatusReporter {
         by_node.insert(view.me, self.roles.figures.own_figures(&self.roles));
         for member in &mut members {
             member.figures = by_node.remove(&member.node);
+            if let Some(figures) = &mut member.figures
+                && let Some(error @ NOTICEABLE_CLOCK_ERROR_MILLIS..) =
+                    self.ownership.clock_error(member.node)
+            {
+                figures.set(FigureId::CLOCK_ERROR_MILLIS, error);
+            }
         }
         let facts = &view.table.facts;
         Scene {

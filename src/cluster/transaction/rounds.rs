@@ -114,18 +114,23 @@ fn batches(envelopes: Vec<Envelope>) -> Vec<Batch> {
     full
 }
 
-/// Returns the responses of a call with `count` requests.
-fn responses_of(answer: &Answer, count: usize) -> Vec<SlotResponse> {
-    let failure = match answer.as_deref().map(Response::decode) {
-        Ok(Some(Response::Round(responses))) if responses.len() == count => return responses,
-        Ok(Some(Response::MemoryBusy | Response::Unsupported)) => SlotResponse::NotPrimary(None),
-        Err(error) if error.is_not_executed() => SlotResponse::NotPrimary(None),
-        Ok(_) | Err(_) => SlotResponse::Unconfirmed,
-    };
-    vec![failure; count]
-}
-
 impl Transactor {
+    /// Returns the responses of a call with `count` requests, and notes its reading of `TIME`.
+    fn accept_answer(&self, answer: &Answer, count: usize) -> Vec<SlotResponse> {
+        let failure = match answer.as_deref().map(Response::decode) {
+            Ok(Some(Response::Round(responses, reading))) if responses.len() == count => {
+                self.programs.observe_reading(&reading);
+                return responses;
+            }
+            Ok(Some(Response::MemoryBusy | Response::Unsupported)) => {
+                SlotResponse::NotPrimary(None)
+            }
+            Err(error) if error.is_not_executed() => SlotResponse::NotPrimary(None),
+            Ok(_) | Err(_) => SlotResponse::Unconfirmed,
+        };
+        vec![failure; count]
+    }
+
     /// Sends a round. Each call may take `extra_time` longer than calls usually do.
     pub(super) fn send_round(
         self: &Arc<Self>,
@@ -148,8 +153,8 @@ impl Transactor {
                 BatchCall::Local(self.executor.execute_round(&round))
             } else {
                 let answers = self.links.answers_of(node);
-                let call =
-                    self.calls.call(node, &Request::Round(round).encode(), false, extra_time);
+                let request = Request::Round(round, self.programs.last_reading()).encode();
+                let call = self.calls.call(node, &request, false, extra_time);
                 BatchCall::Remote { call, answers }
             };
             (node, positions, call)
@@ -188,7 +193,7 @@ impl Transactor {
         if let Some(ticket) = answer.as_deref().ok().and_then(ticket_of) {
             answer = self.calls.collect(node, ticket).await;
         }
-        responses_of(&answer, 1).pop().unwrap_or(SlotResponse::Unconfirmed)
+        self.accept_answer(&answer, 1).pop().unwrap_or(SlotResponse::Unconfirmed)
     }
 }
 
@@ -202,7 +207,7 @@ impl RoundInFlight {
                 BatchCall::Remote { call, answers } => {
                     let answer = call.await;
                     self.transactor.calls.note_call(node, answers, &answer);
-                    responses_of(&answer, positions.len())
+                    self.transactor.accept_answer(&answer, positions.len())
                 }
             };
             for (position, response) in positions.into_iter().zip(responses) {

@@ -70,7 +70,7 @@ use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry};
 use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, Severity};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
-use super::transaction::{LockRequest, Round, SlotResponse, TransactionId};
+use super::transaction::{LastReading, LockRequest, Round, SlotResponse, TransactionId};
 use super::usage::{UsageQuery, UsageReport};
 
 /// An operation on one slot: a command as the client sent it.
@@ -242,7 +242,7 @@ pub enum Request<'a> {
     /// Removes the blocked command with this ticket from the slot's wait queues.
     Leave(Slot, Ticket),
     /// Executes requests of a transaction.
-    Round(Round),
+    Round(Round, LastReading),
     /// Acquires locks, waiting until they are free.
     WaitForLock {
         /// The transaction.
@@ -692,7 +692,7 @@ pub enum Response<'a> {
         events: Raw<'a>,
     },
     /// One response for each request in a `Round`, which is one step of a transaction.
-    Round(Vec<SlotResponse>),
+    Round(Vec<SlotResponse>, LastReading),
     /// The request is waiting for locks. Use `Collect` with this ticket to get its response.
     Parked(u64),
     /// The responder's registry.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Key, Slot, Version, WallMillis, WriteId, ledger_index};
+use chickadee_base::types::{Key, Slot, Trailer, Version, WallMillis, WriteId, ledger_index};
 use serde::{Deserialize, Serialize};
 
 use super::message::PrimaryHint;
@@ -20,6 +20,9 @@ pub struct TransactionId {
     /// The number of the attempt at that coordinator.
     pub number: u64,
 }
+
+/// The latest `TIME` that a script has read, as far as the sender knows, in microseconds.
+pub type LastReading = Trailer<u64>;
 
 /// The requests of one transaction to one node. They are executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

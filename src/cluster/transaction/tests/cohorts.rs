@@ -22,7 +22,7 @@ async fn twenty_transactions_take_the_calls_of_one() {
     let calls = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&calls);
     cluster.filter(move |_, _, request| {
-        *lock(&counted) += usize::from(matches!(request, Request::Round(_)));
+        *lock(&counted) += usize::from(matches!(request, Request::Round(..)));
         Fate::Delivered
     });
     let mut counts = Vec::new();

@@ -100,7 +100,7 @@ struct Cluster {
 }
 
 fn has(request: &Request<'_>, is_it: fn(&SlotRequest) -> bool) -> bool {
-    matches!(request, Request::Round(round) if round.requests.iter().any(|(_, it)| is_it(it)))
+    matches!(request, Request::Round(round, _) if round.requests.iter().any(|(_, it)| is_it(it)))
 }
 
 fn is_commit(request: &Request<'_>) -> bool {

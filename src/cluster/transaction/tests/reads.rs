@@ -11,7 +11,7 @@ async fn a_read_with_one_slot_at_another_node_waits_for_one_answer() {
         cluster.increment().await;
         let mut rounds = 0;
         cluster.filter(move |from, _, request| {
-            rounds += usize::from(from == node && matches!(request, Request::Round(_)));
+            rounds += usize::from(from == node && matches!(request, Request::Round(..)));
             if from == node && rounds > 1 { Fate::Unanswered } else { Fate::Delivered }
         });
         assert_eq!(cluster.run(node, &["eval", READ, "2", "A", "B"]).await, "$2\r\n11\r\n");

@@ -11,7 +11,7 @@ async fn fetches_of(script: &str) -> (Bytes, Vec<Vec<u32>>) {
     let fetches = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&fetches);
     cluster.filter(move |_, _, request| {
-        if let Request::Round(round) = request {
+        if let Request::Round(round, _) = request {
             for (_, request) in &round.requests {
                 if let SlotRequest::Fetch(fetch) = request {
                     lock(&seen).push(fetch.wanted.clone());

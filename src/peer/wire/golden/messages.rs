@@ -116,7 +116,10 @@ fn requests_of_clients() -> Vec<Request<'static>> {
             marks: Args::Borrowed(&[b"1-2", b"ggroup"]),
         }),
         Request::Leave(slot(308), TICKET),
-        Request::Round(Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] }),
+        Request::Round(
+            Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] },
+            Trailer(None),
+        ),
         Request::WaitForLock { id: ID, slot: slot(391), request: lock_request() },
         Request::Collect(392),
         Request::Failover(slot(393)),
@@ -334,7 +337,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
-        Response::Round(vec![SlotResponse::Done, SlotResponse::Busy]),
+        Response::Round(vec![SlotResponse::Done, SlotResponse::Busy], Trailer(None)),
         Response::Parked(394),
         Response::Forwarded(ForwardAnswer::Declined),
         Response::Registry(RegistryAnswer { entries: Some(registry_entries()), is_saved: true }),
@@ -480,4 +483,15 @@ fn responses_keep_their_bytes() {
     golden.check_enum("Applied", &outcomes());
     golden.check_enum("ForwardAnswer", &forward_answers());
     golden.finish();
+}
+
+#[test]
+fn the_last_reading_follows_the_released_bytes_of_a_round() {
+    let encode = |reading| {
+        let request = Request::Round(Round { id: ID, requests: Vec::new() }, Trailer(reading));
+        [request.encode(), Response::Round(Vec::new(), Trailer(reading)).encode()]
+    };
+    for (released, grown) in encode(None).into_iter().zip(encode(Some(300))) {
+        assert_eq!(grown.strip_prefix(&*released), Some(b"\xe1\xac\x02".as_slice()));
+    }
 }
