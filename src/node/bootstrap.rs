@@ -11,7 +11,7 @@ use chickadee_base::hlc::Hlc;
 use chickadee_base::metrics::Metrics;
 use chickadee_base::runtime::clock::{SharedClock, SteadyClock};
 use chickadee_base::runtime::tasks::{Executor, TaskGroup};
-use chickadee_base::tls::{Credentials, Secret};
+use chickadee_base::tls::{ClientTls, Credentials, Secret};
 use chickadee_base::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
 use chickadee_cluster::{ClusterOptions, ClusterParts, ClusterState};
 use chickadee_peer::membership::service::{
@@ -67,7 +67,7 @@ impl Bootstrap {
         seams.clock = Arc::clone(&clock) as SharedClock;
         seams.protocols = seams.protocols.raised_to_supported();
         let secret = secret(&config)?;
-        let admission = admission(&config, &seams.clock)?;
+        let admission = admission(&config, &seams.clock, None)?;
         let rng = &seams.rng;
         let new_id = || NodeId(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
         NodeFile::check_level(&*seams.storage, seams.protocols)?;
@@ -335,9 +335,13 @@ pub(super) fn secret(config: &Config) -> Result<Secret, Error> {
     }
 }
 
-/// Reads the users and the certificate for clients.
-pub(super) fn admission(config: &Config, clock: &SharedClock) -> Result<Admission, Error> {
-    Ok(Admission { users: Users::read(&config.client)?, tls: client_tls(config, clock)? })
+/// Reads the users, and the certificate for clients that replaces the one `in_use`.
+pub(super) fn admission(
+    config: &Config,
+    clock: &SharedClock,
+    in_use: Option<&ClientTls>,
+) -> Result<Admission, Error> {
+    Ok(Admission { users: Users::read(&config.client)?, tls: client_tls(config, clock, in_use)? })
 }
 
 fn encode_member(request: MemberRequest) -> Bytes {

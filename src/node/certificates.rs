@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee_base::config::Config;
+use chickadee_base::config::{Config, keys};
 use chickadee_base::log;
 use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::tls::pem::PemFile;
 use chickadee_base::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
 use chickadee_base::types::WallMillis;
 
@@ -19,7 +20,14 @@ use crate::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_PERIOD};
 const CHECK_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Reads the TLS settings for clients. Returns `None` if no TLS port is configured.
-pub(super) fn client_tls(config: &Config, clock: &SharedClock) -> Result<Option<ClientTls>, Error> {
+///
+/// A certificate that is not valid now does not replace the one `in_use`. It prevents neither a
+/// start nor, if it is the one in use, a reload of the other settings.
+pub(super) fn client_tls(
+    config: &Config,
+    clock: &SharedClock,
+    in_use: Option<&ClientTls>,
+) -> Result<Option<ClientTls>, Error> {
     let client = &config.client;
     if client.tls_listen.is_empty() && client.cluster_tls_listen.is_empty() {
         return Ok(None);
@@ -29,6 +37,12 @@ pub(super) fn client_tls(config: &Config, clock: &SharedClock) -> Result<Option<
     };
     let authority = client.tls_client_ca_file.as_deref();
     let tls = ClientTls::read(ClientTlsFiles { certificate, key, authority }, clock)?;
+    let valid = tls.validity();
+    if in_use.is_some_and(|old| !tls.has_chain_of(old)) && !valid.contains(&clock.wall()) {
+        let why = format!("is valid only from {} to {}", Stamp(valid.start), Stamp(valid.end));
+        let file = PemFile { setting: keys::TLS_CERT_FILE, path: certificate };
+        return Err(file.unusable(&why).into());
+    }
     warn_of_expiry("client", tls.not_after(), clock.wall());
     Ok(Some(tls))
 }

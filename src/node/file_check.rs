@@ -50,7 +50,7 @@ impl FileGroup {
         match self {
             Self::Secret => secret(config).map(drop),
             Self::Users => Ok(Users::read(&config.client).map(drop)?),
-            Self::ClientTls => client_tls(config, &clock).map(drop),
+            Self::ClientTls => client_tls(config, &clock, None).map(drop),
             Self::PeerTls => peer_credentials(config, clock.wall()).map(drop),
             Self::NodeFile => Ok(NodeFile::check_in(&config.node.data_dir, Protocols::OWN)?),
             Self::SharedState => {

@@ -44,7 +44,7 @@ impl NodeState {
     /// Applies the settings that can change at run time. It blocks the thread.
     pub(super) fn apply_settings(&self, config: &Config) -> Result<(), Error> {
         let _no_renewal = lock(&self.certificate_watch);
-        let admission = bootstrap::admission(config, &self.clock)?;
+        let admission = bootstrap::admission(config, &self.clock, self.server.tls().as_ref())?;
         self.renew_peer_credentials()?;
         self.server.reload(&self.descriptors.fit(&config.client), admission);
         self.reloaded_config.store(Arc::new(config.clone()));

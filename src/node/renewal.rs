@@ -10,15 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chickadee_base::config::{Config, keys};
+use chickadee_base::config::Config;
 use chickadee_base::log;
 use chickadee_base::runtime::beat;
 use chickadee_base::runtime::tasks::{Executor, lock, run_blocking};
-use chickadee_base::tls::pem::{self, PemFile};
 
 use super::certificates::client_tls;
 use super::{Error, NodeState};
-use crate::admin::status::Stamp;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -146,15 +144,7 @@ impl NodeState {
 
     /// Loads the certificate for clients, unless it is not valid at this time.
     fn renew_client_tls(&self, config: &Config) -> Result<(), Error> {
-        if let Some(path) = &config.client.tls_cert_file
-            && let Some(own) = pem::describe(path)?.first()
-            && !(own.not_before..own.not_after).contains(&self.clock.wall())
-        {
-            let why =
-                format!("is valid only from {} to {}", Stamp(own.not_before), Stamp(own.not_after));
-            return Err(PemFile { setting: keys::TLS_CERT_FILE, path }.unusable(&why).into());
-        }
-        if let Some(tls) = client_tls(config, &self.clock)? {
+        if let Some(tls) = client_tls(config, &self.clock, self.server.tls().as_ref())? {
             self.server.renew_tls(&tls);
         }
         Ok(())

@@ -238,6 +238,7 @@ fn an_expired_certificate_is_reported_until_a_complete_pair_replaces_it() {
     let node = &cluster.nodes[0];
     node.wait_logged("certificate has expired");
     node.wait_logged("ends=2021-01-01T00:00:00.000Z");
+    assert!(node.cli(&["reload"]).status.success(), "the certificate in use blocks no reload");
 
     let renewed = authority.issue("renewed", 2099);
     fs::copy(&renewed.certificate, &own.certificate).unwrap();
@@ -266,6 +267,24 @@ fn an_expired_certificate_is_reported_until_a_complete_pair_replaces_it() {
     authority.issue("node", 2022);
     node.wait_logged("is valid only from");
     assert_eq!(connect().unwrap().shown(), expected, "an expired one replaces no valid one");
+
+    let refuses_reload = || {
+        let reload = node.cli(&["reload"]);
+        let error = String::from_utf8_lossy(&reload.stderr);
+        assert!(!reload.status.success() && error.contains("is valid only from"), "{reload:?}");
+        assert_eq!(connect().unwrap().shown(), expected);
+    };
+    refuses_reload();
+    authority.issue_for("node", &["127.0.0.1"], 2098..2099);
+    refuses_reload();
+
+    // A valid certificate, followed by an expired one with the name of its issuer.
+    let issuer = Authority::new(folder.path(), "root").issue("authority", 2021);
+    let leaf = authority.issue("leaf", 2099);
+    let chain = [&leaf, &issuer].map(|files| fs::read(&files.certificate).unwrap());
+    fs::write(&own.certificate, chain.concat()).unwrap();
+    fs::copy(&leaf.key, &own.key).unwrap();
+    refuses_reload();
 }
 
 /// A listener beyond loopback needs no password if it requires client certificates.

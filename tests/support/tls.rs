@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -52,12 +53,17 @@ impl Authority {
 
     /// Issues a certificate called `name` for 127.0.0.1, valid until the first day of `year`.
     pub(crate) fn issue(&self, name: &str, year: i32) -> Files {
+        self.issue_for(name, &["127.0.0.1", "localhost"], 2020..year)
+    }
+
+    /// Issues a certificate called `name` for these hosts and years.
+    pub(crate) fn issue_for(&self, name: &str, hosts: &[&str], years: Range<i32>) -> Files {
         let key = KeyPair::generate().expect("a key can be made");
-        let names = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
+        let names: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("good names");
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
-        params.not_before = date_time_ymd(2020, 1, 1);
-        params.not_after = date_time_ymd(year, 1, 1);
+        params.not_before = date_time_ymd(years.start, 1, 1);
+        params.not_after = date_time_ymd(years.end, 1, 1);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = params.signed_by(&key, &self.issuer).expect("it can be signed");

@@ -5,18 +5,20 @@
 //! connection makes a full handshake with the files that were last loaded. A reload does not affect
 //! open connections.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use rustls::crypto::{CryptoProvider, ring as provider};
+use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::configs::NodeTime;
-use super::pem::{PemError, PemFile, expiry_of};
+use super::pem::{PemError, PemFile, expiry_of, validity_of};
 use crate::config::keys;
 use crate::runtime::clock::SharedClock;
 use crate::types::WallMillis;
@@ -36,6 +38,7 @@ pub struct ClientTlsFiles<'a> {
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ServerConfig>,
+    chain: Vec<CertificateDer<'static>>,
     not_after: WallMillis,
 }
 
@@ -75,15 +78,27 @@ impl ClientTls {
             }
             None => builder.with_no_client_auth(),
         };
-        let mut config = builder.with_single_cert(chain, private).map_err(unusable)?;
+        let mut config = builder.with_single_cert(chain.clone(), private).map_err(unusable)?;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self { config: Arc::new(config), not_after })
+        Ok(Self { config: Arc::new(config), chain, not_after })
     }
 
     /// Returns the rustls configuration.
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config)
+    }
+
+    /// Returns the period in which clients accept the certificate.
+    #[doc(hidden)]
+    pub fn validity(&self) -> Range<WallMillis> {
+        validity_of(&self.chain)
+    }
+
+    /// Returns whether both present the same certificates.
+    #[doc(hidden)]
+    pub fn has_chain_of(&self, other: &Self) -> bool {
+        self.chain == other.chain
     }
 
     /// Returns the expiry of the node's certificate.

@@ -5,6 +5,7 @@
 //! their text never appears in the errors of this module.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use memchr::memmem;
@@ -264,6 +265,21 @@ fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>
 
 fn wall(time: ASN1Time) -> WallMillis {
     WallMillis(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000))
+}
+
+/// Returns the period in which a chain's first certificate and its intermediate issuer are valid.
+/// Roots and higher authorities do not count, because a client may trust other editions of them.
+pub(crate) fn validity_of(chain: &[CertificateDer<'_>]) -> Range<WallMillis> {
+    let period =
+        |it: &X509Certificate<'_>| wall(it.validity().not_before)..wall(it.validity().not_after);
+    let mut chain = chain.iter().filter_map(|certificate| parsed(certificate).ok());
+    let Some(own) = chain.next() else { return WallMillis(0)..WallMillis(0) };
+    let issuer = chain
+        .filter(|it| it.subject() == own.issuer() && it.subject() != it.issuer())
+        .map(|it| period(&it))
+        .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
+    let Range { start, end } = period(&own);
+    issuer.map_or(start..end, |issuer| start.max(issuer.start)..end.min(issuer.end))
 }
 
 /// Returns the expiry of a certificate.

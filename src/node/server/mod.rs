@@ -227,6 +227,11 @@ impl Server {
         self.clients.close_unauthorized(&users);
     }
 
+    /// Returns the TLS configuration in use.
+    pub(crate) fn tls(&self) -> Option<ClientTls> {
+        self.live().tls.clone()
+    }
+
     /// Replaces only the TLS configuration, for new connections.
     pub(crate) fn renew_tls(&self, tls: &ClientTls) {
         self.live.rcu(|live| LiveSettings {
