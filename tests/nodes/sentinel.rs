@@ -325,26 +325,24 @@ fn the_client_port_is_standalone_for_libraries_that_detect_a_cluster() {
     });
 }
 
-/// This sends the library's handshake, not the library itself.
+/// This imitates the library, which is anonymous at a sentinel and names itself to its master.
 #[test]
-fn stack_exchange_in_sentinel_mode_is_reported_by_the_log_and_doctor() {
-    let cluster = Cluster::started(1, &[OWN_PORT]);
+fn stack_exchange_in_sentinel_mode_is_reported_by_its_master() {
+    let cluster = Cluster::started(2, &[OWN_PORT]);
     let node = &cluster.nodes[0];
-    for (which, library, is_reported) in [
-        ("client", "SE.Redis", false),
-        ("sentinel", "jedis", false),
-        ("sentinel", "SE.Redis", true),
-    ] {
-        let mut client = Client::connect(node.address(which));
-        let name = format!("CLIENT SETINFO lib-name {library}");
-        for line in ["HELLO 2", "CLIENT SETNAME web", &name, "CLIENT ID", "SENTINEL MASTERS"] {
-            ask(&mut client, line);
-        }
-        assert_eq!(ask(&mut client, "INFO replication").contains("role:master"), which == "client");
-        wait_for("the log and doctor name only that library in that mode", || {
-            let findings = String::from_utf8(node.cli(&["doctor", "--json"]).stdout).unwrap();
-            let named = [findings, node.log()].map(|it| it.contains("StackExchange.Redis"));
-            (named == [is_reported; 2]).then_some(())
-        });
-    }
+    let is_counted = |library: &str, command: &str| {
+        let mut client = cluster.client(0);
+        ask(&mut client, &format!("CLIENT SETINFO lib-name {library}"));
+        ask(&mut client, command);
+        node.metric("chickadee_sentinel_unordered_queries_total", "") > 0.0
+    };
+    assert!(!is_counted("SE.Redis", "ROLE"), "no client has asked a sentinel");
+    let mut sentinel = Client::connect(cluster.nodes[1].address("sentinel"));
+    ask(&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME chickadee");
+    assert!(!is_counted("jedis", "ROLE"));
+    assert!(!is_counted("SE.Redis", "SENTINEL MASTERS"), "it sends this in every mode");
+    wait_for("the library is counted", || is_counted("SE.Redis", "ROLE").then_some(()));
+    node.wait_logged("StackExchange.Redis");
+    let findings = String::from_utf8(node.cli(&["doctor", "--json"]).stdout).unwrap();
+    assert!(findings.contains("StackExchange.Redis"), "{findings}");
 }

@@ -96,6 +96,7 @@ fn execute(
             Ok(())
         }
         (Id::Role, _) => {
+            sentinel::warn_of_reordering(context);
             // Report a master with an empty list of replicas: no Redis replica is attached to a
             // node.
             reply.array(3);

@@ -58,18 +58,26 @@ fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeAd
 
 /// Warns of StackExchange.Redis, which keeps its former masters and takes turns among them.
 ///
+/// The library does not name itself to a sentinel. It does so to the master, which may be another
+/// node, and then verifies that master with `ROLE`. So `ROLE` calls this function.
+///
 /// A former master cannot pose as a replica instead. The library's handshake is the same without
 /// Sentinel, and such a client would then refuse to write to its only server.
-fn warn_of_reordering(context: &CommandContext<'_>) {
+pub(super) fn warn_of_reordering(context: &CommandContext<'_>) {
     let server = context.server;
-    if !is_stack_exchange(&context.client.info()) {
+    let client = context.client;
+    if context.port != Port::Client || !is_stack_exchange(&client.info()) {
+        return;
+    }
+    let masters = context.backend.sentinel_masters();
+    if !masters.is_in_use(ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view)) {
         return;
     }
     server.metrics.sentinel_unordered.increment(1);
     let may_log = lock(&server.unordered_clients).try_log(server.clock.now());
     if let Some(others) = may_log {
         log::warn!(
-            from = %context.client.from(),
+            from = %client.from(),
             others,
             "StackExchange.Redis in Sentinel mode may reorder commands once its master has \
              restarted: give it the list of client ports, or use cluster mode"
@@ -96,7 +104,6 @@ pub(in crate::server) fn run(
     let is_unknown = args.get(2).is_some_and(|name| *name != view.service.as_bytes());
     if names_master(row) {
         context.server.sentinel.note_use();
-        warn_of_reordering(context);
     }
     match (row.id, master) {
         (Id::SentinelHelp, _) => help("sentinel", reply),

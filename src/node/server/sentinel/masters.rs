@@ -142,7 +142,7 @@ impl Masters {
     }
 
     /// Returns whether a client of the group may have asked for its master.
-    pub(super) fn is_in_use(&self, group: ClientGroup) -> bool {
+    pub(in crate::server) fn is_in_use(&self, group: ClientGroup) -> bool {
         self.assignments.is_none() || self.assignment(group).is_some()
     }
 
