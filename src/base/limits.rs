@@ -65,3 +65,9 @@ pub const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
 
 /// Maximum certificates in one file.
 pub(crate) const CERTIFICATES_MAX: usize = 256;
+
+/// The longest DNS name, in bytes.
+pub(crate) const HOST_NAME_MAX: usize = 253;
+
+/// The longest part of a DNS name between two dots, in bytes.
+pub(crate) const HOST_LABEL_MAX: usize = 63;

@@ -1,7 +1,6 @@
 //! Connects the Redis server to the cluster layer: commands on keys, topology and statistics.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -179,7 +178,7 @@ impl Backend for FrontEnd {
         self.slot_map.note_read(topology);
     }
 
-    fn redirect(&self, slot: Slot, tls: bool) -> Option<SocketAddr> {
+    fn redirect_endpoint(&self, slot: Slot, tls: bool) -> Option<Arc<str>> {
         self.slot_map.redirect(slot, tls)
     }
 

@@ -162,6 +162,7 @@ impl Bootstrap {
             identity: self.identity(addresses),
             meta: self.meta(addresses),
             ports: optional_ports(addresses),
+            host_names: config.host_names.clone(),
             profile: config.gossip.profile,
             probe_interval: config.gossip.probe_interval,
             keys: self.keys.clone(),

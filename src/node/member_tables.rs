@@ -48,6 +48,7 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             log_ignored_facts(&inner, compared_facts.insert(table.facts.clone()));
         }
         disconnect_former(&inner, &inner.shared.view().table, &table);
+        inner.server.set_host_names(inner.members.host_names());
         inner.shared.publish(Arc::clone(&table));
         let next = async {
             tables.changed().await.ok()?;

@@ -106,9 +106,10 @@ impl Ports {
         let sentinel_tls = first(ListenerKind::SENTINEL_TLS, keys::SENTINEL_TLS_LISTEN)?;
         let gossip = bound(self.gossip.local_addr(), keys::GOSSIP_LISTEN, config.gossip.listen)?;
         let admin = self.admin.as_ref().and_then(|admin| admin.addresses().first().copied());
+        let [client_at, cluster_at] = configured_for_clients(config, [client, cluster]);
         let wanted = [
-            (keys::CLIENT_ADVERTISE, config.client.advertise, client),
-            (keys::CLUSTER_ADVERTISE, config.client.cluster_advertise, cluster),
+            (keys::CLIENT_ADVERTISE, client_at, client),
+            (keys::CLUSTER_ADVERTISE, cluster_at, cluster),
             (keys::GOSSIP_ADVERTISE, config.gossip.advertise, gossip),
             (keys::PEER_ADVERTISE, config.peer.advertise, peer),
         ];
@@ -180,6 +181,26 @@ impl Ports {
         }
         routes
     }
+}
+
+/// Returns the configured IP addresses of the client and cluster ports, given the bound ones.
+///
+/// Tools need an IP address even if the setting has a host name. A listener on all addresses then
+/// takes that of the peer port, which saves a guess.
+fn configured_for_clients(
+    config: &Config,
+    [client, cluster]: [SocketAddr; 2],
+) -> [Option<SocketAddr>; 2] {
+    let peer = config.peer.advertise.unwrap_or(config.peer.listen).ip();
+    let beside_peer = |bound: SocketAddr| {
+        let fits = bound.ip().is_unspecified() && (bound.is_ipv6() || peer.is_ipv4());
+        (fits && !peer.is_loopback()).then(|| SocketAddr::new(peer, 0))
+    };
+    let names = &config.host_names;
+    [
+        names.client.as_ref().map_or(config.client.advertise, |_| beside_peer(client)),
+        names.cluster.as_ref().map_or(config.client.cluster_advertise, |_| beside_peer(cluster)),
+    ]
 }
 
 /// Returns the addresses of a seed, or none if its name is not resolved in time. The membership

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee_base::runtime::clock::within;
-use chickadee_base::types::{OptionalPorts, Phase};
+use chickadee_base::types::{HostNameTable, OptionalPorts, Phase};
 use chickadee_cluster::ClusterHandle;
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::registry::Subject;
@@ -19,9 +19,11 @@ const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if the
 /// peer's current addresses are not known yet.
-fn sentinel_node(member: &MemberInfo) -> Option<SentinelNode> {
+fn sentinel_node(member: &MemberInfo, names: &HostNameTable) -> Option<SentinelNode> {
     let meta = member.meta.as_ref()?;
-    let reachable = |address: Option<SocketAddr>| address.filter(|it| is_reachable(*it, meta.peer));
+    let is_named = names.of(member.identity.node).client.is_some();
+    let reachable =
+        |address: Option<SocketAddr>| address.filter(|it| is_named || is_reachable(*it, meta.peer));
     // A member's optional ports arrive together with its range of levels.
     let ports = member.newest_level.is_some().then(|| OptionalPorts {
         client_tls: reachable(member.ports.client_tls),
@@ -35,6 +37,7 @@ impl NodeState {
     /// Returns the nodes that Sentinel clients may be sent to.
     pub(super) fn sentinel_view(&self) -> SentinelView {
         let view = self.shared.view();
+        let names = self.server.host_names();
         let serving = view.others().filter(|it| self.shared.is_serving(&view, it.identity.node));
         let availability = if self.minority.is_refusing() || !self.shared.registry().has_caught_up()
         {
@@ -55,13 +58,14 @@ impl NodeState {
                 ports: Some(optional_ports(&self.addresses)),
             },
             availability,
-            others: serving.filter_map(sentinel_node).collect(),
+            others: serving.filter_map(|it| sentinel_node(it, &names)).collect(),
         }
     }
 
     /// Returns the inputs for the choice of masters.
     pub(super) fn sentinel_masters(&self) -> Masters {
         let view = self.shared.view();
+        let names = self.server.host_names();
         let is_active = |it: &&MemberInfo| it.identity.phase == Phase::Active && it.is_placed();
         let generations = view.table.members.iter().filter(is_active).map(|member| {
             let node = member.identity.node;
@@ -70,12 +74,18 @@ impl NodeState {
             (node, Generations { current: member.identity.generation, first })
         });
         // A node that serves only its own host cannot share a master with the others.
-        let is_shared = is_reachable(self.addresses.client, self.addresses.peer);
+        let is_shared = self.config.host_names.client.is_some()
+            || is_reachable(self.addresses.client, self.addresses.peer);
         Masters {
             view: self.sentinel_view(),
-            live: view.others().filter(is_active).filter_map(sentinel_node).collect(),
+            live: view
+                .others()
+                .filter(is_active)
+                .filter_map(|it| sentinel_node(it, &names))
+                .collect(),
             active: generations.collect(),
             assignments: is_shared.then(|| self.shared.registry().masters()),
+            names,
         }
     }
 

@@ -8,7 +8,6 @@
 //! tells each master which slots it has shown for it. A master forgets that when it restarts. It
 //! then redirects all foreign slots, if the registry says that an outdated map may exist.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -135,8 +134,8 @@ impl SlotMap {
         }
     }
 
-    /// Returns the address to which a cluster client's request for a slot is redirected.
-    pub(super) fn redirect(&self, slot: Slot, tls: bool) -> Option<SocketAddr> {
+    /// Returns the `host:port` to which a cluster client's request for a slot is redirected.
+    pub(super) fn redirect(&self, slot: Slot, tls: bool) -> Option<Arc<str>> {
         let node = &self.node;
         let master = node.shared.other_master(slot)?;
         let view = self.cluster.view();
@@ -149,7 +148,8 @@ impl SlotMap {
             || node.shared.is_mapped(slot)
             || !node.is_new && has_forgotten_maps();
         let meta = view.table.get(master).filter(|_| is_outdated)?.meta.as_ref()?;
-        if tls { meta.cluster_tls } else { Some(meta.cluster) }
+        let address = if tls { meta.cluster_tls? } else { meta.cluster };
+        Some(node.server.host_names().of(master).for_cluster(address, tls).to_string().into())
     }
 }
 

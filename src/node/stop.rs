@@ -19,6 +19,7 @@ use thiserror::Error;
 
 use super::NodeState;
 use super::snapshots::SnapshotError;
+use crate::server::MovingTarget;
 
 /// How often a stopping node checks its progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -307,8 +308,15 @@ impl NodeState {
         let others = view.others().filter(|member| {
             member.state == MemberState::Alive && member.identity.phase == Phase::Active
         });
-        let addresses: Vec<_> = others.filter_map(|it| Some(it.meta.as_ref()?.client)).collect();
-        self.server.clients().notify_moving(&addresses);
+        let names = self.server.host_names();
+        let targets = others.filter_map(|member| {
+            Some(MovingTarget {
+                client: member.meta.as_ref()?.client,
+                client_tls: member.ports.client_tls,
+                names: names.of(member.identity.node).clone(),
+            })
+        });
+        self.server.clients().notify_moving_to(&targets.collect::<Vec<_>>());
     }
 
     /// Keeps the cluster port open while its clients are active, so that they get `MOVED`. Some

@@ -25,6 +25,7 @@ mod failover;
 mod files;
 mod forwarding;
 mod functions;
+mod host_names;
 mod hosts;
 mod import;
 mod journal;

@@ -58,7 +58,9 @@ use setting::Change;
 use settings::SETTINGS;
 use value::{Raw, Value};
 
-use crate::types::{ByteSize, ClusterFacts, ClusterName, NodeName, Notices, Weight, Zone};
+use crate::types::{
+    ByteSize, ClusterFacts, ClusterName, HostNames, NodeName, Notices, Weight, Zone,
+};
 
 /// All settings of a node, by section. The settings page of the manual
 /// describes each.
@@ -93,6 +95,9 @@ pub struct Config {
     pub peer: PeerConfig,
     /// Section `client`.
     pub client: ClientConfig,
+    /// `client.advertise` and `client.cluster_advertise`, where they have a host name.
+    #[doc(hidden)]
+    pub host_names: HostNames,
     /// Section `sentinel`.
     pub sentinel: SentinelConfig,
     /// Section `admin`.
@@ -417,9 +422,9 @@ pub struct ClientConfig {
     /// `client.cluster_listen`; if empty, the client port + 10000, or a free port if that is not a
     /// valid port.
     pub cluster_listen: Vec<SocketAddr>,
-    /// `client.advertise`.
+    /// `client.advertise`, if it has an IP address.
     pub advertise: Option<SocketAddr>,
-    /// `client.cluster_advertise`.
+    /// `client.cluster_advertise`, if it has an IP address.
     pub cluster_advertise: Option<SocketAddr>,
     /// `client.tls_listen`; empty = off.
     pub tls_listen: Vec<SocketAddr>,

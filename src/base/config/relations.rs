@@ -20,6 +20,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         gossip,
         peer,
         client,
+        host_names: _,
         sentinel,
         admin,
         metric_prefixes,

@@ -1,7 +1,8 @@
 //! One row of the table of settings.
 
-use crate::config::Config;
-use crate::config::value::{Kind, Value};
+use crate::config::value::{Kind, Raw, Value};
+use crate::config::{Config, keys};
+use crate::types::{ByteSize, HostPort};
 
 /// When a changed setting takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +53,24 @@ impl Setting {
     pub fn describe_values(&self) -> String {
         match self.key {
             "client.unix_socket_mode" => "octal 600 to 777".to_owned(),
+            _ if self.takes_host_name() => "address:port or host:port".to_owned(),
             _ => self.kind.describe(),
+        }
+    }
+
+    fn takes_host_name(&self) -> bool {
+        matches!(self.key, keys::CLIENT_ADVERTISE | keys::CLUSTER_ADVERTISE)
+    }
+
+    /// Parses a value. A host name in place of an address becomes a text.
+    pub(super) fn parse(&self, raw: &Raw, total_memory: ByteSize) -> Result<Value, String> {
+        match (self.kind.parse(raw, total_memory), raw.0.as_slice()) {
+            (Err(why), [text]) if self.takes_host_name() => {
+                let name = text.trim().parse::<HostPort>();
+                let name = name.map_err(|()| format!("{why} or cache-1.example.com:6379"))?;
+                Ok(Value::Texts(vec![name.to_string()]))
+            }
+            (parsed, _) => parsed,
         }
     }
 

@@ -541,9 +541,10 @@ pub const SETTINGS: &[Setting] = &[
         key: "client.advertise",
         kind: Kind::Address,
         fallback: "the listen address",
-        doc: "The client address that this node advertises to members and tools.",
-        put: |c, v| c.client.advertise = v.address(),
-        get: |c| c.client.advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
+        doc: "The client address that this node advertises. A host name is for clients only.",
+        more: "Sentinel clients get its host with the TLS and Sentinel ports too.",
+        put: |c, v| (c.client.advertise, c.host_names.client) = v.address_or_name(),
+        get: |c| Value::of_address_or_name(c.client.advertise, c.host_names.client.as_ref()),
         ..BLANK
     },
     Setting {
@@ -551,8 +552,11 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Address,
         fallback: "the listen address",
         doc: "The address that CLUSTER SLOTS reports for this node.",
-        put: |c, v| c.client.cluster_advertise = v.address(),
-        get: |c| c.client.cluster_advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
+        more: "TLS clients get its host with the port of `client.cluster_tls_listen`.",
+        put: |c, v| (c.client.cluster_advertise, c.host_names.cluster) = v.address_or_name(),
+        get: |c| {
+            Value::of_address_or_name(c.client.cluster_advertise, c.host_names.cluster.as_ref())
+        },
         ..BLANK
     },
     Setting {

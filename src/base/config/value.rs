@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::config::log_filter;
 use crate::types::units::{format_span, parse_span};
-use crate::types::{ByteSize, NodeName, Notices};
+use crate::types::{ByteSize, HostPort, NodeName, Notices};
 
 /// The default port of a seed.
 const SEED_PORT: u16 = 7401;
@@ -382,6 +382,21 @@ impl Value {
 
     pub(super) fn address(self) -> Option<SocketAddr> {
         self.addresses().first().copied()
+    }
+
+    pub(super) fn address_or_name(self) -> (Option<SocketAddr>, Option<HostPort>) {
+        match self {
+            Self::Texts(_) => (None, self.text().and_then(|text| text.parse().ok())),
+            _ => (self.address(), None),
+        }
+    }
+
+    pub(super) fn of_address_or_name(address: Option<SocketAddr>, name: Option<&HostPort>) -> Self {
+        match (name, address) {
+            (Some(name), _) => Self::Texts(vec![name.to_string()]),
+            (None, Some(address)) => Self::Addresses(vec![address]),
+            (None, None) => Self::Nothing,
+        }
     }
 
     pub(super) fn texts(self) -> Vec<String> {

@@ -1,8 +1,6 @@
 //! Error texts that client libraries act on. Libraries match on the first word of an error, and
 //! some on more of its text, so changing a text changes the protocol.
 
-use std::net::SocketAddr;
-
 use crate::types::Slot;
 
 /// A password is needed first.
@@ -128,9 +126,8 @@ pub fn not_allowed_while_subscribed(command: &str) -> String {
 }
 
 /// Returns the redirect to the primary of a slot.
-pub fn moved(slot: Slot, to: SocketAddr) -> String {
-    // Redis writes IPv6 addresses without brackets.
-    format!("MOVED {slot} {}:{}", to.ip(), to.port())
+pub fn moved(slot: Slot, to: &str) -> String {
+    format!("MOVED {slot} {to}")
 }
 
 /// Returns the error for a command that was certainly not executed. The client may safely retry it.
@@ -213,7 +210,10 @@ mod tests {
     #[test]
     fn moved_names_slot_and_address() {
         let slot = Slot::new(3999).unwrap();
-        assert_eq!(moved(slot, "127.0.0.1:6381".parse().unwrap()), "MOVED 3999 127.0.0.1:6381");
-        assert_eq!(moved(slot, "[::1]:6381".parse().unwrap()), "MOVED 3999 ::1:6381");
+        let to = |text: &str| {
+            crate::types::HostPort::from(text.parse::<std::net::SocketAddr>().unwrap()).to_string()
+        };
+        assert_eq!(moved(slot, &to("127.0.0.1:6381")), "MOVED 3999 127.0.0.1:6381");
+        assert_eq!(moved(slot, &to("[::1]:6381")), "MOVED 3999 ::1:6381");
     }
 }

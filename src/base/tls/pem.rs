@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use memchr::memmem;
 use rustls::pki_types::pem::{Error as FormError, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::ParsedCertificate;
 use thiserror::Error;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
@@ -318,6 +319,16 @@ pub fn describe(path: &Path) -> Result<Vec<CertificateSummary>, PemError> {
         })
     };
     file.certificates()?.iter().map(describe).collect()
+}
+
+/// Returns whether a client accepts the first certificate of a file for a name or an IP address.
+pub fn is_valid_for(path: &Path, host: &str) -> Result<bool, PemError> {
+    let file = PemFile { setting: "file", path };
+    let chain = file.certificates()?;
+    let own = chain.first().ok_or_else(|| file.unusable(&"no certificate"))?;
+    let own = ParsedCertificate::try_from(own).map_err(|why| file.unusable(&why))?;
+    let host = ServerName::try_from(host);
+    Ok(host.is_ok_and(|host| rustls::client::verify_server_name(&own, &host).is_ok()))
 }
 
 fn name_text(name: &GeneralName<'_>) -> String {

@@ -4,7 +4,7 @@
 //! that a slot is never mistaken for a count, or a generation for a clock.
 //!
 //! - Data: `slot`, `key`, `version`, `record`, `blocks`.
-//! - Cluster: `node`, `member`, `cluster_id`, `level`, `figures`, `trailer`.
+//! - Cluster: `node`, `member`, `host_names`, `cluster_id`, `level`, `figures`, `trailer`.
 //! - Pub/sub: `channel`, `event`, `notices`.
 //! - Time and text: `time`, `units`, `text`, `text_file`.
 //! - Sampling: `draws`.
@@ -17,6 +17,7 @@ pub mod event;
 #[doc(hidden)]
 pub mod eviction;
 pub mod figures;
+mod host_names;
 pub mod key;
 pub mod ledger_index;
 pub mod level;
@@ -43,6 +44,7 @@ pub use cluster_id::ClusterId;
 pub use draws::Draws;
 pub use event::{Event, WriterTag};
 pub use figures::{FigureId, Figures, SPAN_SECONDS, Span};
+pub use host_names::{HostNameTable, HostNames, HostPort};
 pub use key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
 pub use level::LevelReport;
 pub use member::{

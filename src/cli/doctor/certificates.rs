@@ -1,5 +1,6 @@
 //! Checks of the certificates that the settings name, and of those that the node has loaded.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use chickadee_base::types::WallMillis;
@@ -7,7 +8,7 @@ use chickadee_node::admin::status::Stamp;
 use chickadee_node::limits::CERTIFICATE_WARNING_PERIOD;
 
 use super::Finding;
-use super::facts::{CertificateFile, Facts, Validity};
+use super::facts::{AnnouncedHost, CertificateFile, Facts, Validity};
 use crate::cli::output::span;
 
 const CHECK: &str = "certificates";
@@ -25,6 +26,25 @@ pub(super) fn in_use(facts: &Facts) -> Vec<Finding> {
         expiry(&format!("the {used_for} certificate in use"), *end, facts.now, fix)
     })
     .collect()
+}
+
+/// Checks that clients can verify the hosts that they are sent to. An IP address causes only a
+/// warning, because it is the default, and standalone clients never use it.
+pub(super) fn announced(facts: &Facts) -> Vec<Finding> {
+    let finding = |AnnouncedHost { key, mode, host, is_certified }: &AnnouncedHost| {
+        let sent = format!("{mode} clients are sent to {host}");
+        if *is_certified {
+            return Finding::ok(CHECK, format!("{sent}, which the certificate names"));
+        }
+        let found = format!("{sent}, which the certificate does not name");
+        let fix = format!("set {key} to a host that it names, or add {host} to it");
+        if host.parse::<IpAddr>().is_ok() {
+            Finding::warn(CHECK, found, fix)
+        } else {
+            Finding::fail(CHECK, found, fix)
+        }
+    };
+    facts.announced.iter().map(finding).collect()
 }
 
 fn finding_of(file: &CertificateFile, facts: &Facts) -> Finding {

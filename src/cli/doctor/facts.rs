@@ -34,6 +34,8 @@ pub(super) struct Facts {
     pub(super) allows_anonymous: Option<bool>,
     /// The files of certificates.
     pub(super) certificates: Vec<CertificateFile>,
+    /// The hosts to which TLS clients are sent.
+    pub(super) announced: Vec<AnnouncedHost>,
     /// The wall-clock time.
     pub(super) now: WallMillis,
     /// The ports that a node with these settings binds.
@@ -106,6 +108,18 @@ pub(super) enum SecretFileState {
     Exposed(String),
     /// It is missing or invalid. Holds the reason.
     Bad(String),
+}
+
+/// A host name or an IP address that a node announces to TLS clients.
+#[derive(Clone, Debug)]
+pub(super) struct AnnouncedHost {
+    /// The setting that determines it.
+    pub(super) key: &'static str,
+    /// The mode of the clients that get it.
+    pub(super) mode: &'static str,
+    pub(super) host: String,
+    /// Whether the node's certificate is valid for it.
+    pub(super) is_certified: bool,
 }
 
 /// A file of certificates.
@@ -239,6 +253,7 @@ mod fixtures {
             password_mode: None,
             allows_anonymous: Some(true),
             certificates: Vec::new(),
+            announced: Vec::new(),
             now: WallMillis(1_800_000_000_000),
             ports: Vec::new(),
             seeds: Vec::new(),

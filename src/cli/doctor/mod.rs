@@ -89,6 +89,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     trust::password,
     certificates::certificates,
     certificates::in_use,
+    certificates::announced,
     files::files,
     reach::ports,
     reach::seeds,

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 
 use super::facts::{
-    CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Route,
+    AnnouncedHost, CertificateFile, Facts, Folder, MachineFacts, NodeFacts, Port, PortState, Route,
     SecretFileState, Seed, SetAsideFiles, Validity,
 };
 use crate::cli::file_report::{describe, file_reports};
@@ -46,6 +46,7 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
         password_mode: config.client.password_file.as_deref().and_then(mode),
         allows_anonymous: allows_anonymous(config),
         certificates: certificates(config),
+        announced: announced(config, node.as_ref()),
         now: SystemClock::new().wall(),
         ports: ports(config),
         routes: routes(&seeds, node.as_ref()),
@@ -143,6 +144,32 @@ fn certificates(config: &Config) -> Vec<CertificateFile> {
         CertificateFile { key, path: path.clone(), validity: validity(path, any_will_do) }
     };
     set.map(file).collect()
+}
+
+/// Compares the certificate for clients with the announced hosts, as far as those are known. The
+/// function `certificates` reports an unreadable file.
+fn announced(config: &Config, node: Option<&NodeFacts>) -> Vec<AnnouncedHost> {
+    let Config { client, host_names, .. } = config;
+    let running = node.filter(|node| node.is_here).map(|node| node.status.addresses);
+    let address = |set: Option<SocketAddr>, listen: &[SocketAddr], running: Option<SocketAddr>| {
+        let wanted = set.unwrap_or(*listen.first()?);
+        Some(running.filter(|_| wanted.ip().is_unspecified()).unwrap_or(wanted))
+    };
+    let master =
+        address(client.advertise, &client.tls_listen, running.and_then(|it| it.client_tls));
+    let running = running.and_then(|it| it.cluster_tls);
+    let cluster = address(client.cluster_advertise, &client.cluster_tls_listen, running);
+    let hosts = [
+        (keys::CLIENT_ADVERTISE, "Sentinel", master.map(|it| host_names.for_client(it, true))),
+        (keys::CLUSTER_ADVERTISE, "cluster", cluster.map(|it| host_names.for_cluster(it, true))),
+    ];
+    let checked = hosts.into_iter().filter_map(|(key, mode, endpoint)| {
+        let host = endpoint?.host;
+        let is_known = !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let is_certified = pem::is_valid_for(client.tls_cert_file.as_ref()?, &host).ok()?;
+        is_known.then_some(AnnouncedHost { key, mode, host, is_certified })
+    });
+    checked.collect()
 }
 
 /// Returns the period in which all certificates of a file are valid. With `any_will_do`, one valid

@@ -12,7 +12,7 @@ use chickadee_base::config::{MemoryPolicy, tunables};
 use chickadee_base::resp::{Proto, errors};
 use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_base::types::{
-    ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, WallMillis,
+    ByteSize, Db, HostPort, Instant, MemberState, NodeId, NodeName, Notices, Slot, WallMillis,
 };
 pub(crate) use chickadee_cluster::{
     Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, ReadScope,
@@ -248,6 +248,11 @@ pub trait Backend: Send + Sync + 'static {
     /// sign of an outdated slot map.
     fn redirect(&self, _slot: Slot, _tls: bool) -> Option<SocketAddr> {
         None
+    }
+
+    /// Like [`Self::redirect`], but returns `host:port`, where the host may be a name.
+    fn redirect_endpoint(&self, slot: Slot, tls: bool) -> Option<Arc<str>> {
+        Some(HostPort::from(self.redirect(slot, tls)?).to_string().into())
     }
 
     /// Returns the nodes that Sentinel clients may be sent to.

@@ -72,8 +72,9 @@ use chickadee_base::metrics::{ServerMetrics, level};
 use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::tls::ClientTls;
-use chickadee_base::types::ByteSize;
+use chickadee_base::types::{ByteSize, HostNameTable};
 pub use client_socket::ClientSocket;
+pub(crate) use clients::maintenance::MovingTarget;
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;
 pub(crate) use sentinel::masters::Generations;
@@ -140,6 +141,7 @@ pub struct Server {
     stats: CommandStats,
     slow: SlowLog,
     monitors: Arc<Monitors>,
+    host_names: ArcSwap<HostNameTable>,
     cluster_replies: ReplyCache,
     sentinel: SentinelEvents,
     handshakes: handshake_queues::HandshakeQueues,
@@ -191,6 +193,7 @@ impl Server {
             stats: CommandStats::default(),
             slow: SlowLog::default(),
             monitors: Arc::default(),
+            host_names: ArcSwap::default(),
             cluster_replies: ReplyCache::default(),
             sentinel: SentinelEvents::default(),
             handshakes: handshake_queues::HandshakeQueues::new(),
@@ -225,6 +228,18 @@ impl Server {
         });
         self.limits.set(config);
         self.clients.close_unauthorized(&users);
+    }
+
+    /// Returns the members' host names. The `Arc` stays the same as long as nothing changes.
+    pub(crate) fn host_names(&self) -> Arc<HostNameTable> {
+        self.host_names.load_full()
+    }
+
+    /// Replaces the members' host names.
+    pub(crate) fn set_host_names(&self, names: HostNameTable) {
+        if *self.host_names() != names {
+            self.host_names.store(Arc::new(names));
+        }
     }
 
     /// Returns the TLS configuration in use.

@@ -18,8 +18,8 @@
 use std::net::SocketAddr;
 
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, ClusterName, Generation, Identity, MemberRecord, NodeId, NodeMeta,
-    NodeName, OptionalPorts, Trailer, Zone,
+    ClusterFacts, ClusterId, ClusterName, Generation, HostNameTable, HostNames, Identity,
+    MemberRecord, NodeId, NodeMeta, NodeName, OptionalPorts, Trailer, Zone,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -95,6 +95,8 @@ pub struct Join {
     pub levels: Trailer<Levels>,
     /// The sender's cluster. It is present only if `levels` is.
     pub affiliation: Trailer<Affiliation>,
+    /// The sender's host names, if it has any. They are present only if `affiliation` is.
+    pub names: Trailer<HostNames>,
 }
 
 /// Everything that one node knows about the membership.
@@ -108,6 +110,8 @@ pub struct MembershipState {
     pub levels: Trailer<Levels>,
     /// The cluster's id, from level 4 on.
     pub id: Trailer<ClusterId>,
+    /// The host names that belong to the metadata in `records`. They are present only if `id` is.
+    pub names: Trailer<HostNameTable>,
 }
 
 /// The reason for refusing a join. A refused join changes nothing at the seed. The error text tells
@@ -336,7 +340,13 @@ mod tests {
             revision: 1,
             origin: 9,
         };
-        MembershipState { records: vec![record], facts, levels: Trailer(None), id: Trailer(None) }
+        MembershipState {
+            records: vec![record],
+            facts,
+            levels: Trailer(None),
+            id: Trailer(None),
+            names: Trailer(None),
+        }
     }
 
     fn ring() -> KeyRingRecord {
@@ -354,6 +364,7 @@ mod tests {
             first: false,
             levels: Trailer(None),
             affiliation: Trailer(None),
+            names: Trailer(None),
         }
     }
 
@@ -376,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_ids_follow_the_levels() {
+    fn cluster_ids_and_host_names_follow_the_levels() {
         let levels = Trailer(Some(Levels { level: 4, supports: Vec::new() }));
         let id = Some(ClusterId(7));
         let attachment = Attachment::Established;
@@ -384,7 +395,14 @@ mod tests {
         let affiliation = Trailer(Some(Affiliation { id, attachment, choice, is_to_seed: true }));
         let join = Join { levels: levels.clone(), affiliation, ..join() };
         let state = MembershipState { levels, id: Trailer(id), ..state() };
+        let names = HostNames { client: "a:9".parse().ok(), cluster: None };
+        let table = HostNameTable([(NodeId(5), names.clone())].into());
+        let named_join = Box::new(Join { names: Trailer(Some(names)), ..join.clone() });
+        let named_state =
+            Box::new(MembershipState { names: Trailer(Some(table)), ..state.clone() });
         for (request, golden) in [
+            (MemberRequest::Join(named_join), format!("{JOIN}e10400e1010702010901e10101610900")),
+            (MemberRequest::Push(named_state), format!("{PUSH}e10400e107e101050101610900")),
             (MemberRequest::Join(Box::new(join)), format!("{JOIN}e10400e1010702010901")),
             (MemberRequest::Push(Box::new(state)), format!("{PUSH}e10400e107")),
         ] {

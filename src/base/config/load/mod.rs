@@ -20,7 +20,7 @@ use crate::config::{
     MemoryPolicy, MinorityPolicy, NodeConfig, PeerConfig, ReadPolicy, ScriptConfig, SecurityConfig,
     SentinelConfig, SnapshotConfig, StopPolicy, relations,
 };
-use crate::types::{ByteSize, Notices, Weight, text_file};
+use crate::types::{ByteSize, HostNames, Notices, Weight, text_file};
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -315,6 +315,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             compression: Compression::Auto,
         },
         client: blank_client(),
+        host_names: HostNames::NONE,
         sentinel: SentinelConfig::default(),
         admin: AdminConfig { listen: Vec::new(), socket: PathBuf::new(), hosts: Vec::new() },
         memory: MemoryConfig { limit: ByteSize(0), policy: MemoryPolicy::Evict },
@@ -334,7 +335,7 @@ fn put(
     origin: Origin,
 ) -> Result<(), ConfigError> {
     let wrong = |message| ConfigError::Value { origin: origin.clone(), key: row.key, message };
-    let value = match row.kind.parse(raw, sources.machine.total_memory).map_err(wrong)? {
+    let value = match row.parse(raw, sources.machine.total_memory).map_err(wrong)? {
         Value::Texts(paths) if matches!(row.kind, Kind::Path) => {
             let paths = paths.into_iter().map(|path| expand_home(path, sources.environment));
             Value::Texts(paths.collect::<Result<_, _>>().map_err(wrong)?)

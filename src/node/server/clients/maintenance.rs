@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use chickadee_base::resp::{Encoder, Proto};
 use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::HostNames;
 use chickadee_peer::pubsub::Mailbox;
 
 use crate::server::clients::{Client, Clients};
@@ -47,6 +48,13 @@ pub(in crate::server) struct MovingRequest {
     pub(in crate::server) needs_address: bool,
 }
 
+/// A node that clients may move to.
+pub(crate) struct MovingTarget {
+    pub(crate) client: SocketAddr,
+    pub(crate) client_tls: Option<SocketAddr>,
+    pub(crate) names: HostNames,
+}
+
 /// The kind of address that a client may be sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum Endpoint {
@@ -56,19 +64,33 @@ pub(in crate::server) enum Endpoint {
     Internal,
     /// An address for a client outside that network.
     External,
+    /// A host name.
+    Name,
+    /// A host name if the node has one, and otherwise as `Internal`.
+    Any,
 }
 
 impl Endpoint {
     /// Parses the value of `moving-endpoint-type`.
     pub(in crate::server) fn named(kind: &[u8]) -> Option<Self> {
         match kind.to_ascii_lowercase().as_slice() {
-            // The `fqdn` types ask for a host name, but a node knows only the IP addresses of its
-            // peers.
-            b"none" | b"internal-fqdn" | b"external-fqdn" => Some(Self::None),
+            b"none" => Some(Self::None),
+            b"internal-fqdn" | b"external-fqdn" => Some(Self::Name),
             b"internal-ip" => Some(Self::Internal),
             b"external-ip" => Some(Self::External),
             _ => None,
         }
+    }
+
+    /// Returns the `host:port` of a node, if a client may be sent there. A TLS client gets only a
+    /// host name, because a certificate rarely has an IP address.
+    fn address_of(self, node: &MovingTarget, client: &Client) -> Option<String> {
+        let tls = client.is_tls();
+        let address = if tls { node.client_tls? } else { node.client };
+        if matches!(self, Self::Name | Self::Any) && node.names.client.is_some() {
+            return Some(node.names.for_client(address, tls).to_string());
+        }
+        (!tls && self.allows(client.from().ip(), address.ip())).then(|| address.to_string())
     }
 
     /// Returns whether a client at `client` may be sent to `node`.
@@ -81,9 +103,9 @@ impl Endpoint {
         // The shared address space of RFC 6598, 100.64.0.0/10, is not publicly routable.
         let is_shared = matches!(node.octets(), [100, 64..128, ..]);
         match self {
-            Self::None => false,
+            Self::None | Self::Name => false,
             _ if node.is_loopback() => client.is_loopback(),
-            Self::Internal => true,
+            Self::Internal | Self::Any => true,
             Self::External => !(node.is_private() || node.is_link_local() || is_shared),
         }
     }
@@ -92,6 +114,12 @@ impl Endpoint {
 impl Clients {
     /// Sends `MOVING` to the subscribed clients, if there is a node to move to.
     pub fn notify_moving(&self, to: &[SocketAddr]) {
+        let target = |&client| MovingTarget { client, client_tls: None, names: HostNames::NONE };
+        self.notify_moving_to(&to.iter().map(target).collect::<Vec<_>>());
+    }
+
+    /// Like [`Self::notify_moving`], for nodes that may have host names.
+    pub(crate) fn notify_moving_to(&self, to: &[MovingTarget]) {
         if to.is_empty() {
             return;
         }
@@ -107,13 +135,12 @@ impl Clients {
 }
 
 impl Client {
-    fn notify_moving(&self, number: i64, nodes: &[SocketAddr]) {
+    fn notify_moving(&self, number: i64, nodes: &[MovingTarget]) {
         let asked = lock(&self.moving().request).clone();
         let Some(MovingRequest { mailbox, endpoint, needs_address }) = asked else { return };
-        let is_allowed = |node: &&SocketAddr| endpoint.allows(self.from().ip(), node.ip());
-        let allowed: Vec<_> = nodes.iter().filter(is_allowed).collect();
+        let allowed: Vec<_> = nodes.iter().filter_map(|it| endpoint.address_of(it, self)).collect();
         let node = allowed.get(usize::try_from(self.id()).unwrap_or(0) % allowed.len().max(1));
-        if mailbox.proto() == Proto::Resp2 || needs_address && node.is_none() {
+        if mailbox.proto() == Proto::Resp2 || (needs_address || self.is_tls()) && node.is_none() {
             return;
         }
         let mut out = Vec::new();
@@ -123,7 +150,7 @@ impl Client {
         message.integer(number);
         message.integer(SECONDS);
         match node {
-            Some(node) => message.bulk(node.to_string()),
+            Some(node) => message.bulk(node),
             None => message.null(),
         }
         mailbox.tell(out.into());

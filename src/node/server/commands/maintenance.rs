@@ -1,9 +1,9 @@
 //! `CLIENT MAINT_NOTIFICATIONS`: subscribes to the `MOVING` notification of `clients::maintenance`.
 
+use crate::server::Port;
 use crate::server::clients::maintenance::{Endpoint, MovingRequest};
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX, on_or_off};
 use crate::server::commands::subscribe;
-use crate::server::{ListenerKind, Port};
 
 /// Runs `CLIENT MAINT_NOTIFICATIONS`.
 pub(in crate::server) fn run(
@@ -12,7 +12,7 @@ pub(in crate::server) fn run(
     context: &mut CommandContext<'_>,
 ) -> Result<(), ErrorReply> {
     let wanted = match options {
-        [] => Endpoint::Internal,
+        [] => Endpoint::Any,
         [name, kind] if name.eq_ignore_ascii_case(b"moving-endpoint-type") => {
             Endpoint::named(kind).ok_or(SYNTAX)?
         }
@@ -21,11 +21,11 @@ pub(in crate::server) fn run(
     let endpoint =
         if context.server.live().config.moving_address { wanted } else { Endpoint::None };
     let needs_address = options.last().is_some_and(|kind| !kind.eq_ignore_ascii_case(b"none"));
-    // Only clients that use the client port without TLS are notified. Cluster clients follow the
-    // slot map instead, and TLS clients would need a host name, but the notification has an IP
-    // address. A client of the Unix socket has no other node to move to.
+    // Only clients that use the client port are notified. Cluster clients follow the slot map
+    // instead. A client of the Unix socket has no other node to move to.
     let is_notified = on_or_off(switch)?
-        && context.client.entrance() == ListenerKind::plain(Port::Client)
+        && context.port == Port::Client
+        && !context.client.entrance().sentinel
         && !context.client.endpoints().is_unix();
     let asked = is_notified.then(|| MovingRequest {
         mailbox: subscribe::mailbox(context),

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use chickadee_base::log;
 use chickadee_base::resp::{Encoder, errors};
 use chickadee_base::runtime::tasks::{BoxFuture, lock};
+use chickadee_base::types::{HostPort, NodeId};
 use chickadee_command::{CommandError, CommandSpec, Flags, Id};
 
 use crate::server::clients::Client;
@@ -48,12 +49,24 @@ pub(super) fn preparation(
     })
 }
 
-fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeAddress>) {
+/// A node as a reply describes it.
+struct NodeRecord {
+    id: NodeId,
+    endpoint: HostPort,
+}
+
+impl NodeRecord {
+    fn of(node: NodeAddress, context: &CommandContext<'_>) -> Self {
+        Self { id: node.id, endpoint: node.endpoint(&context.server.host_names()) }
+    }
+}
+
+fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeRecord>) {
     let client = context.client;
     let masters = context.backend.sentinel_masters();
     let master =
         masters.master(ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view));
-    (masters.view, master)
+    (masters.view, master.map(|node| NodeRecord::of(node, context)))
 }
 
 /// Warns of StackExchange.Redis, which keeps its former masters and takes turns among them.
@@ -105,7 +118,7 @@ pub(in crate::server) fn run(
     if names_master(row) {
         context.server.sentinel.note_use();
     }
-    match (row.id, master) {
+    match (row.id, &master) {
         (Id::SentinelHelp, _) => help("sentinel", reply),
         (Id::SentinelMyId, _) => reply.bulk(view.me.id.to_redis_hex()),
         _ if row.flags.has(Flags::ADMIN) => return Err(ErrorReply::Fixed(AUTOMATIC)),
@@ -114,7 +127,8 @@ pub(in crate::server) fn run(
         (Id::SentinelSentinels, _) => {
             reply.array(sentinels.len());
             for node in sentinels {
-                write_record(node, &node.id.to_redis_hex(), &[("flags", "sentinel")], reply);
+                let node = NodeRecord::of(node, context);
+                write_record(&node, &node.id.to_redis_hex(), &[("flags", "sentinel")], reply);
             }
         }
         (Id::SentinelReplicas | Id::SentinelSlaves, _) => reply.array(0),
@@ -128,10 +142,10 @@ pub(in crate::server) fn run(
             reply.error(NO_MASTER);
             return Ok(AfterCommand::HangUp);
         }
-        (Id::SentinelGetMasterAddr, Some(NodeAddress { address, .. })) => {
+        (Id::SentinelGetMasterAddr, Some(NodeRecord { endpoint, .. })) => {
             reply.array(2);
-            reply.bulk(address.ip().to_string());
-            reply.bulk(address.port().to_string());
+            reply.bulk(&endpoint.host);
+            reply.bulk(endpoint.port.to_string());
         }
         (Id::SentinelMasters, Some(master)) => {
             reply.array(1);
@@ -143,7 +157,7 @@ pub(in crate::server) fn run(
     Ok(AfterCommand::Continue)
 }
 
-fn write_master(master: NodeAddress, view: &SentinelView, others: usize, reply: &mut Encoder<'_>) {
+fn write_master(master: &NodeRecord, view: &SentinelView, others: usize, reply: &mut Encoder<'_>) {
     let others = others.to_string();
     let fields = [
         ("flags", "master"),
@@ -159,11 +173,11 @@ fn write_master(master: NodeAddress, view: &SentinelView, others: usize, reply: 
 
 /// Writes the description of a node. Predis finds the first five fields by their position, so
 /// `fields` begins with the flags.
-fn write_record(node: NodeAddress, name: &str, fields: &[(&str, &str)], reply: &mut Encoder<'_>) {
-    let ip = node.address.ip().to_string();
-    let port = node.address.port().to_string();
+fn write_record(node: &NodeRecord, name: &str, fields: &[(&str, &str)], reply: &mut Encoder<'_>) {
+    let port = node.endpoint.port.to_string();
     let id = node.id.to_redis_hex();
-    let first = [("name", name), ("ip", ip.as_str()), ("port", &port), ("runid", &id)];
+    let first =
+        [("name", name), ("ip", node.endpoint.host.as_str()), ("port", &port), ("runid", &id)];
     reply.map(first.len() + fields.len());
     for (field, value) in first.iter().chain(fields) {
         reply.bulk(field);
@@ -185,13 +199,11 @@ pub(in crate::server) fn write_info(context: &CommandContext<'_>, text: &mut Str
     let entrance = context.client.entrance();
     let _writing_to_a_string_works =
         write!(text, "sentinel_masters:{}\r\nsentinel_tilt:0\r\n", u8::from(master.is_some()));
-    if let Some(NodeAddress { address, .. }) = master {
+    if let Some(NodeRecord { endpoint, .. }) = master {
         let _writing_to_a_string_works = write!(
             text,
-            "master0:name={},status=ok,address={}:{},slaves=0,sentinels={}\r\n",
+            "master0:name={},status=ok,address={endpoint},slaves=0,sentinels={}\r\n",
             view.service,
-            address.ip(),
-            address.port(),
             view.sentinels(entrance).len() + 1,
         );
     }

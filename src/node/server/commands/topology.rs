@@ -2,7 +2,7 @@
 //!
 //! Each node is shown as the master of the slots for which it is the preferred primary. As soon as
 //! a node is gone, leaving or unresponsive, it is shown for no slot. Any node serves any slot, so a
-//! slot can always be assigned to an available node. Replies always include each node's IP address.
+//! slot can always be assigned to an available node. Replies always include each node's host.
 //! Redis may leave that field empty, but an empty one crashes some client libraries.
 //!
 //! No replicas are listed. Clients expect a node to be either a master or a replica, and a replica
@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 
 use chickadee_base::config::ClusterCommands;
 use chickadee_base::resp::{Encoder, errors};
-use chickadee_base::types::{MemberState, NodeId, SLOTS, Slot, SlotSet};
+use chickadee_base::types::{HostNameTable, HostPort, MemberState, NodeId, SLOTS, Slot, SlotSet};
 use chickadee_command::{CommandError, CommandSpec, Id};
 
 use crate::server::clients::ClientInfo;
@@ -60,6 +60,25 @@ pub(super) const fn shows_slot_map(row: &CommandSpec) -> bool {
     matches!(row.id, Id::ClusterSlots | Id::ClusterShards | Id::ClusterNodes)
 }
 
+/// The topology as one client is shown it.
+struct ClientMap<'a> {
+    topology: &'a Topology,
+    names: &'a HostNameTable,
+    tls: bool,
+}
+
+impl ClientMap<'_> {
+    /// Returns the host and port to which the client is sent for a node.
+    fn endpoint(&self, node: &TopologyNode) -> HostPort {
+        let names = self.names.of(node.id);
+        // Without a TLS cluster port, the node is shown at its TLS client port.
+        if self.tls && node.cluster_tls.is_none() && names.client.is_some() {
+            return names.for_client(node.cluster, true);
+        }
+        names.for_cluster(node.cluster, self.tls)
+    }
+}
+
 pub(in crate::server) fn run(
     row: &CommandSpec,
     args: &[&[u8]],
@@ -69,12 +88,12 @@ pub(in crate::server) fn run(
     if !is_enabled(context) {
         return Err(ErrorReply::Fixed(DISABLED));
     }
-    let encode: fn(&Topology, &mut Encoder<'_>) = match row.id {
+    let encode: fn(&ClientMap<'_>, &mut Encoder<'_>) = match row.id {
         Id::ClusterSlots => slots,
         Id::ClusterShards => shards,
         Id::ClusterNodes => nodes,
-        Id::ClusterInfo => info,
-        Id::ClusterMyId => |topology, reply| reply.bulk(topology.me.to_redis_hex()),
+        Id::ClusterInfo => |map, reply| info(map.topology, reply),
+        Id::ClusterMyId => |map, reply| reply.bulk(map.topology.me.to_redis_hex()),
         Id::ClusterKeySlot => {
             let [_, _, key] = args else {
                 return Err(CommandError::WrongArity(row.name).into());
@@ -102,16 +121,22 @@ pub(in crate::server) fn run(
     }
     let proto = reply.proto();
     let tls = context.client.is_tls();
+    let names = &context.server.host_names();
     if tls && my_tls_port(&topology).is_none() {
         // Not cached, because the reply depends on the address that the client connected to.
-        encode(&over_tls(&topology, context.client.to()), reply);
+        encode(
+            &ClientMap { topology: &over_tls(&topology, context.client.to()), names, tls },
+            reply,
+        );
         return Ok(());
     }
     let write = |out: &mut Vec<u8>| {
         let with_tls = tls.then(|| over_tls(&topology, context.client.to()));
-        encode(with_tls.as_ref().unwrap_or(&topology), &mut Encoder::new(out, proto));
+        let topology = with_tls.as_ref().unwrap_or(&topology);
+        encode(&ClientMap { topology, names, tls }, &mut Encoder::new(out, proto));
     };
-    reply.encoded(&context.server.cluster_replies.reply(&topology, (row.id, proto, tls), write));
+    let cache = &context.server.cluster_replies;
+    reply.encoded(&cache.reply(&topology, names, (row.id, proto, tls), write));
     Ok(())
 }
 
@@ -215,7 +240,8 @@ impl Topology {
 }
 
 /// Writes the reply to `CLUSTER SLOTS`.
-fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
+fn slots(map: &ClientMap<'_>, reply: &mut Encoder<'_>) {
+    let topology = map.topology;
     let with_master = |run: SlotRun| Some((topology.nodes.get(run.master)?, run));
     let runs: Vec<_> = runs(topology).into_iter().filter_map(with_master).collect();
     reply.array(runs.len());
@@ -224,10 +250,16 @@ fn slots(topology: &Topology, reply: &mut Encoder<'_>) {
         reply.integer(i64::from(run.first));
         reply.integer(i64::from(run.last));
         reply.array(4);
-        reply.bulk(node.cluster.ip().to_string());
-        reply.integer(i64::from(node.cluster.port()));
+        let HostPort { host, port } = map.endpoint(node);
+        reply.bulk(&host);
+        reply.integer(i64::from(port));
         reply.bulk(node.id.to_redis_hex());
-        reply.map(0);
+        let ip = node.cluster.ip().to_string();
+        reply.map(usize::from(host != ip));
+        if host != ip {
+            reply.bulk("ip");
+            reply.bulk(ip);
+        }
     }
 }
 
@@ -242,7 +274,8 @@ fn ranges_by_master(topology: &Topology) -> BTreeMap<usize, Vec<(u16, u16)>> {
 
 /// Writes the reply to `CLUSTER SHARDS`, with one shard (in the sense of Redis Cluster: a master
 /// and its replicas) for each master.
-fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
+fn shards(map: &ClientMap<'_>, reply: &mut Encoder<'_>) {
+    let topology = map.topology;
     let shards = ranges_by_master(topology);
     reply.array(shards.len());
     for (master, ranges) in shards {
@@ -257,19 +290,22 @@ fn shards(topology: &Topology, reply: &mut Encoder<'_>) {
         let node = topology.nodes.get(master);
         reply.array(usize::from(node.is_some()));
         if let Some(node) = node {
-            shard_node(node, reply);
+            shard_node(node, &map.endpoint(node), reply);
         }
     }
 }
 
-fn shard_node(node: &TopologyNode, reply: &mut Encoder<'_>) {
+fn shard_node(node: &TopologyNode, endpoint: &HostPort, reply: &mut Encoder<'_>) {
     let ip = node.cluster.ip().to_string();
-    reply.map(7);
+    let host = endpoint.host.as_str();
+    let name = (host != ip).then_some(("hostname", host));
+    reply.map(if name.is_some() { 8 } else { 7 });
     reply.bulk("id");
     reply.bulk(node.id.to_redis_hex());
     reply.bulk("port");
-    reply.integer(i64::from(node.cluster.port()));
-    for (name, value) in [("ip", ip.as_str()), ("endpoint", &ip), ("role", "master")] {
+    reply.integer(i64::from(endpoint.port));
+    let hosts = [("ip", ip.as_str()), ("endpoint", host)].into_iter().chain(name);
+    for (name, value) in hosts.chain([("role", "master")]) {
         reply.bulk(name);
         reply.bulk(value);
     }
@@ -279,7 +315,8 @@ fn shard_node(node: &TopologyNode, reply: &mut Encoder<'_>) {
     reply.bulk("online");
 }
 
-fn nodes(topology: &Topology, reply: &mut Encoder<'_>) {
+fn nodes(map: &ClientMap<'_>, reply: &mut Encoder<'_>) {
+    let topology = map.topology;
     let slots = ranges_by_master(topology);
     let mut text = String::new();
     for (place, node) in topology.nodes.iter().enumerate() {
@@ -292,13 +329,15 @@ fn nodes(topology: &Topology, reply: &mut Encoder<'_>) {
             MemberState::Dead => (",fail", "disconnected"),
             MemberState::Alive | MemberState::Left => ("", "connected"),
         };
+        // Redis puts a host name after a comma. Older libraries read only the start of the field,
+        // so the name stands in both places.
+        let endpoint = map.endpoint(node);
+        let is_named = endpoint.host != node.cluster.ip().to_string();
+        let name = if is_named { format!(",{}", endpoint.host) } else { String::new() };
         let _writing_to_a_string_works = write!(
             text,
-            "{} {}:{}@{} {myself}master{failed} - 0 0 1 {link}",
+            "{} {endpoint}@{}{name} {myself}master{failed} - 0 0 1 {link}",
             node.id.to_redis_hex(),
-            // Format the IP separately, because `SocketAddr` puts IPv6 addresses in brackets.
-            node.cluster.ip(),
-            node.cluster.port(),
             node.gossip.port(),
         );
         for (first, last) in slots.get(&place).map_or(&[][..], Vec::as_slice) {

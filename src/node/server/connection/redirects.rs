@@ -5,7 +5,7 @@
 //! must not run here. A slot therefore stays redirected until the connection runs out of requests.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::sync::Arc;
 
 use chickadee_base::resp::errors;
 use chickadee_base::types::Slot;
@@ -17,7 +17,7 @@ use crate::server::auth::permission::Rejection;
 
 /// The slots of the requests that were redirected in the current pipeline, and their destinations.
 #[derive(Debug, Default)]
-pub(super) struct Redirects(BTreeMap<Slot, SocketAddr>);
+pub(super) struct Redirects(BTreeMap<Slot, Arc<str>>);
 
 impl Redirects {
     /// Refuses a request that is to be redirected. `SSUBSCRIBE` never is: it works at any node, and
@@ -33,8 +33,8 @@ impl Redirects {
             return Ok(row);
         }
         let slots = || keys(row, args).map(|key| backend.slot_of(key));
-        match self.decide(slots, |slot| backend.redirect(slot, tls)) {
-            Some((slot, address)) => Err(Rejection::Moved(errors::moved(slot, address))),
+        match self.decide(slots, |slot| backend.redirect_endpoint(slot, tls)) {
+            Some((slot, address)) => Err(Rejection::Moved(errors::moved(slot, &address))),
             None => Ok(row),
         }
     }
@@ -44,13 +44,13 @@ impl Redirects {
     fn decide<I: Iterator<Item = Slot>>(
         &mut self,
         slots: impl Fn() -> I,
-        target: impl FnOnce(Slot) -> Option<SocketAddr>,
-    ) -> Option<(Slot, SocketAddr)> {
+        target: impl FnOnce(Slot) -> Option<Arc<str>>,
+    ) -> Option<(Slot, Arc<str>)> {
         let first = slots().next()?;
         let earlier =
-            if self.0.is_empty() { None } else { slots().find_map(|it| self.0.get(&it).copied()) };
+            if self.0.is_empty() { None } else { slots().find_map(|it| self.0.get(&it).cloned()) };
         let address = earlier.or_else(|| target(first))?;
-        self.0.extend(slots().map(|slot| (slot, address)));
+        self.0.extend(slots().map(|slot| (slot, Arc::clone(&address))));
         Some((first, address))
     }
 
@@ -68,14 +68,14 @@ mod tests {
 
     #[test]
     fn no_request_overtakes_a_redirected_one_on_its_slots() {
-        let other = Some(SocketAddr::from(([10, 0, 0, 2], 16379)));
+        let other: Option<Arc<str>> = Some("10.0.0.2:16379".into());
         let decide = |redirects: &mut Redirects, slots: &[u16], target| {
             let slots = || slots.iter().copied().filter_map(Slot::new);
             redirects.decide(slots, |_| target).map(|(_, address)| address)
         };
         let mut redirects = Redirects::default();
-        assert_eq!(decide(&mut redirects, &[], other), None);
-        assert_eq!(decide(&mut redirects, &[1], other), other);
+        assert_eq!(decide(&mut redirects, &[], other.clone()), None);
+        assert_eq!(decide(&mut redirects, &[1], other.clone()), other);
         assert_eq!(decide(&mut redirects, &[2], None), None);
         for slots in [&[1][..], &[2, 1], &[2]] {
             assert_eq!(decide(&mut redirects, slots, None), other, "{slots:?}");

@@ -4,7 +4,6 @@
 //! therefore bypass `pubsub`. The masters are checked only while a client listens.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -13,6 +12,7 @@ use bytes::Bytes;
 use chickadee_base::resp::Encoder;
 use chickadee_base::runtime::clock::sleep_until;
 use chickadee_base::runtime::tasks::{Stop, lock};
+use chickadee_base::types::HostPort;
 use chickadee_base::types::channel::ChannelKind;
 use chickadee_command::glob;
 use chickadee_peer::pubsub::Channels;
@@ -20,7 +20,6 @@ use tokio::sync::Notify;
 
 use crate::server::clients::Client;
 use crate::server::sentinel::masters::{ClientGroup, Masters};
-use crate::server::sentinel::view::NodeAddress;
 use crate::server::{Backend, Port, Server};
 
 const DOWN: &str = "+sdown";
@@ -49,7 +48,7 @@ struct Listener {
     client: Weak<Client>,
     group: ClientGroup,
     /// The master that the client is assumed to use.
-    master: Option<NodeAddress>,
+    master: Option<HostPort>,
     /// Whether its subscription may be an application's catch-all pattern. It then gets events only
     /// once its address has asked for the master.
     is_tentative: bool,
@@ -62,11 +61,11 @@ struct SentinelEvent {
 }
 
 /// Returns the events for a change of the master from `old` to `new`.
-fn events_of(service: &str, [old, new]: [SocketAddr; 2]) -> [SentinelEvent; 2] {
-    let old = format!("{service} {} {}", old.ip(), old.port());
+fn events_of(service: &str, [old, new]: &[HostPort; 2]) -> [SentinelEvent; 2] {
+    let old = format!("{service} {} {}", old.host, old.port);
     [
         SentinelEvent { channel: DOWN, text: format!("master {old}") },
-        SentinelEvent { channel: SWITCH, text: format!("{old} {} {}", new.ip(), new.port()) },
+        SentinelEvent { channel: SWITCH, text: format!("{old} {} {}", new.host, new.port) },
     ]
 }
 
@@ -151,7 +150,7 @@ impl SentinelEvents {
         let is_tentative = names.all(|name| is_catch_all(name, client));
         let masters = backend.sentinel_masters();
         let group = ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view);
-        let master = masters.master(group).filter(|_| !is_tentative || masters.is_in_use(group));
+        let master = masters.endpoint(group).filter(|_| !is_tentative || masters.is_in_use(group));
         let listener = Listener { client: Arc::downgrade(client), group, master, is_tentative };
         lock(&self.listeners).entry(client.id()).or_insert(listener).is_tentative &= is_tentative;
         self.has_listener.notify_one();
@@ -198,10 +197,10 @@ impl Server {
         let mut groups = BTreeSet::new();
         for listener in listeners.values() {
             let group = listener.group;
-            let state = || (masters.master(group), masters.is_settled(group));
-            let (master, is_settled) = *states.entry(group).or_insert_with(state);
+            let state = || (masters.endpoint(group), masters.is_settled(group));
+            let (master, is_settled) = &*states.entry(group).or_insert_with(state);
             let is_heard = !listener.is_tentative || masters.is_in_use(group);
-            if is_heard && master.is_some() && (master != listener.master || !is_settled) {
+            if is_heard && master.is_some() && (*master != listener.master || !*is_settled) {
                 groups.insert(group);
             }
         }
@@ -213,15 +212,15 @@ impl Server {
         let mut changes = Vec::new();
         for listener in lock(&self.sentinel.listeners).values_mut() {
             if groups.binary_search(&listener.group).is_ok()
-                && let Some(new) = masters.master(listener.group)
-                && let Some(old) = listener.master.replace(new)
-                && old.address != new.address
+                && let Some(new) = masters.endpoint(listener.group)
+                && let Some(old) = listener.master.replace(new.clone())
+                && old != new
             {
-                changes.extend(listener.client.upgrade().zip(Some([old.address, new.address])));
+                changes.extend(listener.client.upgrade().zip(Some([old, new])));
             }
         }
         for (client, change) in changes {
-            for event in events_of(&masters.view.service, change) {
+            for event in events_of(&masters.view.service, &change) {
                 deliver(&event, &client);
             }
         }

@@ -9,8 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use chickadee_base::types::{Generation, NodeId};
+use chickadee_base::types::{Generation, HostNameTable, HostPort, NodeId};
 use chickadee_cluster::MasterAssignment;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -62,11 +63,18 @@ pub struct Masters {
     pub(crate) active: BTreeMap<NodeId, Generations>,
     /// The assignments by group number; `None` if they cannot be shared.
     pub(crate) assignments: Option<BTreeMap<u16, MasterAssignment>>,
+    pub(crate) names: Arc<HostNameTable>,
 }
 
 impl Masters {
-    pub(in crate::server) const fn unassigned(view: SentinelView) -> Self {
-        Self { view, live: Vec::new(), active: BTreeMap::new(), assignments: None }
+    pub(in crate::server) fn unassigned(view: SentinelView) -> Self {
+        Self {
+            view,
+            live: Vec::new(),
+            active: BTreeMap::new(),
+            assignments: None,
+            names: Arc::default(),
+        }
     }
 
     /// Removes nodes that have failed a check.
@@ -89,6 +97,11 @@ impl Masters {
         };
         let candidates = self.view.serving_nodes().filter_map(|node| node.as_master(group.tls));
         self.incumbent(group).or_else(|| candidates.min_by_key(|it| (rank(it), it.id))).or(me)
+    }
+
+    /// Returns the host and port of a group's master.
+    pub(super) fn endpoint(&self, group: ClientGroup) -> Option<HostPort> {
+        Some(self.master(group)?.endpoint(&self.names))
     }
 
     fn assignment(&self, group: ClientGroup) -> Option<MasterAssignment> {
@@ -165,7 +178,13 @@ mod tests {
             (NodeId(number.into()), Generations { current, first: Some(current) })
         });
         let assignments = Some(BTreeMap::new());
-        Masters { live: view.others.clone(), view, active: active.into(), assignments }
+        Masters {
+            live: view.others.clone(),
+            view,
+            active: active.into(),
+            assignments,
+            names: Arc::default(),
+        }
     }
 
     /// Asks for the master of 30 groups, and records the assignments.

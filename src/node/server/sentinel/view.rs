@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use chickadee_base::types::{NodeId, OptionalPorts};
+use chickadee_base::types::{HostNameTable, HostPort, NodeId, OptionalPorts};
 
 use crate::server::listener_kind::ListenerKind;
 
@@ -48,14 +48,23 @@ pub struct SentinelNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) struct NodeAddress {
     pub(in crate::server) id: NodeId,
-    pub(in crate::server) address: SocketAddr,
+    address: SocketAddr,
+    /// Whether the address is one of the node's [`OptionalPorts`].
+    is_optional: bool,
+}
+
+impl NodeAddress {
+    /// Returns the host and port that clients are told.
+    pub(in crate::server) fn endpoint(&self, names: &HostNameTable) -> HostPort {
+        names.of(self.id).for_client(self.address, self.is_optional)
+    }
 }
 
 impl SentinelNode {
     /// Returns its address as a master, with or without TLS.
     pub(super) fn as_master(&self, tls: bool) -> Option<NodeAddress> {
         let address = if tls { self.ports?.client_tls } else { self.client };
-        Some(NodeAddress { id: self.id, address: address? })
+        Some(NodeAddress { id: self.id, address: address?, is_optional: tls })
     }
 
     /// Returns its address as a sentinel: that of its listener of the same kind as `entrance` (TLS
@@ -68,7 +77,8 @@ impl SentinelNode {
             ListenerKind { sentinel: false, tls: true, .. } => ports.client_tls,
             ListenerKind { sentinel: false, tls: false, .. } => self.client,
         };
-        Some(NodeAddress { id: self.id, address: address? })
+        let is_optional = entrance.tls || entrance.sentinel;
+        Some(NodeAddress { id: self.id, address: address?, is_optional })
     }
 }
 

@@ -31,12 +31,13 @@ impl MembershipTask {
             return;
         }
         let mut records = state.records;
+        let names = state.names.0.unwrap_or_default();
         for record in &mut records {
             let node = record.identity.node;
             if let Some(meta) = record.meta.take().filter(|meta| meta.node == node)
                 && node != self.own.node
             {
-                self.changed |= self.metas.merge(meta);
+                self.changed |= self.metas.merge(meta, names.of(node));
             }
         }
         self.core.apply_records(now, &records);

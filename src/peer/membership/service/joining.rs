@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::audit;
 use chickadee_base::log;
-use chickadee_base::types::{Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer};
+use chickadee_base::types::{
+    HostNames, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer,
+};
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
@@ -74,6 +76,7 @@ impl MembershipTask {
             first: self.forming.as_ref().is_some_and(ClusterSearch::claims_priority),
             levels: Trailer(Some(self.levels())),
             affiliation: Trailer(Some(affiliation)),
+            names: Trailer(self.metas.names().0.get(&self.own.node).cloned()),
         };
         (self.client.codec.encode)(MemberRequest::Join(Box::new(join)))
     }
@@ -369,7 +372,7 @@ impl MembershipTask {
                 let before = self.state();
                 self.merge_levels(&levels_of_join(&join));
                 self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);
-                self.metas.merge(join.meta);
+                self.metas.merge(join.meta, &join.names.0.unwrap_or(HostNames::NONE));
                 self.core.apply_records(
                     now,
                     &[MemberRecord {

@@ -61,8 +61,8 @@ use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::runtime::tasks::{BoxFuture, TaskGroup};
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, Generation, Identity, LevelReport, MemberState, NodeId, NodeMeta,
-    OptionalPorts, Phase, Quorum, WallMillis,
+    ClusterFacts, ClusterId, Generation, HostNameTable, HostNames, Identity, LevelReport,
+    MemberState, NodeId, NodeMeta, OptionalPorts, Phase, Quorum, WallMillis,
 };
 pub use facts::{FactsChange, FactsError};
 pub use key_ring::{KeyChange, KeyChangeOutcome, KeysError, VersionedKeys};
@@ -123,6 +123,8 @@ pub struct MembersOptions {
     pub meta: NodeMeta,
     /// This node's TLS and Sentinel addresses, where it has them.
     pub ports: OptionalPorts,
+    /// The host names that this node announces to clients.
+    pub host_names: HostNames,
     /// The set of gossip timings.
     pub profile: GossipProfile,
     /// The probe interval; `None` for the profile's default.
@@ -299,6 +301,7 @@ pub struct Members {
     commands: mpsc::Sender<Command>,
     table: watch::Receiver<Arc<MemberTable>>,
     ids: watch::Receiver<ClusterIds>,
+    names: watch::Receiver<HostNameTable>,
 }
 
 impl Members {
@@ -327,13 +330,20 @@ impl Members {
             waiting_for: "starting".to_owned(),
         }));
         let (id_publisher, ids) = watch::channel(ClusterIds::default());
-        let service = MemberService { options, commands: receiver, publisher, id_publisher };
-        (Self { commands, table, ids }, service)
+        let (name_publisher, names) = watch::channel(HostNameTable::default());
+        let service =
+            MemberService { options, commands: receiver, publisher, id_publisher, name_publisher };
+        (Self { commands, table, ids, names }, service)
     }
 
     /// Returns the current table.
     pub fn table(&self) -> Arc<MemberTable> {
         Arc::clone(&self.table.borrow())
+    }
+
+    /// Returns the host names. They are at least as recent as a table that was read before.
+    pub fn host_names(&self) -> HostNameTable {
+        self.names.borrow().clone()
     }
 
     /// Returns the cluster ids. They are at least as recent as a table that was read before.

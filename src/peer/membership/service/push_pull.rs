@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, MemberRecord, MemberState, NodeId, NodeMeta, Trailer,
+    ClusterFacts, ClusterId, HostNameTable, HostNames, MemberRecord, MemberState, NodeId, NodeMeta,
+    Trailer,
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -21,20 +22,34 @@ use crate::wire::member::{Levels, MembershipState};
 #[derive(Debug, Default)]
 pub(super) struct MetadataTable {
     by_node: BTreeMap<NodeId, Arc<NodeMeta>>,
+    /// The host names that belong to the entries of `by_node`.
+    names: HostNameTable,
 }
 
 impl MetadataTable {
     /// Stores a node's metadata if it is newer than the stored one, or if the node is new and the
-    /// table has room. Returns whether it was stored.
-    pub(super) fn merge(&mut self, meta: NodeMeta) -> bool {
+    /// table has room. Returns whether the table changed.
+    ///
+    /// An older release passes metadata on without its host names, so those may arrive later.
+    pub(super) fn merge(&mut self, meta: NodeMeta, names: &HostNames) -> bool {
         let order = |meta: &NodeMeta| (meta.generation, meta.revision);
-        let known = self.by_node.get(&meta.node);
+        let has_names = *names != HostNames::NONE;
+        let had_names = self.names.0.contains_key(&meta.node);
         let newer =
-            known.map_or(self.by_node.len() < MEMBERS_MAX, |known| order(&meta) > order(known));
+            self.by_node.get(&meta.node).map_or(self.by_node.len() < MEMBERS_MAX, |known| {
+                (order(&meta), has_names) > (order(known), had_names)
+            });
         if newer {
+            self.names.0.remove(&meta.node);
+            self.names.0.extend(has_names.then(|| (meta.node, names.clone())));
             self.by_node.insert(meta.node, Arc::new(meta));
         }
         newer
+    }
+
+    /// Returns the host names of all nodes.
+    pub(super) const fn names(&self) -> &HostNameTable {
+        &self.names
     }
 
     /// Returns the metadata of a node.
@@ -45,6 +60,7 @@ impl MetadataTable {
     /// Removes the nodes that are no longer members.
     pub(super) fn keep_only(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.by_node.retain(|node, _| is_member(*node));
+        self.names.0.retain(|node, _| is_member(*node));
     }
 }
 
@@ -65,6 +81,7 @@ pub(super) fn state_of(
         facts: facts.clone(),
         levels: Trailer(Some(levels)),
         id: Trailer(id),
+        names: Trailer((id.is_some() && !metas.names.0.is_empty()).then(|| metas.names.clone())),
     }
 }
 
@@ -88,6 +105,9 @@ pub(super) fn fingerprint(state: &MembershipState) -> u64 {
             record.meta.as_ref().map_or((0, 0), |meta| (meta.generation.0, meta.revision));
         hash.update(&generation.to_le_bytes());
         hash.update(&revision.to_le_bytes());
+        if state.names.0.as_ref().is_some_and(|names| names.0.contains_key(&identity.node)) {
+            hash.update(b"named");
+        }
     }
     hash.update(&state.facts.revision.to_le_bytes());
     hash.update(&state.facts.origin.to_le_bytes());

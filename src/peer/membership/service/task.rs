@@ -12,7 +12,8 @@ use chickadee_base::log;
 use chickadee_base::runtime::clock::sleep_until;
 use chickadee_base::runtime::tasks::{Executor, Latch};
 use chickadee_base::types::{
-    ClusterFacts, Generation, Instant, MemberState, NodeId, NodeMeta, Phase, WallMillis,
+    ClusterFacts, Generation, HostNameTable, Instant, MemberState, NodeId, NodeMeta, Phase,
+    WallMillis,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -56,15 +57,17 @@ pub struct MemberService {
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) publisher: watch::Sender<Arc<MemberTable>>,
     pub(super) id_publisher: watch::Sender<ClusterIds>,
+    pub(super) name_publisher: watch::Sender<HostNameTable>,
 }
 
 impl MemberService {
     /// Starts the service's task on the current runtime.
     pub fn start(self, executor: &Executor, parts: MembersParts) {
-        let Self { options, commands, publisher, id_publisher } = self;
+        let Self { options, commands, publisher, id_publisher, name_publisher } = self;
         let (sender, outcomes) = mpsc::channel(MEMBER_CALLS_MAX);
         let tasks = parts.tasks.clone();
-        let task = MembershipTask::new(options, parts, publisher, id_publisher, sender);
+        let task =
+            MembershipTask::new(options, parts, publisher, id_publisher, name_publisher, sender);
         tasks.spawn_on(executor, "members", task.run(commands, outcomes));
     }
 }
@@ -129,6 +132,7 @@ pub(super) struct MembershipTask {
     pub(super) level: LevelState,
     pub(super) lineage: Lineage,
     pub(super) ids: watch::Sender<ClusterIds>,
+    names: watch::Sender<HostNameTable>,
     /// The other members of the cluster that this node was in before its start.
     pub(super) last_known: BTreeSet<NodeId>,
     pub(super) former: FormerMembers,
@@ -212,6 +216,7 @@ impl MembershipTask {
         parts: MembersParts,
         publisher: watch::Sender<Arc<MemberTable>>,
         ids: watch::Sender<ClusterIds>,
+        names: watch::Sender<HostNameTable>,
         outcomes: mpsc::Sender<Outcome>,
     ) -> Self {
         let now = parts.clock.now();
@@ -234,7 +239,7 @@ impl MembershipTask {
         };
         let own = NodeMeta { generation: core.identity().generation, ..options.meta };
         let mut metas = MetadataTable::default();
-        metas.merge(own.clone());
+        metas.merge(own.clone(), &options.host_names);
         let wall = parts.clock.wall().0;
         let keys_persisted = Latch::new();
         keys_persisted.open();
@@ -246,6 +251,7 @@ impl MembershipTask {
             level,
             lineage: Lineage::new(options.id),
             ids,
+            names,
             last_known: nodes.clone(),
             former: FormerMembers { nodes, until: now },
             mismatch: None,
@@ -519,7 +525,8 @@ impl MembershipTask {
                 self.changed = true;
                 if self.own.generation != identity.generation {
                     self.own.generation = identity.generation;
-                    self.metas.merge(self.own.clone());
+                    let names = self.metas.names().of(self.own.node).clone();
+                    self.metas.merge(self.own.clone(), &names);
                     self.level.note_own(self.own.node, identity.generation);
                     self.push_pull_with_some();
                 }
@@ -608,6 +615,7 @@ impl MembershipTask {
         let refutations = self.core.refutations();
         let level = self.level_report();
         let table = MemberTable { me, members, facts, level, refutations, formed, waiting_for };
+        self.names.send_replace(self.metas.names().clone());
         self.publisher.send_replace(Arc::new(table));
     }
 }

@@ -73,7 +73,13 @@ fn state() -> MembershipState {
     let meta = Some(meta);
     let record = MemberRecord { identity, incarnation: 322, state, removed: true, meta };
     let bare = MemberRecord { meta: None, ..record.clone() };
-    MembershipState { records: vec![record, bare], facts, levels: Trailer(None), id: Trailer(None) }
+    MembershipState {
+        records: vec![record, bare],
+        facts,
+        levels: Trailer(None),
+        id: Trailer(None),
+        names: Trailer(None),
+    }
 }
 
 #[test]

@@ -249,6 +249,7 @@ impl World {
             facts: setup.facts.unwrap_or_else(|| facts(setup.cluster)),
             id: setup.cluster_id,
             ports: OptionalPorts::NONE,
+            host_names: HostNames::NONE,
             level: setup.level,
             levels: setup.levels,
             upgrade_grace: UPGRADE_GRACE,
@@ -477,6 +478,7 @@ async fn a_starter_refuses_a_copy_of_itself() {
         first: false,
         levels: Trailer(Some(Levels::default())),
         affiliation: Trailer(None),
+        names: Trailer(None),
     };
     let caller = Caller { node: node.id, generation: own.identity.generation };
     let ask =
@@ -508,6 +510,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
         first: false,
         levels: Trailer(Some(Levels::default())),
         affiliation: Trailer(None),
+        names: Trailer(None),
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };
     let answer = nodes[0].members.serve(caller, MemberRequest::Join(Box::new(join.clone()))).await;
