@@ -45,8 +45,15 @@ existingSecret: ""
 tls:
   # A Secret with tls.crt and tls.key, as cert-manager writes it. The nodes notice a renewal.
   existingSecret: ""
-  # Requires a client certificate that is signed by the Secret's ca.crt.
+  # Sentinel and cluster clients are sent to POD.DOMAIN, so the certificate must name *.DOMAIN. The
+  # default is NAME-nodes.NAMESPACE.svc. Another domain needs your own DNS records for the pods.
+  nodeDomain: ""
+  # Requires a client certificate, and moves the plain ports to the pod's loopback. With backups they
+  # stay open, and a NetworkPolicy admits only the backup's pods to them.
   authClients: false
+  # A Secret whose ca.crt signs the clients' certificates. The default is existingSecret, but ACME
+  # issuers write no ca.crt.
+  clientCaSecret: ""
   # Removes 6379 and 16379 from the service and from what networkPolicy allows to clients.
   hidePlainPorts: false
 
@@ -89,10 +96,12 @@ backup:
   size: 8Gi
   storageClass: ""
   resources: {}
+  # These extend and override podAnnotations, for example to turn a sidecar off.
+  podAnnotations: {}
   # For example CHICKADEE_USER and CHICKADEE_PASSWORD.
   extraEnv: []
 
-# For the nodes' pods and their container.
+# For the nodes' pods and their container. A mount at /tmp replaces the chart's own.
 extraVolumes: []
 extraVolumeMounts: []
 

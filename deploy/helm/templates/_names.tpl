@@ -12,6 +12,11 @@
 {{- .Values.existingSecret | default (include "chickadee.name" .) -}}
 {{- end -}}
 
+{{/* The domain of the names that the pods announce with TLS. */}}
+{{- define "chickadee.nodeDomain" -}}
+{{- .Values.tls.nodeDomain | default (printf "%s-nodes.%s.svc" (include "chickadee.name" .) .Release.Namespace) -}}
+{{- end -}}
+
 {{- define "chickadee.selector" -}}
 app.kubernetes.io/name: chickadee
 app.kubernetes.io/instance: {{ quote .Release.Name }}

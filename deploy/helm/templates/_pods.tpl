@@ -40,7 +40,7 @@ securityContext:
 
 {{/* The ports of the clients' service. */}}
 {{- define "chickadee.clientPorts" -}}
-{{- if not (.Values.tls).hidePlainPorts }}
+{{- if not (or (.Values.tls).hidePlainPorts (.Values.tls).authClients) }}
 - {name: client, port: 6379, targetPort: client}
 - {name: cluster, port: 16379, targetPort: cluster}
 {{- end }}

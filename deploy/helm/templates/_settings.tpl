@@ -3,6 +3,10 @@
 {{- $name := include "chickadee.name" . -}}
 {{- $any := ternary "[::]" "0.0.0.0" .Values.ipv6 -}}
 {{- $own := ternary "[$(POD_IP)]" "$(POD_IP)" .Values.ipv6 -}}
+{{- /* The plain ports would bypass the clients' certificates. Only a backup needs them from outside. */ -}}
+{{- $isPlainLocal := and (.Values.tls).authClients (not (.Values.backup).enabled) -}}
+{{- $plain := $any -}}
+{{- if $isPlainLocal }}{{ $plain = "127.0.0.1" }}{{ end -}}
 {{- $fixed := dict
   "node.name" "$(POD_NAME)"
   "node.data_dir" "/var/lib/chickadee"
@@ -11,8 +15,8 @@
   "client.password_file" "/run/secrets/password"
   "gossip.listen" (print $own ":7400")
   "peer.listen" (print $own ":7401")
-  "client.listen" (print $any ":6379")
-  "client.cluster_listen" (print $any ":16379")
+  "client.listen" (print $plain ":6379")
+  "client.cluster_listen" (print $plain ":16379")
   "admin.listen" (print $any ":9400")
 -}}
 {{- /*
@@ -21,13 +25,15 @@ domain, so a pod forms one only with more than half of the pods that it lists. T
 replicaCount: scaling down would otherwise restart the remaining pods while the others leave.
 */ -}}
 {{- $nodes := printf "%s-nodes.%s.svc" $name .Release.Namespace -}}
+{{- $host := $own -}}
+{{- if (.Values.tls).existingSecret }}{{ $host = print "$(POD_NAME)." (include "chickadee.nodeDomain" .) }}{{ end -}}
 {{- $settings := dict
   "node.zone" "$(POD_ZONE)"
   "cluster.name" $name
   "cluster.join" (printf "%[1]s-0.%[2]s,%[1]s-1.%[2]s,%[1]s-2.%[2]s,%[2]s" $name $nodes)
   "cluster.on_stop" (ternary "pause" "leave" .Values.persistence.enabled)
-  "client.advertise" (print $own ":6379")
-  "client.cluster_advertise" (print $own ":16379")
+  "client.advertise" (print $host ":6379")
+  "client.cluster_advertise" (print $host ":16379")
   "memory.limit" (printf "%dMiB" (include "chickadee.sizes" . | fromYaml | dig "limit" 0 | int))
 -}}
 {{- if (.Values.tls).existingSecret -}}
@@ -38,9 +44,20 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
     "client.tls_key_file" "/run/tls/tls.key"
   ) -}}
   {{- if .Values.tls.authClients -}}
-    {{- $_ := set $fixed "client.tls_client_ca_file" "/run/tls/ca.crt" -}}
+    {{- $folder := ternary "/run/tls" "/run/client-ca" (empty .Values.tls.clientCaSecret) -}}
+    {{- $_ := set $fixed "client.tls_client_ca_file" (print $folder "/ca.crt") -}}
+    {{- with lookup "v1" "Secret" .Release.Namespace (.Values.tls.clientCaSecret | default .Values.tls.existingSecret) -}}
+      {{- if not (dig "data" "ca.crt" "" .) -}}
+        {{- fail (printf "the Secret %s has no ca.crt: set tls.clientCaSecret to one with the clients' authority" .metadata.name) -}}
+      {{- end -}}
+    {{- end -}}
+    {{- if ((.Values.settings).sentinel).listen -}}
+      {{- fail "tls.authClients closes the plain ports: use settings.sentinel.tls_listen instead of listen" -}}
+    {{- end -}}
+  {{- else if .Values.tls.clientCaSecret -}}
+    {{- fail "tls.clientCaSecret needs tls.authClients" -}}
   {{- end -}}
-{{- else if or (.Values.tls).authClients (.Values.tls).hidePlainPorts -}}
+{{- else if compact (values (.Values.tls | default dict)) -}}
   {{- fail "the options of tls need tls.existingSecret" -}}
 {{- end -}}
 {{- range $section, $values := .Values.settings -}}

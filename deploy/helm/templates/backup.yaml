@@ -30,6 +30,7 @@ spec:
         metadata:
           labels:
             {{- merge (include "chickadee.backupSelector" . | fromYaml) .Values.podLabels | toYaml | nindent 12 }}
+          annotations: {{ mergeOverwrite (deepCopy (.Values.podAnnotations | default dict)) ($backup.podAnnotations | default dict) | toJson }}
         spec:
           {{- include "chickadee.pod" . | nindent 10 }}
           restartPolicy: Never

@@ -1,4 +1,6 @@
-{{- if (.Values.networkPolicy).enabled -}}
+{{- $isEnabled := (.Values.networkPolicy).enabled -}}
+{{- /* With client certificates, the plain ports are for the backup alone. An empty `from` admits all. */ -}}
+{{- if or $isEnabled (and (.Values.tls).authClients (.Values.backup).enabled) -}}
 {{- $nodes := include "chickadee.selector" . | fromYaml | toJson -}}
 {{- $namespace := list (dict "podSelector" dict) -}}
 apiVersion: networking.k8s.io/v1
@@ -13,12 +15,12 @@ spec:
     # All ports, because QUIC also uses ephemeral ones.
     - from:
         - podSelector: {matchLabels: {{ $nodes }}}
-    - from: {{ .Values.networkPolicy.clients | default $namespace | toJson }}
+    - from: {{ if $isEnabled }}{{ .Values.networkPolicy.clients | default $namespace | toJson }}{{ else }}[]{{ end }}
       ports:
         {{- range include "chickadee.clientPorts" . | fromYamlArray }}
         - {port: {{ .targetPort | default .port }}, protocol: {{ .protocol | default "TCP" }}}
         {{- end }}
-    - from: {{ .Values.networkPolicy.monitoring | default $namespace | toJson }}
+    - from: {{ if $isEnabled }}{{ .Values.networkPolicy.monitoring | default $namespace | toJson }}{{ else }}[]{{ end }}
       ports: [{port: 9400, protocol: TCP}]
     {{- if (.Values.backup).enabled }}
     - from:

@@ -6,6 +6,10 @@
 {{- with and .Release.IsInstall (include "chickadee.volumeShortfall" .) -}}
   {{- fail (print . ": raise it, or expand the existing claims and set skipSizeChecks") -}}
 {{- end -}}
+{{- $needsTmp := true -}}
+{{- range .Values.extraVolumeMounts -}}
+  {{- if eq (clean .mountPath) "/tmp" }}{{ $needsTmp = false }}{{ end -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -109,8 +113,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/chickadee}
             - {name: secrets, mountPath: /run/secrets, readOnly: true}
+            {{- if $needsTmp }}
             # For `chickadee export -`.
-            - {name: tmp, mountPath: /tmp}
+            - {name: chickadee-tmp, mountPath: /tmp}
+            {{- end }}
+            {{- if (.Values.tls).clientCaSecret }}
+            - {name: client-ca, mountPath: /run/client-ca, readOnly: true}
+            {{- end }}
             {{- if (.Values.tls).existingSecret }}
             - {name: tls, mountPath: /run/tls, readOnly: true}
             {{- end }}
@@ -123,7 +132,14 @@ spec:
             secretName: {{ include "chickadee.secretName" . | quote }}
             # 0440: a node refuses a secret that all users can read.
             defaultMode: 288
-        - {name: tmp, emptyDir: {}}
+        {{- if $needsTmp }}
+        - {name: chickadee-tmp, emptyDir: {}}
+        {{- end }}
+        {{- with (.Values.tls).clientCaSecret }}
+        # The Secret may also have the authority's key, which the nodes must not get.
+        - name: client-ca
+          secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}], defaultMode: 288}
+        {{- end }}
         {{- with (.Values.tls).existingSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 288}}
         {{- end }}
