@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::runtime::clock::{SharedClock, SteadyClock};
+use chickadee_base::runtime::clock::{Clock, SharedClock, SteadyClock};
 use chickadee_base::runtime::tasks::{Latch, lock};
 use chickadee_base::types::{Instant, NodeId, Phase, WallMillis};
 
@@ -337,7 +337,7 @@ impl Clocks {
 
 #[cfg(test)]
 mod tests {
-    use chickadee_base::runtime::clock::{Clock, SimulatedClock};
+    use chickadee_base::runtime::clock::SimulatedClock;
 
     use super::*;
 

@@ -18,6 +18,7 @@
 //!
 //! - `table`, `witnesses`: the members, and whether they answer.
 //! - `exchange`, `clocks`: the exchange of slot reports, and the clock samples in them.
+//! - `alignment`: the corrections that give all nodes one time.
 //! - `vote`: the proof that a quorum agrees to continue without the silent members.
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
 //! - `pacing`: the rate of rounds, and their timeouts under overload.

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use chickadee_base::config::AcksShortfall;
 use chickadee_base::resp::Proto;
 use chickadee_base::ring::slot_of;
-use chickadee_base::runtime::clock::SimulatedClock;
 use chickadee_base::runtime::tasks::{self, lock};
 use chickadee_base::types::{
     BodyRef, Db, Key, NodeId, Phase, RecordRef, Slot, SlotSet, Term, Version,
@@ -93,7 +92,6 @@ impl Serve for Wire {
 
 struct Cluster {
     nodes: Vec<ClusterHandle>,
-    clock: Arc<SimulatedClock>,
     filter: Arc<Mutex<Filter>>,
     /// The key at the home, and the one at the other participant.
     keys: [String; 2],
@@ -159,7 +157,7 @@ impl Cluster {
         // If two slots have writes of about the same size, the higher slot becomes the home.
         let home = key_at(HOME, Slot::LAST);
         let keys = [home.clone(), key_at(PARTICIPANT, slot_of(home.as_bytes()))];
-        let cluster = Self { nodes, clock, filter, keys };
+        let cluster = Self { nodes, filter, keys };
         for primary in [HOME, PARTICIPANT] {
             cluster.set_copy(primary + TO_REPLICA, primary, SlotCopy::IN_SYNC, 1);
             cluster.set_primary(primary, primary, 1);

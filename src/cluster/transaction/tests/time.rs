@@ -4,14 +4,16 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_stall_does_not_count_towards_the_time_limit_of_a_script() {
-    let cluster = Cluster::new();
-    let programs = &cluster.nodes[0].shared.programs;
+    let clock = clock();
+    let node =
+        crate::tests::node_by(Arc::clone(&clock), crate::tests::table(&[(0, Phase::Active)]));
+    let programs = &node.programs;
     let limits = programs.script_limits();
-    cluster.clock.skip(programs.scripts.time_limit() * 2);
+    clock.skip(programs.scripts.time_limit() * 2);
     assert!(programs.check_script_limits(0, limits).is_ok());
     for _ in 0..100 {
-        cluster.clock.skip(programs.scripts.time_limit() / 100);
-        cluster.nodes[0].shared.roles.tick(programs.context.clock.now());
+        clock.skip(programs.scripts.time_limit() / 100);
+        node.roles.tick(programs.context.clock.now());
     }
     assert!(programs.check_script_limits(0, limits).is_err());
 }

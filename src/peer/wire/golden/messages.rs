@@ -116,10 +116,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
             marks: Args::Borrowed(&[b"1-2", b"ggroup"]),
         }),
         Request::Leave(slot(308), TICKET),
-        Request::Round(
-            Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] },
-            Trailer(None),
-        ),
+        Request::Round(round(), Trailer(None)),
         Request::WaitForLock { id: ID, slot: slot(391), request: lock_request() },
         Request::Collect(392),
         Request::Failover(slot(393)),
@@ -485,10 +482,14 @@ fn responses_keep_their_bytes() {
     golden.finish();
 }
 
+fn round() -> Round {
+    Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] }
+}
+
 #[test]
 fn the_last_reading_follows_the_released_bytes_of_a_round() {
     let encode = |reading| {
-        let request = Request::Round(Round { id: ID, requests: Vec::new() }, Trailer(reading));
+        let request = Request::Round(round(), Trailer(reading));
         [request.encode(), Response::Round(Vec::new(), Trailer(reading)).encode()]
     };
     for (released, grown) in encode(None).into_iter().zip(encode(Some(300))) {
