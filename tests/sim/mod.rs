@@ -11,7 +11,7 @@
 //! - nodes that join or leave.
 //!
 //! In half of the worlds, the hosts' clocks also differ all the time (`clocks`). Keys expire during
-//! the faults (`bank`, `tracking`).
+//! the faults of every world (`expiry`).
 //!
 //! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed
 //! *script*, which is a predefined sequence of faults (`stories`). Each world runs in its own
@@ -54,6 +54,7 @@ mod client;
 mod clocks;
 mod deletions;
 mod entropy;
+mod expiry;
 mod faults;
 mod history;
 mod log;

@@ -32,7 +32,7 @@ use super::pipeline::{Model, Step};
 use super::reads::ReadHistory;
 use super::tracking::CachingClient;
 use super::workers::work;
-use super::{bank, deletions, history, members, sleepers, verdicts, workers};
+use super::{bank, clocks, deletions, expiry, history, members, sleepers, verdicts, workers};
 
 /// The number of clients: two for each initial node.
 const CLIENTS: usize = 2 * INITIAL_NODES;
@@ -226,7 +226,7 @@ impl World {
         let hosts = faults.map(|fault| fault.node + 1).fold(NODES.max(script.nodes), usize::max);
         let state = WorldState {
             wanted: (0..script.nodes).collect(),
-            host_offsets: super::clocks::host_offsets(seed, hosts),
+            host_offsets: clocks::host_offsets(seed, hosts),
             ..WorldState::default()
         };
         Self {
@@ -290,6 +290,7 @@ impl World {
                 write_and_check(client_history, one_coordinator, seed, self.state.clone()),
             );
         }
+        sim.client("expirer", expire_and_check(self.seed, self.state.clone()));
         if self.seed % TRACKING_EVERY == 1 {
             sim.client("keeper", cache_and_check(self.seed, self.state.clone()));
         }
@@ -962,6 +963,17 @@ async fn delete_and_check(
     let over = || locked(&state).checking;
     let on_deleted = |key: &str| locked(&state).newly_deleted.push(key.to_owned());
     deletions::churn(seed, nodes, over, on_deleted, settled_node(&state)).await;
+    Ok(())
+}
+
+/// Writes expiring keys until the checks begin, then checks that they are gone.
+async fn expire_and_check(
+    seed: u64,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
+    let nodes = (0..INITIAL_NODES).map(address).collect();
+    expiry::churn(seed, nodes, || locked(&state).checking, settled_node(&state)).await;
     Ok(())
 }
 
