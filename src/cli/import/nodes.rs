@@ -140,20 +140,22 @@ impl Nodes {
             }
         }
         if nodes.reachable.len() > 1 {
-            nodes.learn_slots().await;
+            nodes.learn_slots(&members).await;
         }
         Ok(nodes)
     }
 
     /// Reads the slot map from the first node's cluster port, if that can be reached.
-    async fn learn_slots(&mut self) -> Option<()> {
+    async fn learn_slots(&mut self, members: &Value) -> Option<()> {
         let own = self.reachable.first()?;
         let mut port = own.port();
         port.endpoint.port = own.cluster_address?.port();
         let mut connection = port.open().await.ok()?;
         let reply = connection.call(&[b"CLUSTER", b"SLOTS"]).await.ok()?;
         for range in slot_ranges(&reply)? {
-            let primary = range.host.parse().ok().map(|ip| SocketAddr::new(ip, range.port));
+            // The map may have host names. Its ids begin with those of the members.
+            let member = Field(members).items().find(|it| range.id.starts_with(&it.cell("id")));
+            let primary = member.and_then(|member| address(member.at("cluster")));
             let node = self.reachable.iter().position(|node| node.cluster_address == primary);
             for slot in range.slots() {
                 self.node_of_slot[slot.index()] = node.unwrap_or(0);

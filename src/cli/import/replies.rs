@@ -45,6 +45,8 @@ pub(super) struct SlotRange {
     /// The master's host; empty if it is the host that was queried.
     pub(super) host: String,
     pub(super) port: u16,
+    /// The master's id; empty if the server gives none.
+    pub(super) id: String,
 }
 
 impl SlotRange {
@@ -72,5 +74,6 @@ fn slot_range(reply: &Reply) -> Option<SlotRange> {
         last: Slot::new(number(last)?)?,
         host: if let Reply::Bulk(host) = host { printable(host) } else { String::new() },
         port: number(port)?,
+        id: if let Some(Reply::Bulk(id)) = master.get(2) { printable(id) } else { String::new() },
     })
 }
