@@ -71,6 +71,15 @@ pub(crate) const WALK_STEP: usize = 256;
 /// versions of a slot.
 pub(crate) const LIST_MAX: usize = 2048;
 
+/// Entries that share one digest in a comparison. Each difference lists about this many.
+pub(crate) const COMPARED_RANGE_ENTRIES: usize = 32;
+
+/// Entries that one `Compare` request covers. The responder reads at most twice as many.
+pub(crate) const COMPARED_ENTRIES_MAX: usize = 4096;
+
+/// Maximum slots in one `Compare` request.
+pub(crate) const COMPARED_SLOTS_MAX: usize = 256;
+
 /// The number of members above which a cluster counts as large. In a large cluster, joins are
 /// batched into one placement change, and joining nodes avoid calling each other, because those
 /// calls would slow down the nodes that serve their syncs.

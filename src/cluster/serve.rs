@@ -245,6 +245,7 @@ impl Serve for PeerService {
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
             Request::Digests { .. } if shared.roles.is_defeated() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),
+            Request::Compare(request) => services.transfer.serve_comparison(request),
             Request::List { slot, from } => respond_now(&answer_list(&context.store, slot, from)),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
             Request::Terms { slots, claims } => respond_now(&Response::Terms(

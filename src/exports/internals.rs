@@ -38,6 +38,11 @@ pub mod peer {
         pub mod clients {
             pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
         }
+        pub mod comparison {
+            pub use chickadee_peer::wire::comparison::{
+                CompareAnswer, CompareRequest, EntrySummary, RangeDigest, SlotListing, SlotRanges,
+            };
+        }
         pub mod compressed {
             pub use chickadee_peer::wire::compressed::{DecompressError, compress, decompress};
         }

@@ -86,7 +86,8 @@ impl Shard {
     /// Returns whether a transaction's intent (its prepared writes) may write a stored key. The
     /// value must then stay: the intent can be applied only to the version that the transaction
     /// read, whether by the current primary or by the next one.
-    pub(super) fn has_intent(&self, slot: Slot, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn has_intent(&self, slot: Slot, key: &[u8]) -> bool {
         let ledger = || self.find(slot, &ledger_key(slot))?.value();
         self.header(slot).has_ledger() && ledger().is_some_and(|it| ledger_index::contains(it, key))
     }

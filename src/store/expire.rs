@@ -9,12 +9,13 @@
 //! If clients subscribe to expiry events, a page is scanned as soon as any of its entries expires
 //! ([`Shard::sweep_promptly`]).
 
-use chickadee_base::types::WallMillis;
+use chickadee_base::types::{Slot, WallMillis};
 
 use super::handle::Handle;
 use super::removal::OnRemoval;
 use super::shard::Shard;
 use super::table::NEVER;
+use crate::limits::OVERDUE_MAX;
 
 /// 1/N of a page's expiring bytes may expire before the page is scanned.
 const EXPIRY_LAG_DIVISOR: usize = 32;
@@ -32,6 +33,8 @@ pub(super) struct Sweep {
     /// Pages that are due.
     due: Vec<u32>,
     scan: Option<PageScan>,
+    /// The key hashes of values that were found expired outside the sweep.
+    overdue: Vec<(Slot, u64)>,
     /// Whether a page is scanned as soon as any of its entries expires.
     is_prompt: bool,
 }
@@ -49,7 +52,7 @@ struct PageScan {
 
 impl Default for Sweep {
     fn default() -> Self {
-        Self { from: NEVER, due: Vec::new(), scan: None, is_prompt: false }
+        Self { from: NEVER, due: Vec::new(), scan: None, overdue: Vec::new(), is_prompt: false }
     }
 }
 
@@ -130,7 +133,15 @@ impl Shard {
     /// Returns whether any page must be scanned for values that have expired by `now`.
     #[doc(hidden)]
     pub const fn is_sweep_due(&self, now: WallMillis) -> bool {
-        now.0 >= self.sweep.from || self.sweep.scan.is_some()
+        now.0 >= self.sweep.from || self.sweep.scan.is_some() || !self.sweep.overdue.is_empty()
+    }
+
+    /// Makes the next sweeps remove the expired values with these key hashes, even if their pages
+    /// are not due. Values beyond a limit wait for their pages.
+    #[doc(hidden)]
+    pub fn sweep_soon(&mut self, slot: Slot, hashes: impl Iterator<Item = u64>) {
+        let capacity = OVERDUE_MAX - self.sweep.overdue.len();
+        self.sweep.overdue.extend(hashes.take(capacity).map(|hash| (slot, hash)));
     }
 
     /// Removes values that have expired by `now`, resuming where the last call stopped and
@@ -143,6 +154,19 @@ impl Shard {
         }
         let mut examined = 0;
         let mut removed = 0;
+        while examined < limit
+            && let Some((slot, hash)) = self.sweep.overdue.pop()
+        {
+            examined += 1;
+            let Some(handle) = self.find_value(slot, hash) else { continue };
+            let entry = self.log.entry(handle);
+            if entry.is_expired(now) && !self.has_intent(slot, entry.key()) {
+                self.remove_and_report(slot, hash, handle, expired);
+                self.drop_empty_victim();
+                removed += 1;
+            }
+        }
+        self.sweep.overdue.shrink_to_fit();
         while examined < limit {
             let Some(mut scan) = self.sweep.scan.take().or_else(|| self.next_scan(now)) else {
                 break;

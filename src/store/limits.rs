@@ -54,3 +54,6 @@ pub(crate) const STORE_EVICT_STEP: usize = 8;
 /// Maximum eviction steps that one small write takes towards the soft limit, the memory use at
 /// which eviction begins. The memory budget itself is always enforced.
 pub(crate) const STORE_EVICT_STEPS: usize = 16;
+
+/// The most expired values that a shard remembers for its next sweep.
+pub(crate) const OVERDUE_MAX: usize = 1_024;

@@ -106,7 +106,7 @@ impl Shard {
         Some(self.log.entry(handle))
     }
 
-    fn find_value(&self, slot: Slot, hash: u64) -> Option<Handle> {
+    pub(super) fn find_value(&self, slot: Slot, hash: u64) -> Option<Handle> {
         let keys = KeyReader { log: &self.log, seeds: self.seeds };
         self.table(slot).find_hash(keys, hash).filter(|it| !self.log.entry(*it).is_tombstone())
     }

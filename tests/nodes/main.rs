@@ -38,6 +38,7 @@ mod peer_certificates;
 mod poison;
 mod queues;
 mod reads;
+mod recovery;
 mod saved_users;
 mod scripts;
 mod sentinel;

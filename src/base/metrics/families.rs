@@ -589,7 +589,7 @@ family! {
             full_pass;
         }
         Gauge "chickadee_antientropy_divergent_slots" {
-            "Slots that differed at a replica in the last repair round; slots being written count too."
+            "Slots that differed at a replica in the last repair round, other than by expiry."
             divergent;
         }
         Gauge "chickadee_files_waiting" {

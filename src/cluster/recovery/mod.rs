@@ -2,6 +2,7 @@
 //!
 //! In reading order:
 //!
+//! - `comparison`: finds the entries in which two copies differ.
 //! - `sync`, `admission`: bring a slot in sync on a node.
 //! - `repair`: compares in-sync copies, and resolves their differences.
 //! - `pull`: merges the other copies of a slot into this node's copy, before this node becomes the
@@ -11,6 +12,7 @@
 
 mod admission;
 mod chunked;
+mod comparison;
 pub(super) mod outdated;
 mod pull;
 pub(super) mod repair;

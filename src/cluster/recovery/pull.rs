@@ -16,9 +16,11 @@ use chickadee_peer::CallError;
 use futures_util::{StreamExt, stream};
 
 use super::CopyTransfer;
-use super::repair::{differ, list_all};
+use super::comparison::listed_at;
+use super::repair::differ;
 use crate::replication::apply::drop_hash;
 use crate::replication::receipts::note_discontinuity;
+use crate::roles::watermarks;
 
 /// The number of concurrent pulls from one member, which bounds the `Fetch` answers in memory.
 const PULLS_IN_FLIGHT: usize = 16;
@@ -58,8 +60,13 @@ impl CopyTransfer {
 
     async fn pull_slot(&self, node: NodeId, slot: Slot, is_lone: bool) -> Result<(), CallError> {
         let store = &self.context.store;
-        let (theirs, forgotten) = self.list_at(node, slot).await?;
-        let (ours, watermark) = list_all(&self.context.store, slot, node);
+        let comparison = self.compare(node, &[slot]).await?.remove(0);
+        self.merge_floors(slot, &comparison.theirs.floors);
+        let now = self.context.clock.wall().min(comparison.their_time);
+        let theirs = listed_at(&comparison.theirs.entries, now);
+        let ours = listed_at(&comparison.reread(&self.context).await, now);
+        let forgotten = comparison.theirs.forgotten;
+        let watermark = watermarks::dropped_up_to(store.lock(slot).header(slot), node);
         if is_lone && forgotten > store.lock(slot).header(slot).newest_clock() {
             for (hash, version) in differ(&theirs, &ours, forgotten, u64::MAX).absent {
                 let mut shard = store.lock(slot);

@@ -3,9 +3,9 @@
 //!
 //! 1. The primary compares digests. If they are equal, the slot is done, and the replica's
 //!    watermark advances to the clock of one second before the digests were requested.
-//! 2. The replica lists its key hashes and versions. Entries from the last second are skipped,
-//!    because they may still be in a replication queue. In a *dirty* slot they are compared too,
-//!    because their replication may have failed.
+//! 2. A `comparison` finds the entries that differ, apart from expired ones. Entries from the last
+//!    second are skipped, because they may still be in a replication queue. In a *dirty* slot they
+//!    count too, because their replication may have failed.
 //! 3. Entries that are missing or older on the replica are sent through the replication queue.
 //!    Entries that are older on the primary are fetched. An entry that the primary lacks is fetched
 //!    if it is newer than the replica's watermark. Otherwise the primary once had it and has since
@@ -41,6 +41,7 @@ use tokio::sync::Semaphore;
 
 use super::CopyTransfer;
 use super::chunked::TransferPurpose;
+use super::comparison::{Comparison, batches, exceeds, listed_at};
 use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::link::group::{Group, is_large};
 use crate::link::peer_health::Liveness;
@@ -87,6 +88,16 @@ impl Difference {
             absent: std::mem::take(&mut self.absent),
         }
     }
+}
+
+/// The outcome of the repair of one slot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RepairOutcome {
+    /// The copies differed only in expired values, or in writes that are in flight.
+    Unneeded,
+    Complete,
+    /// The repair must be repeated, for example because this node is no longer the primary.
+    Incomplete,
 }
 
 /// Runs repairs until the task group stops. Also sends the large collections that a replica needs
@@ -195,8 +206,6 @@ impl CopyTransfer {
     ) -> Result<usize, CallError> {
         let fetching = &Semaphore::new(1);
         let mut divergent = 0;
-        let mut repairs = FuturesUnordered::new();
-        let mut failed = None;
         let as_of = arrived_clock(&self.context.clock);
         let was_dirty = dirty.clone();
         let request = Request::Digests { slots: chunk.iter().copied().collect() };
@@ -213,38 +222,47 @@ impl CopyTransfer {
                 self.replicator.replicate_to(link, OutgoingGroup::unawaited(slot, &group));
             }
         };
-        let mut theirs = theirs.into_iter().filter(|(slot, ..)| chunk.binary_search(slot).is_ok());
-        loop {
-            while failed.is_none()
-                && repairs.len() < REPAIRS_AT_ONCE
-                && let Some((slot, digest, term)) = theirs.next()
-            {
-                // If the replica knows a higher term, give up the role now. Otherwise this node
-                // would learn of the higher term only with the next write.
-                self.roles.deposed(slot, term, None);
-                let Some(own) = self.assert_term(link, slot, term) else { continue };
-                if own == digest {
-                    equal(slot);
-                    continue;
-                }
-                divergent += 1;
-                let up_to = if was_dirty.contains(slot) {
-                    u64::MAX
-                } else {
-                    arrived_clock(&self.context.clock)
-                };
-                repairs.push(
-                    async move { (slot, self.repair_slot(link, slot, up_to, fetching).await) },
-                );
+        let mut differing = SlotSet::new();
+        for (slot, digest, term) in theirs {
+            if chunk.binary_search(&slot).is_err() {
+                continue;
             }
-            // After an error, the repairs in flight still run to completion.
-            match repairs.next().await {
-                Some((slot, Ok(true))) => equal(slot),
-                Some((_, Ok(false))) => {}
-                Some((_, Err(error))) => failed = Some(error),
-                None => return failed.map_or(Ok(divergent), Err),
+            // If the replica knows a higher term, give up the role now. Otherwise this node would
+            // learn of the higher term only with the next write.
+            self.roles.deposed(slot, term, None);
+            let Some(own) = self.assert_term(link, slot, term) else { continue };
+            if own == digest {
+                equal(slot);
+            } else {
+                differing.insert(slot);
             }
         }
+        for batch in batches(&self.context.store, &differing) {
+            let mut comparisons = self.compare(link.node, &batch).await?.into_iter();
+            let mut repairs = FuturesUnordered::new();
+            let mut result = Ok(());
+            loop {
+                // After an error, the repairs in flight still run to completion.
+                while result.is_ok()
+                    && repairs.len() < REPAIRS_AT_ONCE
+                    && let Some(found) = comparisons.next()
+                {
+                    let up_to = (!was_dirty.contains(found.slot)).then_some(as_of);
+                    repairs.push(async move {
+                        (found.slot, self.repair_slot(link, &found, up_to, fetching).await)
+                    });
+                }
+                let Some((slot, outcome)) = repairs.next().await else { break };
+                divergent += usize::from(outcome != Ok(RepairOutcome::Unneeded));
+                match outcome {
+                    Ok(RepairOutcome::Unneeded | RepairOutcome::Complete) => equal(slot),
+                    Ok(RepairOutcome::Incomplete) => {}
+                    Err(error) => result = Err(error),
+                }
+            }
+            result?;
+        }
+        Ok(divergent)
     }
 
     /// Sends the current term to a replica that follows a lower one. Returns the slot's digest if
@@ -280,23 +298,61 @@ impl CopyTransfer {
         self.calls.peers.call(node, request.encode(), self.context.options.op_timeout).await
     }
 
-    /// Makes the two copies of a slot equal, up to the clock `up_to`. Returns `false` if the repair
-    /// is incomplete, for example because this node is no longer the primary.
+    /// Returns what a comparison leaves to repair, and this node's entries in its ranges.
+    async fn find_difference(
+        &self,
+        replica: NodeId,
+        comparison: &Comparison,
+        up_to: Option<u64>,
+    ) -> (Difference, Vec<ListedEntry>) {
+        let slot = comparison.slot;
+        let ours = comparison.reread(&self.context).await;
+        let (watermark, term) = {
+            let shard = self.context.store.lock(slot);
+            let header = shard.header(slot);
+            (watermarks::dropped_up_to(header, replica), header.copy.term())
+        };
+        // A value that has expired by either clock may be gone from one copy. In a dirty slot, the
+        // replica may instead have missed its deletion, so its values must have expired by both.
+        let now = self.context.clock.wall();
+        let later = now.max(comparison.their_time);
+        let at_replica = if up_to.is_some() { later } else { now.min(comparison.their_time) };
+        let ours = listed_at(&ours, later);
+        let theirs = listed_at(&comparison.theirs.entries, at_replica);
+        let up_to = up_to.unwrap_or(u64::MAX);
+        let mut difference = differ(&ours, &theirs, watermark, up_to);
+        // This node's recent writes arrive by themselves, or make the slot dirty.
+        let is_in_flight = |version: Version| {
+            version.clock > up_to && version.term == term.counter && version.origin == term.node
+        };
+        difference.send.retain(|hash| {
+            let found = ours.binary_search_by_key(hash, |entry| entry.0);
+            !found.is_ok_and(|at| is_in_flight(ours[at].1))
+        });
+        (difference, ours)
+    }
+
+    /// Makes the two copies of a slot equal, up to the clock `up_to`. That is `None` for a dirty
+    /// slot.
     ///
     /// The slot counts as dirty meanwhile, so it is not handed over to the peer. Records are
     /// fetched for one slot at a time, because they may be large.
     async fn repair_slot(
         &self,
         link: &Arc<Link>,
-        slot: Slot,
-        up_to: u64,
+        comparison: &Comparison,
+        up_to: Option<u64>,
         fetching: &Semaphore,
-    ) -> Result<bool, CallError> {
+    ) -> Result<RepairOutcome, CallError> {
+        let slot = comparison.slot;
+        self.merge_floors(slot, &comparison.theirs.floors);
+        let (mut difference, ours) = self.find_difference(link.node, comparison, up_to).await;
+        let lacks_floor = exceeds(&floors(&self.context.store, slot), &comparison.theirs.floors);
+        if !lacks_floor && difference == Difference::default() {
+            return Ok(RepairOutcome::Unneeded);
+        }
         let begun = link.dirty_slots().begin_slot_repair(slot);
         let result = async {
-            let (theirs, _) = self.list_at(link.node, slot).await?;
-            let (ours, watermark) = list_all(&self.context.store, slot, link.node);
-            let mut difference = differ(&ours, &theirs, watermark, up_to);
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
                 self.fetch_from(link.node, slot, &difference.fetch).await?;
@@ -326,35 +382,14 @@ impl CopyTransfer {
             missed.set(slot);
         }
         missed.end_slot_repair(slot, begun, matches!(result, Ok((true, _))));
-        result.map(|(_, whole)| whole)
-    }
-
-    /// Returns a member's entries of a slot, and its eviction watermark.
-    pub(super) async fn list_at(
-        &self,
-        node: NodeId,
-        slot: Slot,
-    ) -> Result<(Vec<ListedEntry>, u64), CallError> {
-        let mut theirs = Vec::new();
-        let mut from = 0;
-        loop {
-            let answer = self.ask(node, &Request::List { slot, from }).await?;
-            let Some(Response::Listed(listed, next, floors, forgotten)) = Response::decode(&answer)
-            else {
-                return Err(CallError::not_understood());
-            };
-            self.merge_floors(slot, &floors);
-            theirs.extend(listed);
-            let Some(next) = next.filter(|next| *next > from) else {
-                return Ok((theirs, forgotten));
-            };
-            from = next;
-        }
+        result.map(
+            |(_, whole)| if whole { RepairOutcome::Complete } else { RepairOutcome::Incomplete },
+        )
     }
 
     /// Merges another member's floors, which record flushes. If this node is the slot's primary, it
     /// forwards the new floors to all replicas.
-    fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
+    pub(super) fn merge_floors(&self, slot: Slot, floors: &[(Option<Db>, Version)]) {
         for (db, version) in floors.iter().copied() {
             let mut shard = self.context.store.lock(slot);
             shard.clock_mut().observe(self.context.clock.wall(), version.clock);
@@ -548,19 +583,6 @@ pub(crate) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, Version)> {
     store.lock(slot).header(slot).floors().collect()
 }
 
-/// Returns all of this node's entries of a slot, and a clock. If only `replica` has an entry, and
-/// the entry is not newer than that clock, this node has removed it.
-pub(super) fn list_all(store: &Store, slot: Slot, replica: NodeId) -> (Vec<ListedEntry>, u64) {
-    let mut ours = Vec::new();
-    let mut from = Some(0);
-    while let Some(hash) = from {
-        let (listed, next) = list(store, slot, hash);
-        ours.extend(listed);
-        from = next;
-    }
-    (ours, watermarks::dropped_up_to(store.lock(slot).header(slot), replica))
-}
-
 /// Encodes the records with these hashes, until they fill a sync message.
 pub(crate) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -576,7 +598,7 @@ pub(crate) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64]) -> Vec<u8
 
 /// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the hash at which
 /// to continue, if the list is incomplete.
-pub(super) fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
+fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
     let mut listed = Vec::new();
     let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
         let record = entry.record();

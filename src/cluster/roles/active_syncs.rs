@@ -7,7 +7,7 @@ use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{Slot, SlotSet};
 
 /// The number of syncs that may try to keep this node's existing copy of a slot, by proving it
-/// equal to the source's copy. After that, the whole slot is sent.
+/// equal to the source's copy. After that, a copy that cannot be compared is sent whole.
 pub(crate) const TRIES_MAX: u8 = 2;
 
 /// The slots that are being synced to this node, each by one sync.

@@ -17,6 +17,7 @@
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests` | primary → replica | `Digests` |
+//! | `Compare` | any → any | `Compared` |
 //! | `List`, `Fetch` | primary or next primary → any | `Listed`, `Fetched`, `FetchedCompressed` |
 //! | `Member` | any → any | `Member` |
 //! | `Terms` | a node that was fenced or claims slots → any | `Terms` |
@@ -62,6 +63,7 @@ use chickadee_base::types::{
 use serde::{Deserialize, Serialize};
 
 use super::clients::{ClientAnswer, ClientRequest};
+use super::comparison::{CompareAnswer, CompareRequest};
 use super::forwarding::{ForwardAnswer, ForwardRequest};
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
@@ -343,6 +345,8 @@ pub enum Request<'a> {
     CarryOver(Vec<CarriedWrite>),
     /// Counts the keys of a database in the receiver's primary slots.
     CountKeys(Db),
+    /// Asks for the entries of the ranges whose digests differ. From level 5.
+    Compare(CompareRequest),
 }
 
 /// The request for the receipts of a bundle.
@@ -740,6 +744,8 @@ pub enum Response<'a> {
         /// The wrapping sum of the hashes of the counted slots.
         slots: u64,
     },
+    /// The answer to `Compare`.
+    Compared(CompareAnswer),
 }
 
 impl Request<'_> {

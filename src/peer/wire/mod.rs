@@ -8,6 +8,7 @@
 //! - `snapshot`: the encoding of one record (not of a snapshot file), for replication, sync and
 //!   repair.
 //! - `replication`: the items of a replication queue and of a sync.
+//! - `comparison`: the search for the entries in which two copies differ.
 //! - `transaction`: the messages and the ledger of transactions over several slots.
 //! - `forwarding`: transactions that run in another node's group.
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
@@ -22,6 +23,7 @@
 
 pub mod bundle;
 pub mod clients;
+pub mod comparison;
 pub mod compressed;
 pub mod envelope;
 pub mod forwarding;

@@ -12,6 +12,7 @@ fn the_messages_of_a_sync_keep_their_bytes() {
     let had = [
         ExistingCopy::Nearly { digest: u64::MAX - 1, as_of: 301 },
         ExistingCopy::Something { as_of: 302 },
+        ExistingCopy::Comparable { digest: 3, as_of: 4, known_up_to: 5 },
     ];
     golden.check_enum("Had", &had);
     let slots = [one, other].into_iter().collect();

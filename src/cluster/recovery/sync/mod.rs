@@ -16,15 +16,18 @@
 //! should have every write:
 //!
 //! - If the digests are equal, the source sends no values, only floors, tombstones and `Synced`.
-//! - Otherwise the source sends the entries newer than that clock, and `Declined`. The target asks
-//!   again, and the digests should now be equal.
-//! - If they still differ after two attempts, the source sends the whole slot, and a repair
-//!   follows.
+//! - Otherwise the source compares the copies, and sends what the target lacks: see `delta`.
+//!
+//! Below cluster level 5, and for a copy that `prune` could not prepare, the source instead sends
+//! the entries newer than that clock, and `Declined`. The target asks again. If the digests still
+//! differ after two attempts, the source sends the whole slot, and a repair follows.
 //!
 //! A copy that may contain deleted keys is checked before `Synced` takes effect: see `verify`.
 
+mod delta;
 #[cfg(test)]
 mod golden;
+mod prune;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -34,13 +37,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::metrics::{GaugeGuard, Metrics};
+use chickadee_base::metrics::GaugeGuard;
 use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{Instant, NodeId, Slot, SlotSet, Term};
+use chickadee_peer::wire::comparison::EntrySummary;
 use chickadee_peer::wire::message::{ApplyOutcome, PrimaryHint};
 use chickadee_peer::wire::replication::{self, Item, ReplicationOp, put_item};
 use chickadee_peer::{BulkMessage, BulkStream, CallError, Caller};
-use chickadee_store::{SlotHeader, Store};
+use chickadee_store::SlotHeader;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
@@ -49,6 +54,7 @@ use tokio::sync::mpsc;
 use verify::Verifier;
 
 use super::chunked::TransferPurpose;
+use super::comparison::{batches, summarize};
 use super::{CopyTransfer, Recovery};
 use crate::fault_injection::Rule;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -98,6 +104,25 @@ enum ExistingCopy {
         /// not newer than this clock, the entry was deleted or evicted.
         as_of: u64,
     },
+    /// A copy that the source may compare with its own. From level 5.
+    Comparable {
+        /// The digest of the copy.
+        digest: u64,
+        /// The clock up to which the copy should have every write.
+        as_of: u64,
+        /// The clock up to which an entry that the source lacks was deleted or evicted.
+        known_up_to: u64,
+    },
+}
+
+impl ExistingCopy {
+    const fn as_of(self) -> u64 {
+        match self {
+            Self::Nearly { as_of, .. }
+            | Self::Something { as_of }
+            | Self::Comparable { as_of, .. } => as_of,
+        }
+    }
 }
 
 /// The entries of a slot that a sync sends.
@@ -115,6 +140,48 @@ enum SyncScope {
     /// The tombstones since this clock: the target has all values.
     Tombstones(u64),
 }
+
+impl SyncScope {
+    /// Returns the scope for the target's copy, given the source's header.
+    fn of(had: Option<&ExistingCopy>, header: &SlotHeader) -> Self {
+        match had.copied() {
+            None => Self::All,
+            Some(
+                ExistingCopy::Nearly { digest, as_of }
+                | ExistingCopy::Comparable { digest, as_of, .. },
+            ) if digest == header.digest() || Rule::RestoredIsVerified.is_broken() => {
+                if header.tombstones() > 0 { Self::Tombstones(as_of) } else { Self::Nothing }
+            }
+            Some(ExistingCopy::Nearly { as_of, .. }) => Self::Since(as_of),
+            Some(
+                ExistingCopy::Something { as_of: known_up_to }
+                | ExistingCopy::Comparable { known_up_to, .. },
+            ) => Self::AllThenRepair(known_up_to),
+        }
+    }
+
+    const fn includes(self, entry: &EntrySummary) -> bool {
+        match self {
+            Self::All | Self::AllThenRepair(_) => true,
+            Self::Since(clock) => entry.version.clock >= clock,
+            Self::Tombstones(clock) => entry.is_tombstone && entry.version.clock >= clock,
+            Self::Nothing => false,
+        }
+    }
+}
+
+/// A slot for which the source has registered the target as a follower.
+struct OpenSlot {
+    slot: Slot,
+    term: Term,
+    part: SyncScope,
+    link: Arc<Link>,
+    /// The link's count of lost writes at the registration.
+    losses: u64,
+}
+
+/// A filter for the entries that a scan sends.
+type EntryFilter<'a> = dyn FnMut(&EntrySummary) -> bool + Send + 'a;
 
 impl CopyTransfer {
     /// Syncs `slots` from `source`. Returns when each slot is in sync, declined or given up.
@@ -144,7 +211,9 @@ impl CopyTransfer {
         let mut refusals = Refusals::new();
         let mut stream =
             self.calls.peers.open_bulk(source, self.context.options.op_timeout).await?;
-        let existing = self.recovery.existing_copies(left);
+        self.roles.drop_provisional_copies(left);
+        let pruned = self.prune(source, left).await?;
+        let existing = self.recovery.existing_copies(left, &pruned);
         let mut verifier = Verifier::new(self, source, &existing);
         self.send_to_source(&stream, &SyncRequest { slots: left.clone(), existing }).await?;
         while let Some(message) = stream.incoming.recv().await {
@@ -209,9 +278,18 @@ impl CopyTransfer {
         let request: SyncRequest = decode(&first?)?;
         let turn = self.recovery.admission.send().await;
         let mut sender = SyncSender::new(self, target, outgoing);
+        let mut comparable = SlotSet::new();
         for slot in request.slots.iter() {
-            self.send_slot(target, slot, request.existing.get(&slot), &mut sender).await?;
+            let had = request.existing.get(&slot);
+            if matches!(had, Some(ExistingCopy::Comparable { .. })) {
+                comparable.insert(slot);
+            } else if let Some(open) = self.open_slot(slot, had, &mut sender) {
+                self.send_slot(open, &mut sender).await?;
+            }
             sender.end_step().await?;
+        }
+        for batch in batches(&self.context.store, &comparable) {
+            self.send_deltas(&batch, &request, &mut sender).await?;
         }
         sender.send_all_ends().await?;
         drop((turn, sender));
@@ -222,66 +300,61 @@ impl CopyTransfer {
         Ok(())
     }
 
-    /// Sends one slot: registers the target as a follower, and scans the slot.
-    async fn send_slot(
-        self: &Arc<Self>,
-        target: NodeId,
+    /// Registers the target as a follower, and sends the floors. Declines the slot instead if this
+    /// node is not its primary.
+    fn open_slot(
+        &self,
         slot: Slot,
         had: Option<&ExistingCopy>,
         sender: &mut SyncSender<'_>,
-    ) -> Result<(), CallError> {
+    ) -> Option<OpenSlot> {
         sender.mark_read_time();
-        let (part, term, losses, link) = {
-            let mut shard = self.context.store.lock(slot);
-            let header = shard.header_mut(slot);
-            let term = header.copy.term();
-            let link = self.links.link(target).filter(|_| header.copy.is_primary());
-            let Some(link) = link else {
-                sender.put(&declined(slot, term));
-                return Ok(());
-            };
-            header.add_follower(target);
-            let losses = link.losses();
-            link.dirty_slots().clear(slot);
-            for (db, version) in header.floors() {
-                let op = ReplicationOp::Floor { db, version };
-                put_item(&mut sender.buffer, &Item { slot, term, op });
-            }
-            let part = match had {
-                None => SyncScope::All,
-                Some(ExistingCopy::Something { as_of }) => SyncScope::AllThenRepair(*as_of),
-                Some(ExistingCopy::Nearly { digest, as_of })
-                    if *digest == header.digest() || Rule::RestoredIsVerified.is_broken() =>
-                {
-                    let has_tombstones = header.tombstones() > 0;
-                    if has_tombstones { SyncScope::Tombstones(*as_of) } else { SyncScope::Nothing }
-                }
-                Some(ExistingCopy::Nearly { as_of, .. }) => SyncScope::Since(*as_of),
-            };
-            (part, term, losses, link)
+        let mut shard = self.context.store.lock(slot);
+        let header = shard.header_mut(slot);
+        let term = header.copy.term();
+        let Some(link) = self.links.link(sender.target).filter(|_| header.copy.is_primary()) else {
+            sender.put(&declined(slot, term));
+            return None;
         };
-        let has_arrived = sender.walk(&link, slot, part, term).await?;
+        header.add_follower(sender.target);
+        let losses = link.losses();
+        link.dirty_slots().clear(slot);
+        for (db, version) in header.floors() {
+            let op = ReplicationOp::Floor { db, version };
+            put_item(&mut sender.buffer, &Item { slot, term, op });
+        }
+        Some(OpenSlot { slot, term, part: SyncScope::of(had, header), link, losses })
+    }
+
+    /// Sends all entries in a slot's scope.
+    async fn send_slot(
+        self: &Arc<Self>,
+        open: OpenSlot,
+        sender: &mut SyncSender<'_>,
+    ) -> Result<(), CallError> {
+        let part = open.part;
+        let has_arrived = sender.walk(&open, &mut |entry| part.includes(entry)).await?;
+        self.end_slot(open, has_arrived, sender);
+        Ok(())
+    }
+
+    /// Queues the final item of a scanned slot.
+    fn end_slot(self: &Arc<Self>, open: OpenSlot, has_arrived: bool, sender: &mut SyncSender<'_>) {
+        let OpenSlot { slot, term, part, .. } = open;
         let asks_again = !has_arrived || matches!(part, SyncScope::Since(_));
-        if !asks_again && let Some(end) = self.close_slot(link, slot, part, term, losses) {
+        if !asks_again && let Some(end) = self.close_slot(open) {
             sender.ends.push(end);
         } else {
             sender.put(&declined(slot, term));
         }
-        Ok(())
     }
 
     /// Returns a future for the final item of a scanned slot (`Synced` or `Declined`). It is ready
     /// once the writes queued for the target during the scan have been answered or lost. Returns
     /// `None` if one of those writes was already lost, if this node is no longer the primary under
     /// `term`, or if it has stopped replicating the slot to the target.
-    fn close_slot(
-        self: &Arc<Self>,
-        link: Arc<Link>,
-        slot: Slot,
-        part: SyncScope,
-        term: Term,
-        losses: u64,
-    ) -> Option<BoxFuture<'static, Group>> {
+    fn close_slot(self: &Arc<Self>, open: OpenSlot) -> Option<BoxFuture<'static, Group>> {
+        let OpenSlot { slot, term, part, link, losses } = open;
         let target = link.node;
         let drops = link.drops();
         let wall = self.context.clock.wall();
@@ -384,34 +457,55 @@ impl<'a> SyncSender<'a> {
         }
     }
 
-    /// Sends the entries of a slot. Returns `false` if a large value did not arrive.
+    /// Sends the selected entries of a slot. Returns `false` if a large value did not arrive.
     async fn walk(
         &mut self,
-        link: &Arc<Link>,
-        slot: Slot,
-        part: SyncScope,
-        term: Term,
+        open: &OpenSlot,
+        selects: &mut EntryFilter<'_>,
     ) -> Result<bool, CallError> {
-        let mut from = (part != SyncScope::Nothing).then_some(0);
+        let mut from = (open.part != SyncScope::Nothing).then_some(0);
         let mut large = Vec::new();
         while let Some(hash) = from {
             self.mark_read_time();
-            from = walk_step(
-                &self.transfer.context.store,
-                &self.transfer.context.metrics,
-                WalkPosition { slot, from: hash, part },
-                term,
-                &mut self.buffer,
-                &mut large,
-            );
+            from = self.walk_step(open, hash, selects, &mut large);
             self.end_step().await?;
         }
         if !large.is_empty() {
             self.send_all_ends().await?;
         }
-        let has_arrived = self.transfer.send_large(link, slot, large, TransferPurpose::Sync).await;
+        let has_arrived =
+            self.transfer.send_large(&open.link, open.slot, large, TransferPurpose::Sync).await;
         self.mark_read_time();
         Ok(has_arrived)
+    }
+
+    /// Encodes the next entries of a slot under one acquisition of its lock, and returns the next
+    /// hash. The keys of large values are added to `large` instead.
+    fn walk_step(
+        &mut self,
+        &OpenSlot { slot, term, .. }: &OpenSlot,
+        from: u64,
+        selects: &mut EntryFilter<'_>,
+        large: &mut Vec<Vec<u8>>,
+    ) -> Option<u64> {
+        let context = &self.transfer.context;
+        let buffer = &mut self.buffer;
+        let mut keys = 0;
+        let shard = context.store.lock(slot);
+        let next = shard.scan_while(slot, from, WALK_STEP, &mut |hash, entry| {
+            if !selects(&summarize(&shard, slot, hash, entry)) {
+                return true;
+            }
+            if is_large(entry.body()) {
+                large.push(entry.record().key.to_vec());
+            } else {
+                put_item(buffer, &Item { slot, term, op: ReplicationOp::Record(entry.record()) });
+            }
+            keys += 1;
+            buffer.len() < SYNC_MESSAGE_BYTES
+        });
+        context.metrics.cluster.sync_keys_sent.increment(keys);
+        next
     }
 
     fn mark_read_time(&mut self) {
@@ -451,15 +545,6 @@ impl<'a> SyncSender<'a> {
     }
 }
 
-/// The position at which the scan of a slot continues.
-#[derive(Clone, Copy)]
-struct WalkPosition {
-    slot: Slot,
-    /// The first key hash to visit.
-    from: u64,
-    part: SyncScope,
-}
-
 impl Recovery {
     /// Returns whether this node still replicates the slot to `target` under `term`. Replication
     /// can end during a sync even if the term stays the same: if the target answers an earlier
@@ -471,36 +556,31 @@ impl Recovery {
     }
 
     /// Describes this node's existing copies of the slots that it requests.
-    fn existing_copies(&self, slots: &SlotSet) -> BTreeMap<Slot, ExistingCopy> {
-        self.roles.drop_provisional_copies(slots);
+    fn existing_copies(&self, slots: &SlotSet, pruned: &SlotSet) -> BTreeMap<Slot, ExistingCopy> {
         let synced = self.context.store.slots_where(SlotHeader::has_entries).intersection(slots);
+        let compares = self.context.level() >= LEVEL_FIVE;
         let had = synced.iter().filter_map(|slot| {
             let may_try = self.roles.syncs().may_try(slot);
             let mut shard = self.context.store.lock(slot);
             let header = shard.header(slot);
             let digest = header.digest();
             let as_of = header.copy.as_of();
-            if may_try {
-                return Some((slot, ExistingCopy::Nearly { digest, as_of }));
-            }
-            if header.copy.is_stale() {
-                // The writes that only this copy has were never acknowledged.
-                if self.roles.is_outvoted() {
-                    self.roles.drop_copy(&mut shard, slot);
-                    return None;
-                }
-                return Some((slot, ExistingCopy::Something { as_of }));
-            }
-            // Drop a copy from an outdated snapshot. Otherwise it would count as in sync after the
-            // sync, and contain deleted keys until the repair.
-            if self.roles.warm_restart().is_outdated() && !header.copy.is_in_sync() {
-                self.roles.drop_copy(&mut shard, slot);
-                return None;
-            }
             // Only a stale copy can have writes that the source never saw. A copy from before a
             // restart got all its writes from a primary. `u64::MAX` therefore tells the source that
             // every entry that only this copy has was deleted or evicted.
-            Some((slot, ExistingCopy::Something { as_of: u64::MAX }))
+            let is_pruned = pruned.contains(slot);
+            let known_up_to = if header.copy.is_stale() && !is_pruned { as_of } else { u64::MAX };
+            let is_void = !is_pruned && self.is_void(header);
+            if compares && !is_void {
+                Some((slot, ExistingCopy::Comparable { digest, as_of, known_up_to }))
+            } else if may_try {
+                Some((slot, ExistingCopy::Nearly { digest, as_of }))
+            } else if is_void {
+                self.roles.drop_copy(&mut shard, slot);
+                None
+            } else {
+                Some((slot, ExistingCopy::Something { as_of: known_up_to }))
+            }
         });
         had.collect()
     }
@@ -547,36 +627,4 @@ impl Recovery {
         self.context.metrics.store.writes_sync.increment(keys);
         Ok(())
     }
-}
-
-/// Encodes the next entries of a slot under one acquisition of its lock, and returns the next
-/// hash. The keys of large values are added to `large` instead.
-fn walk_step(
-    store: &Store,
-    metrics: &Metrics,
-    WalkPosition { slot, from, part }: WalkPosition,
-    term: Term,
-    buffer: &mut Vec<u8>,
-    large: &mut Vec<Vec<u8>>,
-) -> Option<u64> {
-    let since = match part {
-        SyncScope::Since(clock) | SyncScope::Tombstones(clock) => clock,
-        SyncScope::All | SyncScope::AllThenRepair(_) | SyncScope::Nothing => 0,
-    };
-    let only_tombstones = matches!(part, SyncScope::Tombstones(_));
-    let mut keys = 0;
-    let next = store.lock(slot).scan_while(slot, from, WALK_STEP, &mut |_, entry| {
-        if entry.record().version.clock < since || only_tombstones && !entry.is_tombstone() {
-            return true;
-        }
-        if is_large(entry.body()) {
-            large.push(entry.record().key.to_vec());
-        } else {
-            put_item(buffer, &Item { slot, term, op: ReplicationOp::Record(entry.record()) });
-        }
-        keys += 1;
-        buffer.len() < SYNC_MESSAGE_BYTES
-    });
-    metrics.cluster.sync_keys_sent.increment(keys);
-    next
 }

@@ -109,7 +109,8 @@ fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     copy.follow(Term { counter: 2, node: 2 }, None, None);
     shared.context.store.lock(stale).header_mut(stale).copy = copy;
     let slots = slots.into_iter().collect();
-    let tries: Vec<_> = (0..=TRIES_MAX).map(|_| shared.recovery.existing_copies(&slots)).collect();
+    let tries: Vec<_> =
+        (0..=TRIES_MAX).map(|_| shared.recovery.existing_copies(&slots, &SlotSet::new())).collect();
     let had = tries.last().expect("the range of tries is not empty");
     assert!(matches!(had[&kept], ExistingCopy::Something { as_of: u64::MAX }));
     assert!(

@@ -5,29 +5,28 @@
 //! - It had the key before the sync, and the source no longer has the tombstone.
 //! - The deletion overtook the scanned record, and the target has retired the tombstone since.
 //!
-//! If either is possible, the target defers the slot's `Synced`. It compares the digests, lists the
-//! source's entries if they differ, and drops the entries that a repair would drop.
+//! If either is possible, the target defers the slot's `Synced`. It compares its copy with the
+//! source's, and drops the entries that a repair would drop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chickadee_base::types::{Instant, NodeId, Slot, Term};
+use chickadee_base::types::{Instant, NodeId, Slot, SlotSet, Term};
 use chickadee_peer::CallError;
-use chickadee_peer::wire::message::{ListedEntry, Request, Response};
+use chickadee_peer::wire::comparison::EntrySummary;
+use chickadee_peer::wire::message::{Request, Response};
 use chickadee_peer::wire::replication::{Item, ReplicationOp, put_item};
 use chickadee_store::{LEDGER_HASH, SlotHeader};
-use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::ExistingCopy;
 use crate::fault_injection::Rule;
 use crate::recovery::CopyTransfer;
-use crate::recovery::repair::{DIGESTS_AT_ONCE, list};
+use crate::recovery::comparison::{Comparison, batches};
+use crate::recovery::repair::DIGESTS_AT_ONCE;
 use crate::replication::apply::drop_hash;
 
 /// How long slots are collected, so that they share the calls of one verification.
 const COLLECTING_TIME: Duration = Duration::from_millis(250);
-/// The number of slots that are listed concurrently.
-const LISTS_IN_FLIGHT: usize = 32;
 /// The number of entries that are dropped between two yields.
 const DROPS_AT_ONCE: usize = 32;
 
@@ -37,6 +36,8 @@ struct DeferredSlot {
     synced: Item<'static>,
     /// The clock up to which the source has had every entry of this node's earlier copy.
     known_up_to: u64,
+    /// This copy's eviction watermark after the last scanned record had arrived.
+    retired_here: u64,
 }
 
 /// The verification of one sync. Offer each item to `defers`. Call `verify` when it `is_due`, and
@@ -44,7 +45,7 @@ struct DeferredSlot {
 pub(super) struct Verifier<'a> {
     transfer: &'a CopyTransfer,
     source: NodeId,
-    /// The earlier copies that could not be proved equal, each with its *as of* clock.
+    /// The earlier copies that may differ from the source, each with its *as of* clock.
     unproved: BTreeMap<Slot, u64>,
     deferred: Vec<DeferredSlot>,
     due_at: Option<Instant>,
@@ -58,6 +59,7 @@ impl<'a> Verifier<'a> {
     ) -> Self {
         let unproved = existing.iter().filter_map(|(slot, copy)| match copy {
             ExistingCopy::Something { as_of } => Some((*slot, *as_of)),
+            ExistingCopy::Comparable { known_up_to, .. } => Some((*slot, *known_up_to)),
             ExistingCopy::Nearly { .. } => None,
         });
         Self { transfer, source, unproved: unproved.collect(), deferred: Vec::new(), due_at: None }
@@ -79,7 +81,7 @@ impl<'a> Verifier<'a> {
         }
         let known_up_to = unproved.filter(|_| !term.is_hollow()).map_or(0, |it| as_of.min(*it));
         let synced = Item { slot, term, op: ReplicationOp::Synced { as_of, forgotten, writes } };
-        self.deferred.push(DeferredSlot { synced, known_up_to });
+        self.deferred.push(DeferredSlot { synced, known_up_to, retired_here: header.forgotten });
         self.due_at.get_or_insert_with(|| context.clock.now() + COLLECTING_TIME);
         true
     }
@@ -106,14 +108,20 @@ impl<'a> Verifier<'a> {
     ) -> Result<(), CallError> {
         let store = &self.transfer.context.store;
         let mut digests = self.digests(slots).await?;
-        let mut differing = slots.to_vec();
-        differing.retain(|deferred| {
-            let Item { slot, term, .. } = deferred.synced;
+        let mut differing: BTreeMap<_, _> = slots.iter().map(|it| (it.synced.slot, *it)).collect();
+        differing.retain(|&slot, deferred| {
             let own = store.lock(slot).header(slot).digest();
-            digests.get(&(slot, term)).is_some_and(|theirs| *theirs != own)
+            digests.get(&(slot, deferred.synced.term)).is_some_and(|theirs| *theirs != own)
         });
-        let lists = stream::iter(differing).map(|deferred| self.removed_at_source(deferred));
-        let mut removed: BTreeMap<_, _> = lists.buffered(LISTS_IN_FLIGHT).try_collect().await?;
+        let compared: SlotSet = differing.keys().copied().collect();
+        let mut removed = BTreeMap::new();
+        for batch in batches(store, &compared) {
+            for comparison in self.transfer.compare(self.source, &batch).await? {
+                let slot = comparison.slot;
+                self.transfer.merge_floors(slot, &comparison.theirs.floors);
+                removed.insert(slot, self.removed_at_source(&differing[&slot], &comparison));
+            }
+        }
         if !removed.is_empty() {
             // A list proves nothing if the source had dropped its copy by then.
             digests = self.digests(slots).await?;
@@ -142,42 +150,25 @@ impl<'a> Verifier<'a> {
         Ok(digests.into_iter().map(|(slot, digest, term)| ((slot, term), digest)).collect())
     }
 
-    /// Returns a slot with those of its values that the source has removed.
-    async fn removed_at_source(
-        &self,
-        DeferredSlot { synced: Item { slot, .. }, known_up_to }: DeferredSlot,
-    ) -> Result<(Slot, Vec<ListedEntry>), CallError> {
-        let store = &self.transfer.context.store;
-        // List this copy first. A later write would be missing from the source's list too.
-        let mut ours = Vec::new();
-        let mut from = Some(0);
-        while let Some(hash) = from {
-            let (listed, next) = list(store, slot, hash);
-            ours.extend(listed);
-            from = next;
-            tokio::task::yield_now().await;
-        }
-        let retired_here = store.lock(slot).header(slot).forgotten;
-        let (theirs, retired_there) = self.transfer.list_at(self.source, slot).await?;
+    /// Returns this copy's values that the source has removed. This copy was read first, because a
+    /// later write would be missing from the source's list too.
+    fn removed_at_source(&self, slot: &DeferredSlot, comparison: &Comparison) -> Vec<EntrySummary> {
+        let now = self.transfer.context.clock.wall().min(comparison.their_time);
+        let is_removed = |own: &EntrySummary| match comparison.their_entry(own.hash) {
+            // A tombstone that cannot have been retired here is still in flight.
+            Some(&EntrySummary { version, is_tombstone, .. }) => {
+                is_tombstone && version >= own.version && version.clock <= slot.retired_here
+            }
+            None => own.version.clock <= slot.known_up_to.max(comparison.theirs.forgotten),
+        };
         // A ledger must change in order with the writes of its intents, so it is left to repair.
-        ours.retain(|&(hash, version, is_tombstone)| {
-            let is_removed = match theirs.binary_search_by_key(&hash, |entry| entry.0) {
-                // A tombstone that cannot have been retired here is still in flight.
-                Ok(at) => {
-                    let (_, deleted, is_deleted) = theirs[at];
-                    is_deleted && deleted >= version && deleted.clock <= retired_here
-                }
-                Err(_) => version.clock <= known_up_to.max(retired_there),
-            };
-            is_removed && !is_tombstone && hash != LEDGER_HASH
-        });
-        ours.shrink_to_fit();
-        Ok((slot, ours))
+        let values = comparison.ours.iter().filter(|it| it.is_live(now) && it.hash != LEDGER_HASH);
+        values.copied().filter(is_removed).collect()
     }
 
-    async fn drop_entries(&self, synced: &Item<'_>, entries: &[ListedEntry]) {
+    async fn drop_entries(&self, synced: &Item<'_>, entries: &[EntrySummary]) {
         for step in entries.chunks(DROPS_AT_ONCE) {
-            for &(hash, version, _) in step {
+            for &EntrySummary { hash, version, .. } in step {
                 let mut shard = self.transfer.context.store.lock(synced.slot);
                 if accepts_sync(shard.header(synced.slot), synced.term) {
                     drop_hash(&mut shard, synced.slot, hash, version);
@@ -191,6 +182,6 @@ impl<'a> Verifier<'a> {
 }
 
 /// Returns whether a copy awaits a sync, and would accept one from the primary of `term`.
-fn accepts_sync(header: &SlotHeader, term: Term) -> bool {
+pub(super) fn accepts_sync(header: &SlotHeader, term: Term) -> bool {
     !header.copy.is_in_sync() && term >= header.copy.lowest_accepted()
 }

@@ -11,6 +11,9 @@ use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, WRITE, db, slot, slots};
 use crate::wire::clients::{ClientAnswer, ClientRequest};
+use crate::wire::comparison::{
+    CompareAnswer, CompareRequest, EntrySummary, RangeDigest, SlotListing, SlotRanges,
+};
 use crate::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
 use crate::wire::member::{MemberAnswer, MemberRequest};
@@ -176,6 +179,25 @@ fn a_compressed_payload_keeps_its_meaning() {
     assert_eq!(decompress(compressed).unwrap(), b"ababababababcdefg");
 }
 
+fn compare_request() -> Request<'static> {
+    let ranges = vec![RangeDigest { last: 5, digest: 6 }];
+    let slots = vec![SlotRanges { slot: slot(3), first: 4, ranges }];
+    Request::Compare(CompareRequest { now: WallMillis(2), slots })
+}
+
+fn compare_answer() -> Response<'static> {
+    let expires_at = Some(WallMillis(6));
+    let listing = SlotListing {
+        ranges: vec![(3, 5)],
+        entries: vec![EntrySummary { hash: 4, version: VERSION, is_tombstone: false, expires_at }],
+        next: Some(7),
+        term: Some(TERM),
+        floors: vec![(Some(db(8)), VERSION)],
+        forgotten: 9,
+    };
+    Response::Compared(CompareAnswer { now: WallMillis(2), slots: vec![listing] })
+}
+
 fn requests_of_the_cluster() -> Vec<Request<'static>> {
     vec![
         Request::Replicate(Raw(b"items")),
@@ -209,6 +231,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             run: run(true),
         },
         Request::Digests { slots: slots(40) },
+        compare_request(),
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
         Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
@@ -381,6 +404,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::HandedOverWithEvents(Vec::new(), event_handover()),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
+        compare_answer(),
         Response::Listed(Vec::new(), None, Vec::new(), 384),
         Response::Fetched(Raw(b"records")),
         Response::Member(MemberAnswer::Starter { node: NODE, first: true }),

@@ -1,0 +1,224 @@
+//! Comparison: finds the entries in which this node's copies differ from a peer's.
+//!
+//! The digests in the slots' headers only select the slots to compare, because they include expired
+//! values, which each copy removes in its own time.
+//!
+//! 1. This node divides its entries into short ranges of key hashes, and sends a digest of the live
+//!    values in each range. One call covers many small slots, or a part of a large one.
+//! 2. The peer lists all its entries in the ranges whose digests differ.
+//!
+//! An expired value thus counts as a tombstone: it equals a missing entry, but not an older live
+//! one. The peer judges expiry by the earlier of the two clocks, so a clock that is ahead cannot
+//! hide a value that the peer would serve.
+//!
+//! Below cluster level 5, the peer lists the whole slot.
+//!
+//! `ranges` computes the digests, and `reader` reads the store.
+
+mod ranges;
+mod reader;
+
+use std::sync::Arc;
+
+use chickadee_base::types::level::LEVEL_FIVE;
+use chickadee_base::types::{Db, NodeId, Slot, SlotSet, Version, WallMillis};
+use chickadee_peer::wire::comparison::{
+    CompareAnswer, CompareRequest, EntrySummary, SlotListing, SlotRanges,
+};
+use chickadee_peer::wire::message::{ListedEntry, Request, Response};
+use chickadee_peer::{CallError, ServerAnswer};
+use chickadee_store::Store;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ranges::covers;
+pub(super) use reader::summarize;
+use reader::{SummaryReader, read_ranges};
+
+use super::CopyTransfer;
+use crate::context::NodeContext;
+use crate::limits::{COMPARED_ENTRIES_MAX, COMPARED_SLOTS_MAX};
+
+/// The number of slots that are listed concurrently below level 5.
+const LISTS_IN_FLIGHT: usize = 16;
+
+/// The ranges in which two copies of a slot may differ. Elsewhere they had the same live values.
+pub(super) struct Comparison {
+    pub(super) slot: Slot,
+    /// This node's entries in the ranges, read before the peer's.
+    pub(super) ours: Vec<EntrySummary>,
+    pub(super) theirs: SlotListing,
+    /// The peer's time after it had read its entries.
+    pub(super) their_time: WallMillis,
+}
+
+impl Comparison {
+    fn new(slot: Slot) -> Self {
+        let theirs = SlotListing { next: Some(0), ..SlotListing::default() };
+        Self { slot, ours: Vec::new(), theirs, their_time: WallMillis(0) }
+    }
+
+    /// Adds the peer's answer for a page of this node's entries.
+    fn extend(&mut self, ours: &[EntrySummary], page: SlotListing) -> Result<(), CallError> {
+        if page.next.is_some() && page.next <= self.theirs.next {
+            return Err(CallError::not_understood());
+        }
+        self.ours.extend(ours.iter().filter(|entry| covers(&page.ranges, entry.hash)));
+        let SlotListing { mut ranges, mut entries, .. } = std::mem::take(&mut self.theirs);
+        ranges.extend_from_slice(&page.ranges);
+        entries.extend_from_slice(&page.entries);
+        self.theirs = SlotListing { ranges, entries, ..page };
+        Ok(())
+    }
+
+    /// Returns whether a hash is in one of the ranges.
+    pub(super) fn covers(&self, hash: u64) -> bool {
+        covers(&self.theirs.ranges, hash)
+    }
+
+    /// Returns the peer's entry with this hash, if it has one in the ranges.
+    pub(super) fn their_entry(&self, hash: u64) -> Option<&EntrySummary> {
+        let entries = &self.theirs.entries;
+        entries.binary_search_by_key(&hash, |entry| entry.hash).ok().map(|at| &entries[at])
+    }
+
+    /// Reads this node's entries in the ranges again. Only this list shows what this node lacks:
+    /// the peer's may have writes that this node has made since `ours` was read.
+    pub(super) async fn reread(&self, context: &NodeContext) -> Vec<EntrySummary> {
+        read_ranges(context, self.slot, &self.theirs.ranges).await
+    }
+}
+
+/// Returns a list in which the values that have expired by `now` count as tombstones.
+pub(super) fn listed_at(entries: &[EntrySummary], now: WallMillis) -> Vec<ListedEntry> {
+    entries.iter().map(|entry| (entry.hash, entry.version, !entry.is_live(now))).collect()
+}
+
+/// Returns whether `floors` include a flush that `others` lack.
+pub(super) fn exceeds(floors: &[(Option<Db>, Version)], others: &[(Option<Db>, Version)]) -> bool {
+    floors.iter().any(|(db, floor)| {
+        !others.iter().any(|(of, other)| (of.is_none() || of == db) && other >= floor)
+    })
+}
+
+/// Groups slots into batches that one call can compare. A large slot is a batch of its own.
+pub(super) fn batches(store: &Store, slots: &SlotSet) -> Vec<Vec<Slot>> {
+    let mut batches: Vec<Vec<Slot>> = Vec::new();
+    let mut total = 0;
+    for slot in slots.iter() {
+        let shard = store.lock(slot);
+        let entries = shard.header(slot).keys() as usize + shard.header(slot).tombstones() as usize;
+        total += entries;
+        match batches.last_mut() {
+            Some(batch) if total < COMPARED_ENTRIES_MAX && batch.len() < COMPARED_SLOTS_MAX => {
+                batch.push(slot);
+            }
+            _ => {
+                batches.push(vec![slot]);
+                total = entries;
+            }
+        }
+    }
+    batches
+}
+
+impl CopyTransfer {
+    /// Compares one of the [`batches`] with a peer. Returns a result for each slot, in order.
+    pub(super) async fn compare(
+        &self,
+        node: NodeId,
+        slots: &[Slot],
+    ) -> Result<Vec<Comparison>, CallError> {
+        if self.context.level() < LEVEL_FIVE {
+            let lists = stream::iter(slots.to_vec()).map(|slot| self.list_both(node, slot));
+            return lists.buffered(LISTS_IN_FLIGHT).try_collect().await;
+        }
+        let mut comparisons: Vec<_> = slots.iter().copied().map(Comparison::new).collect();
+        while let Some(at) = comparisons.iter().position(|it| it.theirs.next.is_some()) {
+            self.compare_page(node, &mut comparisons[at..]).await?;
+        }
+        Ok(comparisons)
+    }
+
+    /// Advances the first of the unfinished comparisons, and as many more as fit into one call.
+    async fn compare_page(
+        &self,
+        node: NodeId,
+        unfinished: &mut [Comparison],
+    ) -> Result<(), CallError> {
+        let now = self.context.clock.wall();
+        let mut reader = SummaryReader::new(&self.context, COMPARED_ENTRIES_MAX);
+        let mut pages = Vec::new();
+        let mut slots = Vec::new();
+        for Comparison { slot, theirs, .. } in &*unfinished {
+            let Some(first) = theirs.next.filter(|_| !reader.is_exhausted()) else { break };
+            let page = reader.read(*slot, first..=u64::MAX).await;
+            slots.push(SlotRanges { slot: *slot, first, ranges: page.digests(now) });
+            pages.push(page);
+        }
+        let answer = self.ask(node, &Request::Compare(CompareRequest { now, slots })).await?;
+        let answer = match Response::decode(&answer) {
+            Some(Response::Compared(answer)) if !answer.slots.is_empty() => answer,
+            _ => return Err(CallError::not_understood()),
+        };
+        for ((comparison, page), listing) in unfinished.iter_mut().zip(pages).zip(answer.slots) {
+            comparison.their_time = answer.now;
+            comparison.extend(&page.entries, listing)?;
+        }
+        Ok(())
+    }
+
+    /// Lists both copies of a slot entirely. The peer's list has no expiries and no term.
+    async fn list_both(&self, node: NodeId, slot: Slot) -> Result<Comparison, CallError> {
+        let mut comparison = Comparison::new(slot);
+        comparison.theirs.ranges.push((0, u64::MAX));
+        comparison.ours = comparison.reread(&self.context).await;
+        while let Some(from) = comparison.theirs.next {
+            let answer = self.ask(node, &Request::List { slot, from }).await?;
+            let Some(Response::Listed(listed, next, floors, forgotten)) = Response::decode(&answer)
+            else {
+                return Err(CallError::not_understood());
+            };
+            let summary = |(hash, version, is_tombstone): ListedEntry| EntrySummary {
+                hash,
+                version,
+                is_tombstone,
+                expires_at: None,
+            };
+            let entries = listed.into_iter().map(summary).collect();
+            let page = SlotListing { entries, next, floors, forgotten, ..SlotListing::default() };
+            comparison.extend(&[], page)?;
+        }
+        comparison.their_time = self.context.clock.wall();
+        Ok(comparison)
+    }
+
+    /// Answers a `Compare` request.
+    pub(crate) fn serve_comparison(self: &Arc<Self>, request: CompareRequest) -> ServerAnswer {
+        let transfer = Arc::clone(self);
+        ServerAnswer::Later(Box::pin(async move {
+            let answer = transfer.list_differing(request).await;
+            Response::Compared(answer).encode()
+        }))
+    }
+
+    async fn list_differing(&self, request: CompareRequest) -> CompareAnswer {
+        let now = request.now.min(self.context.clock.wall());
+        let mut reader = SummaryReader::new(&self.context, 2 * COMPARED_ENTRIES_MAX);
+        let mut slots = Vec::new();
+        for asked in request.slots.into_iter().take(COMPARED_SLOTS_MAX) {
+            let Some(end) = asked.ranges.last().filter(|_| !reader.is_exhausted()) else { break };
+            let page = reader.read(asked.slot, asked.first..=end.last).await;
+            let listing = page.differing(&asked, now);
+            // Read the header last, so that it accounts for each entry that the list lacks.
+            let shard = self.context.store.lock(asked.slot);
+            let header = shard.header(asked.slot);
+            let is_in_sync = header.copy.is_in_sync() && !self.roles.is_defeated();
+            slots.push(SlotListing {
+                term: is_in_sync.then(|| header.copy.term()),
+                floors: header.floors().collect(),
+                forgotten: header.forgotten,
+                ..listing
+            });
+        }
+        CompareAnswer { now: self.context.clock.wall(), slots }
+    }
+}
