@@ -20,9 +20,9 @@ const TARGET: NodeId = NodeId(1);
 const SLOT: Slot = Slot::from_hash(0);
 const TERM: Term = Term { counter: 3, node: 0 };
 
-struct Source(ClusterHandle);
+struct SyncPeer(ClusterHandle);
 
-impl Serve for Source {
+impl Serve for SyncPeer {
     fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
         PeerService::new(self.0.clone(), Arc::new(FixedMembers)).serve(from, request, budget)
     }
@@ -34,8 +34,14 @@ impl Serve for Source {
 
 /// Returns the primary of a slot with one entry, and a node that is out of sync.
 fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
+    source_and_target_at(4)
+}
+
+fn source_and_target_at(level: u16) -> (Arc<ClusterState>, ClusterHandle) {
     let [source, target] = [SOURCE, TARGET].map(|me| {
-        let members = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
+        let mut members = table_of(me, &[(0, Phase::Active), (1, Phase::Active)]);
+        members.level.current = level;
+        let members = Arc::new(members);
         let shared = node(Arc::clone(&members));
         shared.publish(members);
         shared
@@ -43,8 +49,9 @@ fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
     source.context.store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::PRIMARY.under(TERM);
     put(&source, SLOT, b"\0key", Version { term: 3, clock: 9, origin: 0 });
     let network = MemoryNetwork::new();
-    let serve = Arc::new(Source(cache_beside(Arc::clone(&source), &network)));
-    network.join(SOURCE, serve.clone());
+    let serve = Arc::new(SyncPeer(cache_beside(Arc::clone(&source), &network)));
+    network.join(SOURCE, serve);
+    let serve = Arc::new(SyncPeer(cache_beside(Arc::clone(&target), &MemoryNetwork::new())));
     (source, ClusterHandle::new(target, network.join(TARGET, serve)))
 }
 
@@ -170,5 +177,34 @@ async fn a_copy_has_no_deleted_key_once_it_is_in_sync() {
         assert!(copy(&target.shared).is_in_sync());
         let has = |key: &[u8]| store.lock(SLOT).find(SLOT, key).is_some();
         assert!(!has(b"\0deleted") && has(b"\0key") && has(b"\0unknown to the source"));
+    }
+}
+
+/// A stale copy keeps a write that the source never saw. A copy from an outdated snapshot keeps
+/// nothing of its own, not even a higher version.
+#[tokio::test(start_paused = true)]
+async fn one_compared_sync_drops_evicted_keys_and_keeps_only_valid_writes() {
+    let at = |clock| Version { term: 3, clock, origin: 0 };
+    for is_void in [false, true] {
+        let (source, target) = source_and_target_at(LEVEL_FIVE);
+        let store = &target.shared.context.store;
+        source.context.store.lock(SLOT).header_mut(SLOT).forget(8);
+        put(&source, SLOT, b"\0missed", at(6));
+        put(&target.shared, SLOT, b"\0evicted", at(7));
+        put(&target.shared, SLOT, b"\0unseen", at(10));
+        put(&target.shared, SLOT, b"\0key", at(11));
+        if is_void {
+            target.shared.roles.warm_restart().accept_outdated();
+        } else {
+            store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::STALE;
+        }
+        target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
+        assert!(copy(&target.shared).is_in_sync());
+        let clock =
+            |key: &str| store.lock(SLOT).find(SLOT, key.as_bytes()).map(|it| it.version().clock);
+        assert_eq!(["\0missed", "\0evicted"].map(clock), [Some(6), None]);
+        let own = if is_void { [None, Some(9)] } else { [Some(10), Some(11)] };
+        assert_eq!(["\0unseen", "\0key"].map(clock), own);
+        assert_eq!(source.links.link(TARGET).unwrap().dirty_slots().contains(SLOT), !is_void);
     }
 }
