@@ -28,7 +28,10 @@ macro_rules! examples {
 /// The verbs by topic, as the help lists them.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Run a cluster", &["dev", "serve", "leave", "form", "reload", "forget"]),
-    ("Inspect it", &["status", "top", "members", "ring", "slots", "peers", "stats", "doctor"]),
+    (
+        "Inspect it",
+        &["status", "top", "members", "ring", "slots", "peers", "stats", "slowlog", "doctor"],
+    ),
     ("See what fills it", &["usage", "hotkeys"]),
     ("Use its keys", &["get", "set", "del", "ttl", "scan", "explain"]),
     ("Move data", &["import", "export"]),
@@ -140,6 +143,12 @@ pub(super) enum Verb {
     /// Show the hottest keys of the last seconds and the largest values; needs the admin socket
     Hotkeys {
         /// The length of each list
+        #[arg(long, default_value_t = COUNT_DEFAULT, value_parser = up_to(COUNT_MAX))]
+        count: u8,
+    },
+    /// Show the latest slow commands of all nodes; needs the admin socket
+    Slowlog {
+        /// The number of commands
         #[arg(long, default_value_t = COUNT_DEFAULT, value_parser = up_to(COUNT_MAX))]
         count: u8,
     },

@@ -122,6 +122,9 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         Verb::Hotkeys { count } => {
             usage::hot_keys(&AdminClient::for_action(common).await?, count, output).await
         }
+        Verb::Slowlog { count } => {
+            usage::slow_log(&AdminClient::for_action(common).await?, count, output).await
+        }
         Verb::Inspect(verb) => inspect::run(&AdminClient::for_query(common)?, &verb, output).await,
         Verb::Data(data) => data::data(&AdminClient::for_query(common)?, &data, output).await,
         Verb::Export(args) => export::export(&AdminClient::for_query(common)?, &args, output).await,

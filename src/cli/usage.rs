@@ -1,4 +1,4 @@
-//! The subcommands `usage` and `hotkeys`.
+//! The subcommands that survey all nodes: `usage`, `hotkeys` and `slowlog`.
 
 use std::fmt::Write;
 
@@ -45,7 +45,7 @@ impl Cells {
 /// Runs `usage`.
 pub(super) async fn usage(client: &AdminClient, depth: u8, output: Output) -> Result<(), Failure> {
     let json: Value = client.get(&format!("/v1/usage?depth={depth}")).await?;
-    warn_of_missing_nodes(Field(&json));
+    warn_of_missing_nodes(Field(&json), "keys");
     let cells = Cells(output.format);
     let row = |it: Field<'_>| {
         vec![
@@ -76,7 +76,7 @@ pub(super) async fn hot_keys(
     output: Output,
 ) -> Result<(), Failure> {
     let json: Value = client.get(&format!("/v1/hotkeys?count={count}")).await?;
-    warn_of_missing_nodes(Field(&json));
+    warn_of_missing_nodes(Field(&json), "keys");
     let sections = sections(Field(&json), Cells(output.format));
     if output.format != Format::Table {
         let lines = sections.into_iter().flat_map(|Section { field, page, .. }| {
@@ -122,11 +122,32 @@ fn sections(answer: Field<'_>, cells: Cells) -> Vec<Section> {
     sections
 }
 
-fn warn_of_missing_nodes(answer: Field<'_>) {
+/// Runs `slowlog`.
+pub(super) async fn slow_log(
+    client: &AdminClient,
+    count: u8,
+    output: Output,
+) -> Result<(), Failure> {
+    let json: Value = client.get(&format!("/v1/slowlog?count={count}")).await?;
+    warn_of_missing_nodes(Field(&json), "commands");
+    let cells = Cells(output.format);
+    let row = |it: Field<'_>| {
+        let took = cells.format(it.at("duration_seconds"), |it| format!("{:.0}ms", it * 1e3));
+        let name = it.cell("client_name");
+        let name = if name.is_empty() { ABSENT.to_owned() } else { name };
+        let words: Vec<_> = it.at("command").items().map(|word| word.to_string()).collect();
+        vec![it.cell("at"), took, it.cell("node"), it.cell("client"), name, words.join(" ")]
+    };
+    let rows = Field(&json).at("entries").items().map(row).collect();
+    let head = &["TIME", "DURATION", "NODE", "CLIENT", "NAME", "COMMAND"];
+    output.page(&Page { json, head, rows })
+}
+
+fn warn_of_missing_nodes(answer: Field<'_>, items: &str) {
     let missing: Vec<_> = answer.at("missing_nodes").items().map(|it| it.to_string()).collect();
     if !missing.is_empty() {
         note(&format!(
-            "chickadee: the keys of {} are not included: no answer, or an unfinished upgrade",
+            "chickadee: the {items} of {} are not included: no answer, or an unfinished upgrade",
             missing.join(", ")
         ));
     }

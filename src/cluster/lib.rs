@@ -81,7 +81,7 @@ pub use call::ordering::{CommandOrder, LockWait, ReadScope};
 pub use call::plan::Port;
 pub use call::{CommandCall, StartResult};
 use chickadee_base::runtime::tasks::TaskGroup;
-pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
+pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, SlowCommand};
 pub use chickadee_peer::wire::operation::{
     OperationContext, OperationOutcome, OperationReply, ReplyDetails, outcome_of,
 };

@@ -17,6 +17,10 @@ pub(crate) const SCRIPTS_WAITING_MAX: usize = 1024;
 /// the function libraries) may differ from its own.
 pub(crate) const REGISTRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long an operator's request about all clients waits for a node. It is below the usual
+/// timeouts of Redis clients, so that the operator learns which node is missing.
+pub(crate) const CLIENT_SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Maximum bytes of all function libraries. Every node holds them, and they must fit in one call.
 pub(crate) const LIBRARIES_BYTES_MAX: usize = 16 * 1024 * 1024;
 

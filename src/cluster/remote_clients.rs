@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use chickadee_base::types::NodeId;
+use chickadee_base::types::{MemberState, NodeId, Phase};
+use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
 use chickadee_peer::wire::message::{Request, Response};
 use futures_util::future::join_all;
 
 use crate::context::NodeContext;
+use crate::limits::CLIENT_SURVEY_TIMEOUT;
 use crate::link::peer_health::Liveness;
 use crate::links::Links;
 use crate::peer_calls::PeerCalls;
@@ -39,6 +41,59 @@ impl RemoteClients {
         let calls: Vec<_> =
             nodes.map(|node| async move { Some((node, self.ask(node, request).await?)) }).collect();
         join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    /// Sends a request to each other member that may have clients. Returns their names in order,
+    /// each with its answer, or with a phrase that says why there is none.
+    ///
+    /// A dead member counts unless it has stopped or was replaced, because it may only be cut off.
+    #[doc(hidden)]
+    pub async fn survey(
+        &self,
+        request: &ClientRequest,
+    ) -> Vec<(String, Result<ClientAnswer, &'static str>)> {
+        let view = self.context.view();
+        let members = &view.table.members;
+        let mut calls = Vec::new();
+        for member in members.iter().filter(|it| it.identity.node != view.me) {
+            let name = member.name();
+            let is_successor =
+                |it: &MemberInfo| it.state == MemberState::Alive && it.name() == name;
+            let may_have_clients = match member.state {
+                MemberState::Alive | MemberState::Suspect => true,
+                MemberState::Dead => {
+                    member.identity.phase != Phase::Paused && !members.iter().any(is_successor)
+                }
+                MemberState::Left => false,
+            };
+            if may_have_clients {
+                let node = member.identity.node;
+                calls.push(async move { (name, self.answer_of(node, request).await) });
+            }
+        }
+        let mut answers = join_all(calls).await;
+        answers.sort_by(|(one, _), (other, _)| one.cmp(other));
+        answers
+    }
+
+    /// Asks one node of a survey. Its silence is not held against it: it may be reading a file.
+    async fn answer_of(
+        &self,
+        node: NodeId,
+        request: &ClientRequest,
+    ) -> Result<ClientAnswer, &'static str> {
+        if self.is_gone(node) {
+            return Err("dead or cut off");
+        }
+        if !request.exists_at(self.context.level()) {
+            return Err("cannot be asked until the cluster's upgrade is complete");
+        }
+        let request = Request::Clients(request.clone()).encode();
+        let answer = self.calls.peers.call(node, request, CLIENT_SURVEY_TIMEOUT).await;
+        match answer.as_deref().map(Response::decode) {
+            Ok(Some(Response::Clients(answer))) => Ok(answer),
+            _ => Err("no answer"),
+        }
     }
 
     /// Returns whether a node is dead or has left.

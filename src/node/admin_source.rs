@@ -17,6 +17,7 @@ use chickadee_peer::usage::Audience;
 use tokio::sync::watch;
 
 use super::NodeState;
+use crate::admin::slow_log::SlowCommands;
 use crate::admin::status::{
     ClusterLevel, Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus,
     Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
@@ -409,6 +410,10 @@ impl AdminSource for NodeSource {
     fn usage(&self, depth: u8, shows_rare: bool) -> BoxFuture<'_, Usage> {
         let audience = if shows_rare { Audience::Operator } else { Audience::Public };
         Box::pin(self.cluster_usage(depth, audience))
+    }
+
+    fn slow_log(&self, count: u8) -> BoxFuture<'_, SlowCommands> {
+        Box::pin(self.0.merge_slow_logs(count))
     }
 
     fn hot_keys(&self, count: u8) -> BoxFuture<'_, HotKeys> {

@@ -22,7 +22,7 @@
 //! | `reload`, `renewal` | apply changed settings and certificates |
 //! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
-//! | `usage` | the usage by prefix and the hot keys of the cluster |
+//! | `usage`, `slow_commands` | the usage by prefix, hot keys and slow commands of the cluster |
 //! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
@@ -64,6 +64,7 @@ mod sentinel;
 pub mod server;
 mod shards;
 mod slot_map;
+mod slow_commands;
 mod snapshots;
 mod start;
 mod stats;

@@ -10,6 +10,12 @@ use chickadee_base::limits::{BUFFER_KEPT_MAX, READ_AHEAD_MAX, REQUEST_BYTES_MAX}
 /// commands. The reply for each takes a few kilobytes.
 pub(crate) const COMMAND_NAMES_MAX: usize = 1024;
 
+/// Maximum entries in the slow log for one `MULTI`, so that it does not displace all others.
+pub(crate) const SLOW_QUEUED_MAX: usize = 16;
+
+/// The same for each command name, so that many `SET`s do not hide one `SORT`.
+pub(crate) const SLOW_QUEUED_PER_NAME_MAX: usize = 4;
+
 // --- admin HTTP ---------------------------------------------------------------------------------
 
 /// Maximum admin HTTP connections, counted separately for TCP and the Unix socket. Scrapers and a

@@ -43,6 +43,7 @@ mod saved_users;
 mod scripts;
 mod sentinel;
 mod service;
+mod slow_log;
 mod stops;
 mod strangers;
 #[path = "../support/mod.rs"]

@@ -80,6 +80,7 @@ fn usage_counts_each_key_once_and_hides_rare_names() {
     }
     assert!(public_response(node, "/v1/usage").contains(r#""prefix":"other","keys":2,"#));
     assert!(public_response(node, "/v1/hotkeys").starts_with("HTTP/1.1 403"));
+    assert!(public_response(node, "/v1/slowlog").starts_with("HTTP/1.1 403"));
     assert_eq!(node.http("/v1/usage?depth=0").unwrap().0, 400);
     assert!(stdout(node, &["usage", "--format", "plain"]).contains("rare:\t1\t"));
 

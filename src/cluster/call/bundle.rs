@@ -1,8 +1,9 @@
 //! Bundles: the commands of one connection that go to the same node in one call.
 
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
@@ -30,7 +31,16 @@ pub struct Bundles(pub(crate) Mutex<BundleList>);
 /// The receiver of the results of bundled commands. Those of one bundle arrive in order.
 pub type ReplySink<'a> = &'a mut dyn FnMut(BundlePosition, BundleReply);
 
+/// A function that receives the arguments of a command, and the time that it took.
+pub(crate) type RunTimeSink = Arc<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
+
 impl Bundles {
+    /// Creates bundles that tell `slow_log` about each command that takes a measurable time.
+    #[doc(hidden)]
+    pub fn with_slow_log(slow_log: impl Fn(&[&[u8]], Duration) + Send + Sync + 'static) -> Self {
+        Self(Mutex::new(BundleList { slow_log: Some(Arc::new(slow_log)), ..BundleList::default() }))
+    }
+
     /// Polls `sent` and the bundles of earlier calls. Is ready once all are answered.
     #[doc(hidden)]
     pub fn poll_futures(
@@ -61,6 +71,8 @@ pub(crate) struct BundleList {
     pub(crate) futures: Vec<SentBundle>,
     /// The number of the next bundle.
     pub(crate) next: u32,
+    /// The slow log, if these are the bundles of a connection.
+    pub(crate) slow_log: Option<RunTimeSink>,
 }
 
 pub(crate) struct Bundle {

@@ -14,7 +14,7 @@
 
 use std::future::poll_fn;
 use std::iter::successors;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -121,6 +121,8 @@ pub struct CommandOrder {
     changed: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
+    /// The time of [`Self::note_resumed`] in microseconds, or 0 once it was taken.
+    resumed_at: AtomicU64,
 }
 
 /// A command that has waited for a lock.
@@ -303,6 +305,20 @@ impl CommandOrder {
     /// Returns the commands that have waited for a lock since the last call.
     pub fn take_lock_waits(&self) -> Vec<LockWait> {
         std::mem::take(&mut lock(&self.lock_waits))
+    }
+
+    /// Records the end of a wait that does not make a command slow: for data, or for the earlier
+    /// requests of its connection. `now` is a reading of `Clock::roughly`.
+    pub(crate) fn note_resumed(&self, now: Duration) {
+        let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+        self.resumed_at.store(micros, Ordering::Relaxed);
+    }
+
+    /// Returns when a command has resumed after such a wait, if one has since the last call.
+    #[doc(hidden)]
+    pub fn take_resumed(&self) -> Option<Duration> {
+        (self.resumed_at.load(Ordering::Relaxed) != 0)
+            .then(|| Duration::from_micros(self.resumed_at.swap(0, Ordering::Relaxed)))
     }
 
     /// Returns whether no command is in flight.

@@ -15,10 +15,10 @@ use bytes::{Buf, Bytes};
 use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
-use chickadee_base::runtime::tasks::lock;
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
 use chickadee_base::types::Slot;
 use chickadee_peer::Answer;
-use chickadee_peer::wire::bundle::{parts, put};
+use chickadee_peer::wire::bundle::{parts, put, run_times};
 use chickadee_peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
 use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
 use chickadee_peer::wire::operation::{OperationContext, ReplyForm};
@@ -31,7 +31,7 @@ use super::retry::AttemptResult;
 use crate::call::CommandCall;
 use crate::call::bundle::{
     Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
-    INITIAL_CAPACITY, ReplySink, SentBundle, may_be_bundled,
+    INITIAL_CAPACITY, ReplySink, RunTimeSink, SentBundle, may_be_bundled,
 };
 use crate::call::ordering::{CommandOutcome, Route};
 use crate::call::outcome::not_sent;
@@ -115,13 +115,13 @@ impl Coordinator {
         context: &mut Context<'_>,
         sink: ReplySink<'_>,
     ) -> Poll<()> {
-        let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
+        let BundleList { open, sent, slow_log, .. } = &mut *lock(&bundles.0);
         if !open.is_empty() {
             sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle, false)));
         }
         sent.retain_mut(|bundle| {
             let Poll::Ready(answer) = bundle.call.poll_unpin(context) else { return true };
-            self.split_answer(bundle, &answer, sink);
+            self.split_answer(bundle, &answer, slow_log.as_ref(), sink);
             false
         });
         if sent.is_empty() { Poll::Ready(()) } else { Poll::Pending }
@@ -171,7 +171,8 @@ impl Coordinator {
         let replies = Box::pin(async move {
             let answer = (&mut bundle.call).await;
             let mut replies = Vec::with_capacity(bundle.members.len());
-            coordinator.split_answer(&mut bundle, &answer, &mut |_, reply| replies.push(reply));
+            coordinator
+                .split_answer(&mut bundle, &answer, None, &mut |_, reply| replies.push(reply));
             replies
         });
         SentBundle { number, replies }
@@ -182,6 +183,7 @@ impl Coordinator {
         self: &Arc<Self>,
         bundle: &mut BundleCall,
         answer: &Answer,
+        slow_log: Option<&RunTimeSink>,
         sink: &mut dyn FnMut(BundlePosition, BundleReply<R>),
     ) {
         let to = bundle.to;
@@ -220,10 +222,50 @@ impl Coordinator {
                 shared_identity = shared_identity.or_else(|| bundle.identity.take().map(Arc::new));
                 command.identity = shared_identity.clone().map(|call| (call, index));
             }
-            let retry = command.retry(Some((target, tried))).map(R::from);
-            sink(position, BundleReply::Retry(Box::pin(retry)));
+            // A wait for a lock has its own entry in the slow log.
+            let slow_log = slow_log.filter(|_| !matches!(tried, AttemptResult::Parked(_)));
+            let retry = Box::pin(command.retry(Some((target, tried))).map(R::from));
+            sink(position, BundleReply::Retry(self.timed(retry, run, slow_log)));
+        }
+        if let Some((times, slow_log)) = answers.next().zip(slow_log) {
+            log_run_times(times, &bundle.request[bundle.operations.clone()], slow_log);
         }
         self.context.metrics.cluster.proxied_ok.increment(served);
+    }
+
+    /// Makes the retry of the operation in `part` report its duration.
+    fn timed<R: ReplyForm>(
+        &self,
+        retry: BoxFuture<'static, R>,
+        part: &[u8],
+        slow_log: Option<&RunTimeSink>,
+    ) -> BoxFuture<'static, R> {
+        let Some(slow_log) = slow_log.cloned() else { return retry };
+        let part = part.to_vec();
+        let clock = Arc::clone(&self.context.clock);
+        let began = clock.roughly();
+        Box::pin(async move {
+            let reply = retry.await;
+            log_part(&part, clock.roughly().saturating_sub(began), &slow_log);
+            reply
+        })
+    }
+}
+
+/// Reports the run times that a primary has measured for some of the encoded `operations`.
+#[cold]
+fn log_run_times(times: &[u8], operations: &[u8], slow_log: &RunTimeSink) {
+    let mut operations = parts(operations).enumerate();
+    for (position, took) in run_times(times) {
+        if let Some((_, part)) = operations.find(|(at, _)| *at == position) {
+            log_part(part, took, slow_log);
+        }
+    }
+}
+
+fn log_part(part: &[u8], took: Duration, slow_log: &RunTimeSink) {
+    if let Some(envelope) = Envelope::of_part(part).filter(|_| !took.is_zero()) {
+        slow_log(&envelope.run.args, took);
     }
 }
 

@@ -138,6 +138,7 @@ impl BlockingCommand {
                 }
                 self.owned.order.set_blocked();
                 wakeup = self.wait_for_data(&awaited).await;
+                self.owned.order.note_resumed(self.dispatcher.context.clock.roughly());
                 has_waited = true;
             } else if outcome_of(&reply) == OperationOutcome::NotExecuted && !is_over {
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;

@@ -9,7 +9,7 @@ use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::types::{Slot, WallMillis, WriteId};
 use chickadee_command::table::parse;
 use chickadee_peer::ServerAnswer;
-use chickadee_peer::wire::bundle::{parts, put};
+use chickadee_peer::wire::bundle::{parts, put, put_run_time};
 use chickadee_peer::wire::envelope::{Envelope, REPLY, RESPONSE, add_details};
 use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
 use chickadee_peer::wire::operation::{ReceiptRequest, ReplyDetails};
@@ -65,6 +65,7 @@ impl SlotExecutor {
         let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
         let mut runs = parts(bundle).peekable();
         let mut number = 0;
+        let mut run_times = Vec::new();
         let mut next: SmallVec<[Option<Envelope<'_>>; READ_AHEAD_MAX]> = SmallVec::new();
         let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
         let place = |one: &Option<Envelope<'_>>| {
@@ -92,10 +93,17 @@ impl SlotExecutor {
                 }
                 self.execute_part(number, now, one.as_ref(), place.as_ref(), &mut answering);
                 if let Some(envelope) = one {
-                    began = self.log_if_slow(envelope, began);
+                    let ended = self.log_if_slow(envelope, began);
+                    if ended != began {
+                        put_run_time(&mut run_times, number, ended.saturating_sub(began));
+                        began = ended;
+                    }
                 }
                 number += 1;
             }
+        }
+        if !run_times.is_empty() {
+            put(&mut answering.out, |out| out.extend_from_slice(&run_times));
         }
         self.primary.peer_operations.add(number);
         answering

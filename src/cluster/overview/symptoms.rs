@@ -78,7 +78,7 @@ pub(super) fn has_slow_commands(scene: &Scene) -> Option<Verdict> {
     Some(warning(
         format!("Commands are slow on {}.", named(&members)),
         format!("At least one in ten takes over {millis} ms."),
-        "`chickadee peers` shows slow links, and `SLOWLOG GET` long commands.",
+        "`chickadee peers` shows slow links, and `chickadee slowlog` long commands.",
     ))
 }
 

@@ -13,7 +13,7 @@
 //!
 //! - `http` accepts connections, and `hosts` checks their host names.
 //! - `routes` has the handlers, and `actions` the operations that change state.
-//! - `status` and `usage` have the JSON types that scripts rely on.
+//! - `status`, `usage` and `slow_log` have the JSON types that scripts rely on.
 //! - `exposition` and `stats` render metrics.
 //! - `overview_stream` feeds the status page, `status.html`.
 //! - `response_cache` limits the cost of large responses, and `survey_pacer` that of usage reports.
@@ -25,6 +25,7 @@ mod http;
 mod overview_stream;
 mod response_cache;
 mod routes;
+pub mod slow_log;
 pub mod stats;
 pub mod status;
 mod survey_pacer;
@@ -44,6 +45,7 @@ pub use http::{AdminError, AdminListeners, ServeOptions};
 pub use overview_stream::OverviewSnapshot;
 use tokio::sync::watch;
 
+use crate::admin::slow_log::SlowCommands;
 use crate::admin::status::{
     Convergence, Explained, Facts, Located, Member, Peer, Ring, SlotFilter, SlotRow, Status,
 };
@@ -114,6 +116,12 @@ pub trait AdminSource: Actions {
     /// Asks all members for their hottest keys and largest values, and lists `count` of each.
     fn hot_keys(&self, _count: u8) -> BoxFuture<'_, HotKeys> {
         Box::pin(async { HotKeys::default() })
+    }
+
+    /// Asks all members for their slow commands, and lists the `count` newest.
+    #[doc(hidden)]
+    fn slow_log(&self, _count: u8) -> BoxFuture<'_, SlowCommands> {
+        Box::pin(async { SlowCommands::default() })
     }
 
     /// Returns this node's metrics for the prefixes in `admin.metric_prefixes`.

@@ -73,6 +73,7 @@ use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::tls::ClientTls;
 use chickadee_base::types::{ByteSize, HostNameTable};
+use chickadee_cluster::SlowCommand;
 pub use client_socket::ClientSocket;
 pub(crate) use clients::maintenance::MovingTarget;
 pub use listener::AcceptedConnection;
@@ -139,7 +140,7 @@ pub struct Server {
     buffers: Buffers,
     pause: Pause,
     stats: CommandStats,
-    slow: SlowLog,
+    slow: Arc<SlowLog>,
     monitors: Arc<Monitors>,
     host_names: ArcSwap<HostNameTable>,
     cluster_replies: ReplyCache,
@@ -191,7 +192,7 @@ impl Server {
             buffers: Buffers::default(),
             pause: Pause::default(),
             stats: CommandStats::default(),
-            slow: SlowLog::default(),
+            slow: Arc::default(),
             monitors: Arc::default(),
             host_names: ArcSwap::default(),
             cluster_replies: ReplyCache::default(),
@@ -288,6 +289,11 @@ impl Server {
     fn reply_limit(&self, waiting: usize) -> usize {
         let limit = self.limits.output().min(self.limits.buffers());
         usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(waiting)
+    }
+
+    /// Returns up to `count` slow commands of this node's clients, newest first.
+    pub(crate) fn slow_commands(&self, count: u8) -> Vec<SlowCommand> {
+        self.slow.newest_of_clients(count.into())
     }
 
     /// Returns the list of connected clients.

@@ -1,10 +1,8 @@
-//! The slow log: the most recent commands that occupied their thread for long.
+//! The slow log: the most recent commands that took long. `connection::timing` measures them.
 //!
-//! The measured time is the time for which a command ran at this node, accurate to a few
-//! milliseconds. As in Redis, it excludes time spent waiting, which here includes waiting for other
-//! nodes. A proxied command is logged at its primary, with the client `peer`. Time on a script
-//! thread is not measured. As an exception, a long wait for a key lock gets an entry of its own,
-//! whose last argument is `(waited for a lock)`.
+//! A command that another node has sent is also logged here, with the client `peer`, if it occupied
+//! a shard thread for long. A long wait for a key lock gets an entry of its own, whose last
+//! argument is `(waited for a lock)`.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -13,24 +11,73 @@ use std::time::Duration;
 
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::WallMillis;
+use chickadee_cluster::SlowCommand;
+
+use crate::server::clients::Client;
+
+/// The client of a command that another node has sent.
+const PEER: &str = "peer";
 
 /// The number of arguments kept per command, and of bytes per argument, as in Redis.
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
+/// The longest text that replaces the rest of an argument.
+const SUFFIX_MAX: usize = 37;
+const _: () = assert!(ARG_BYTES_MAX + SUFFIX_MAX < 256);
 
 /// The highest allowed `slowlog-max-len`. An entry takes up to 4 KiB.
 pub(super) const ENTRIES_MAX: usize = 10_000;
 
-/// A slow command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SlowLogEntry {
-    pub(super) id: u64,
-    /// The time at which it ended.
-    pub(super) at: WallMillis,
-    pub(super) took: Duration,
-    pub(super) args: Vec<Vec<u8>>,
-    pub(super) client: String,
-    pub(super) client_name: Vec<u8>,
+/// The arguments of a command, truncated for the log. Each follows a byte with its length, so that
+/// a command in flight needs only one allocation.
+pub(super) struct ShownArgs(Vec<u8>);
+
+impl ShownArgs {
+    pub(super) fn of(args: &[impl AsRef<[u8]>]) -> Self {
+        let count = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
+        let kept = args.iter().take(count).map(AsRef::<[u8]>::as_ref);
+        let bytes = kept.clone().map(|arg| 1 + arg.len().min(ARG_BYTES_MAX + SUFFIX_MAX)).sum();
+        let mut shown = Self(Vec::with_capacity(bytes));
+        let mut number = itoa::Buffer::new();
+        for arg in kept {
+            if arg.len() > ARG_BYTES_MAX {
+                let more = number.format(arg.len() - ARG_BYTES_MAX).as_bytes();
+                shown.append(&[&arg[..ARG_BYTES_MAX], b"... (", more, b" more bytes)"]);
+            } else {
+                shown.append(&[arg]);
+            }
+        }
+        if args.len() > count {
+            let more = number.format(args.len() - count).as_bytes();
+            shown.append(&[b"... (", more, b" more arguments)"]);
+        }
+        shown
+    }
+
+    /// Adds a short remark as the last argument.
+    pub(super) fn with_remark(mut self, remark: &str) -> Self {
+        self.append(&[remark.as_bytes()]);
+        self
+    }
+
+    fn append(&mut self, pieces: &[&[u8]]) {
+        let length: usize = pieces.iter().map(|piece| piece.len()).sum();
+        self.0.push(u8::try_from(length).expect("an argument is truncated"));
+        for piece in pieces {
+            self.0.extend_from_slice(piece);
+        }
+    }
+
+    fn to_list(&self) -> Vec<Vec<u8>> {
+        let mut list = Vec::new();
+        let mut rest = self.0.as_slice();
+        while let Some((length, tail)) = rest.split_first() {
+            let (arg, tail) = tail.split_at(usize::from(*length));
+            list.push(arg.to_vec());
+            rest = tail;
+        }
+        list
+    }
 }
 
 /// The entries of the slow log, and its parameters.
@@ -41,7 +88,7 @@ pub(super) struct SlowLog {
     /// The number of entries that are kept.
     entries_max: AtomicUsize,
     next: AtomicU64,
-    entries: Mutex<VecDeque<SlowLogEntry>>,
+    entries: Mutex<VecDeque<SlowCommand>>,
 }
 
 impl Default for SlowLog {
@@ -78,36 +125,32 @@ impl SlowLog {
             || !took.is_zero() && u128::try_from(above).is_ok_and(|it| took.as_micros() >= it)
     }
 
-    /// Adds an entry.
+    /// Adds an entry. A command that another node has sent has no `client`.
+    #[cold]
     pub(super) fn add(
         &self,
         at: WallMillis,
         took: Duration,
-        args: &[&[u8]],
-        client: String,
-        client_name: Vec<u8>,
+        args: &ShownArgs,
+        client: Option<&Client>,
     ) {
-        let cut = |arg: &&[u8]| match arg.get(..ARG_BYTES_MAX) {
-            Some(begin) if begin.len() < arg.len() => {
-                let more = format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX);
-                [begin, more.as_bytes()].concat()
-            }
-            _ => arg.to_vec(),
-        };
-        let shown = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
-        let mut kept: Vec<Vec<u8>> = args.iter().take(shown).map(cut).collect();
-        if args.len() > shown {
-            kept.push(format!("... ({} more arguments)", args.len() - shown).into_bytes());
-        }
+        let args = args.to_list();
+        let client_name = client.map(|client| client.info().name).unwrap_or_default();
+        let client = client.map_or_else(|| PEER.to_owned(), |client| client.endpoints().remote());
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let mut entries = lock(&self.entries);
-        entries.push_front(SlowLogEntry { id, at, took, args: kept, client, client_name });
+        entries.push_front(SlowCommand { id, at, took, args, client, client_name });
         entries.truncate(self.entries_max.load(Ordering::Relaxed));
     }
 
     /// Returns up to `count` entries, newest first.
-    pub(super) fn newest(&self, count: usize) -> Vec<SlowLogEntry> {
+    pub(super) fn newest(&self, count: usize) -> Vec<SlowCommand> {
         lock(&self.entries).iter().take(count).cloned().collect()
+    }
+
+    /// Like [`Self::newest`], without the commands of other nodes, which log them too.
+    pub(super) fn newest_of_clients(&self, count: usize) -> Vec<SlowCommand> {
+        lock(&self.entries).iter().filter(|it| it.client != PEER).take(count).cloned().collect()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -134,7 +177,7 @@ mod tests {
         log.set_max_len(2);
         let args = [&[b'x'; 200][..]; 40];
         for _ in 0..3 {
-            log.add(WallMillis(1), Duration::ZERO, &args, String::new(), Vec::new());
+            log.add(WallMillis(1), Duration::ZERO, &ShownArgs::of(&args), None);
         }
         let kept = log.newest(10);
         assert_eq!(kept.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2, 1]);

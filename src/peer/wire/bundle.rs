@@ -1,6 +1,9 @@
 //! Bundles: several operations in one request, and their answers in one response.
 //!
 //! A bundle is a sequence of *parts*, each prefixed with its length.
+//! An answer has one part for each operation. A further part may list their *run times*.
+
+use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use chickadee_base::types::{Db, Slot};
@@ -115,6 +118,21 @@ pub fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// Appends the run time of the operation at `position`: `position u16 | microseconds u32`.
+#[cold]
+pub fn put_run_time(out: &mut Vec<u8>, position: usize, took: Duration) {
+    out.put_u16_le(u16::try_from(position).unwrap_or(u16::MAX));
+    out.put_u32_le(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
+}
+
+/// Iterates over the run times in a part, each with the position of its operation.
+pub fn run_times(part: &[u8]) -> impl Iterator<Item = (usize, Duration)> {
+    part.as_chunks::<6>().0.iter().map(|&[low, high, micros @ ..]| {
+        let position = usize::from(u16::from_le_bytes([low, high]));
+        (position, Duration::from_micros(u32::from_le_bytes(micros).into()))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,6 +158,15 @@ mod tests {
         assert_eq!(SlotOperation::read(&part), Some(run));
         assert_eq!(SlotOperation::read(part.split_last().unwrap().1), None);
         assert_eq!(SlotOperation::read(&[0; RUN_HEAD - 1]), None);
+    }
+
+    #[test]
+    fn run_times_keep_their_bytes() {
+        let took = Duration::from_micros(0x0304_0506);
+        let mut part = Vec::new();
+        put_run_time(&mut part, 0x0102, took);
+        assert_eq!(part, [2, 1, 6, 5, 4, 3]);
+        assert_eq!(run_times(&part).collect::<Vec<_>>(), [(0x0102, took)]);
     }
 
     #[test]

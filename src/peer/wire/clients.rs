@@ -1,6 +1,10 @@
 //! Requests about the clients of another node.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use chickadee_base::types::level::LEVEL_FIVE;
+use chickadee_base::types::{Trailer, WallMillis};
 use serde::{Deserialize, Serialize};
 
 /// A request about the receiver's clients.
@@ -20,6 +24,15 @@ pub enum ClientRequest {
         /// The keys of each message; `None` for a flush.
         messages: Vec<Option<Vec<Bytes>>>,
     },
+    /// Asks for up to this many slow commands of the receiver's clients, newest first.
+    SlowLog(u8),
+}
+
+impl ClientRequest {
+    /// Returns whether the request may be sent at a cluster level.
+    pub const fn exists_at(&self, level: u16) -> bool {
+        level >= LEVEL_FIVE || !matches!(self, Self::SlowLog(_))
+    }
 }
 
 /// The answer to a [`ClientRequest`].
@@ -29,4 +42,23 @@ pub struct ClientAnswer {
     pub count: usize,
     /// Their lines, for `CLIENT LIST`.
     pub lines: String,
+    /// The answer to [`ClientRequest::SlowLog`].
+    pub slow: Trailer<Vec<SlowCommand>>,
+}
+
+/// An entry of a node's slow log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowCommand {
+    /// Its number at that node.
+    pub id: u64,
+    /// The time at which the command ended.
+    pub at: WallMillis,
+    /// Its duration.
+    pub took: Duration,
+    /// Its name and arguments, truncated.
+    pub args: Vec<Vec<u8>>,
+    /// The client's address.
+    pub client: String,
+    /// The client's name.
+    pub client_name: Vec<u8>,
 }

@@ -11,7 +11,7 @@
 //! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` · `/v1/cluster?name=&value=` ·
 //!   `/v1/cluster/upgrade` · `/v1/cluster/merge?id=` · `/v1/keys/add` (body: a secret file) ·
 //!   `/v1/keys/use?id=` · `/v1/keys/remove?id=` · `/v1/reload`, and
-//!   `GET /v1/keys` · `/v1/largest` ·
+//!   `GET /v1/keys` · `/v1/largest` · `/v1/slowlog[?count=]` ·
 //!   `/v1/settings` · `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix
 //!   socket
 //!
@@ -96,6 +96,7 @@ pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Route
         .route("/v1/stats", get(stats))
         .route("/v1/usage", get(usage::usage))
         .route("/v1/hotkeys", get(usage::hot_keys))
+        .route("/v1/slowlog", get(usage::slow_log))
         .route("/v1/sd", get(sd))
         .route("/v1/converged", get(converged))
         .route("/v1/cluster", get(async |State(node): Node| Json(node.source.facts())));

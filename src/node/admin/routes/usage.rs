@@ -1,4 +1,4 @@
-//! The handlers of `/v1/usage` and `/v1/hotkeys`.
+//! The handlers of `/v1/usage`, `/v1/hotkeys` and `/v1/slowlog`.
 
 use axum::Json;
 use axum::extract::{RawQuery, State};
@@ -34,6 +34,18 @@ pub(super) async fn hot_keys(State(node): Node, RawQuery(query): RawQuery) -> Re
     match bounded(query, "count", COUNT_DEFAULT, COUNT_MAX) {
         Ok(count) => {
             Json(node.surveys.run(&node.clock, node.source.hot_keys(count)).await).into_response()
+        }
+        Err(why) => refusal(StatusCode::BAD_REQUEST, why),
+    }
+}
+
+pub(super) async fn slow_log(State(node): Node, RawQuery(query): RawQuery) -> Response {
+    if !node.is_socket {
+        return refusal(StatusCode::FORBIDDEN, NAMES_REFUSED);
+    }
+    match bounded(query, "count", COUNT_DEFAULT, COUNT_MAX) {
+        Ok(count) => {
+            Json(node.surveys.run(&node.clock, node.source.slow_log(count)).await).into_response()
         }
         Err(why) => refusal(StatusCode::BAD_REQUEST, why),
     }

@@ -50,9 +50,8 @@ pub(in crate::server) fn run(
 const COUNT_TOO_SMALL: &str = "ERR count should be greater than or equal to -1";
 
 const LATENCY_ADVICE: &str = "No events are recorded one by one. LATENCY HISTOGRAM shows how long \
-                              commands took. SLOWLOG GET shows which commands delayed this node, \
-                              except scripts and commands that it proxied to other nodes. \
-                              `chickadee \
+                              commands took. SLOWLOG GET shows the slow commands of this node, \
+                              and `chickadee slowlog` those of all nodes. `chickadee \
                               doctor` looks for what is wrong with the machine.\n";
 
 fn slow_log(

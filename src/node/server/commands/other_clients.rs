@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::Encoder;
 use chickadee_base::runtime::tasks::BoxFuture;
-use chickadee_base::types::Instant;
+use chickadee_base::types::{Instant, Trailer};
 use chickadee_cluster::{ClientAnswer, ClientRequest};
 use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandSpec, Id};
@@ -70,12 +70,15 @@ impl Server {
         fn borrowed(args: &[Bytes]) -> Vec<&[u8]> {
             args.iter().map(|arg| &**arg).collect()
         }
-        let counted = |count| ClientAnswer { count, lines: String::new() };
+        let counted = |count| ClientAnswer { count, ..ClientAnswer::default() };
         let answer = match request {
             ClientRequest::List(args) => list(&borrowed(args), self),
             ClientRequest::Unblock(args) => unblock(&borrowed(args), self).map(counted),
             ClientRequest::Kill(args) => parse_kill_filter(&borrowed(args), &self.live().users)
                 .map(|filter| counted(filter.close_others(self, 0).len())),
+            ClientRequest::SlowLog(count) => {
+                Ok(ClientAnswer { slow: Trailer(Some(self.slow_commands(*count))), ..counted(0) })
+            }
             ClientRequest::Invalidate { client, messages } => {
                 let Some(client) = self.clients.get(*client) else { return counted(0) };
                 for keys in messages {
@@ -158,7 +161,7 @@ pub(super) fn list(filter: &[&[u8]], server: &Server) -> Result<ClientAnswer, Er
     };
     let now = server.clock.now();
     let lines: String = chosen.iter().map(|client| client.line(now) + "\n").collect();
-    Ok(ClientAnswer { count: chosen.len(), lines })
+    Ok(ClientAnswer { count: chosen.len(), lines, ..ClientAnswer::default() })
 }
 
 /// The filter of `CLIENT KILL`.

@@ -19,6 +19,7 @@ use crate::server::commands::{
     cluster_wide, connection as connection_commands, node as node_commands, other_clients,
 };
 use crate::server::connection::replies::Replies;
+use crate::server::connection::timing::Stopwatch;
 use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
 use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
@@ -33,6 +34,7 @@ pub(super) struct BlockedCommand {
     /// The keys that the command may write; empty unless the client uses `CLIENT TRACKING`. They
     /// are invalidated in this client's own cache when the reply arrives, unless it is null.
     pub(super) written: Vec<Bytes>,
+    pub(super) stopwatch: Stopwatch,
 }
 
 /// Clock values and settings, read once for all requests that run without an await between them.
@@ -42,7 +44,7 @@ pub(super) struct Readings {
     pub(super) now: WallMillis,
     /// The time at which the previous request ended and the next one starts. It is read with
     /// `Clock::roughly`, which is cheap but accurate only to a few milliseconds.
-    lap: Duration,
+    pub(super) lap: Duration,
     /// The size limit of all of this connection's unsent replies together, in bytes.
     pub(super) reply_limit: usize,
 }

@@ -1,7 +1,6 @@
 //! Dispatches one request to its handler: the connection, this node, or the cluster.
 
 use std::mem;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::is_null;
@@ -11,13 +10,14 @@ use chickadee_command::table::parse::written_keys;
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
 
 use crate::server::backend::{OperationContext, ReadScope};
-use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
 use crate::server::connection::review::{Review, ScriptReview};
+use crate::server::connection::timing::{ShownRequest, Stopwatch};
 use crate::server::monitor::has_secrets;
+use crate::server::slow_log::ShownArgs;
 use crate::server::stats::Route;
-use crate::server::{Backend, CommandCall, CommandOrder, Port, Server, StartResult};
+use crate::server::{Backend, CommandCall, Port, StartResult};
 
 const BLOCKING_WRITE: Flags = Flags::BLOCKING.with(Flags::WRITE);
 /// The context of most reads.
@@ -36,8 +36,8 @@ struct ReplyTarget {
 
 impl<B: Backend> RequestContext<'_, B> {
     /// Starts a command, and adds its reply to `replies`, either complete or pending. Also reports
-    /// the command to monitors, and to the slow log if it occupied the thread for long and its
-    /// arguments cannot contain a password.
+    /// the command to monitors, and measures it for the slow log unless its arguments can contain
+    /// a password.
     pub(super) fn run(
         &mut self,
         row: &'static CommandSpec,
@@ -47,6 +47,7 @@ impl<B: Backend> RequestContext<'_, B> {
         if row.id != Id::Exec {
             self.show_to_monitors(row, args);
         }
+        let index = self.replies.deferred_count();
         let done = self.dispatch(row, args, wanted);
         self.replies.name_last(row);
         if self.session.is_subscribed {
@@ -56,11 +57,26 @@ impl<B: Backend> RequestContext<'_, B> {
         if row.id == Id::Exec {
             self.show_to_monitors(row, args);
         }
+        if self.replies.has_future(index) {
+            self.start_stopwatch(index, row, args);
+            return done;
+        }
         let took = self.readings.end_lap(self.server);
-        if self.server.slow.is_slow(took) && !has_secrets(row) {
-            self.server.log_slow(args, took, self.client);
+        if self.server.slow.is_slow(took) && !has_secrets(row) && self.blocked.is_none() {
+            self.server.log_slow(&ShownArgs::of(args), took, self.client);
         }
         done
+    }
+
+    /// Continues to measure a command until the deferred reply at `index` arrives.
+    #[inline(never)]
+    fn start_stopwatch(&mut self, index: usize, row: &CommandSpec, args: &[&[u8]]) {
+        let began = self.readings.lap;
+        self.readings.end_lap(self.server);
+        if !has_secrets(row) {
+            let stopwatch = || Stopwatch::new(ShownRequest::Command(ShownArgs::of(args)), began);
+            self.replies.time(index, stopwatch);
+        }
     }
 
     /// After a command that may have subscribed, holds back the replies to the current batch of
@@ -246,38 +262,16 @@ impl<B: Backend> RequestContext<'_, B> {
                 let bytes = args.iter().map(|arg| arg.len()).sum();
                 let written = self.session.tracking.iter().flat_map(|_| written_keys(row, args));
                 let written = written.map(Bytes::copy_from_slice).collect();
-                *self.blocked = Some(BlockedCommand { row, reply, wanted, bytes, written });
+                let shown = ShownRequest::Command(ShownArgs::of(args));
+                let stopwatch = Stopwatch::new(shown, self.readings.lap);
+                *self.blocked =
+                    Some(BlockedCommand { row, reply, wanted, bytes, written, stopwatch });
                 Route::Proxied
             }
             StartResult::Waiting(reply) => {
                 self.replies.push_pending(reply, wanted);
                 Route::Proxied
             }
-        }
-    }
-}
-
-impl Server {
-    /// Adds a command that this node has executed for another node to the slow log, if it was slow.
-    pub(crate) fn log_proxied(&self, args: &[&[u8]], took: Duration) {
-        if self.slow.is_slow(took) {
-            self.slow.add(self.clock.wall(), took, args, "peer".to_owned(), Vec::new());
-        }
-    }
-
-    /// Adds a command of `client` to the slow log.
-    fn log_slow(&self, args: &[&[u8]], took: Duration, client: &Client) {
-        let address = client.endpoints().remote();
-        let name = client.info().name;
-        self.slow.add(self.clock.wall(), took, args, address, name);
-    }
-
-    /// Adds a connection's commands that waited long for a key lock to the slow log.
-    pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
-        for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
-            let mut args: Vec<&[u8]> = wait.args.iter().map(Vec::as_slice).collect();
-            args.push(b"(waited for a lock)");
-            self.log_slow(&args, wait.waited, client);
         }
     }
 }

@@ -26,6 +26,7 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
+//! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
 
@@ -41,6 +42,7 @@ mod replies;
 mod requests;
 mod review;
 mod signals;
+mod timing;
 mod transaction;
 
 use std::mem;
@@ -81,6 +83,7 @@ use crate::server::connection::requests::{
     GroupEnd, ParsedRequest, Requests, is_http, request_limits,
 };
 use crate::server::connection::signals::{messages_arrived, unblock_requested};
+use crate::server::connection::timing::ReplyTimer;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, Route};
@@ -173,10 +176,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             requests: Requests::new(request_limits(server, &session)),
             session,
             replies: Replies::default(),
+            bundles: server.timed_bundles(&client),
             client,
             order: Arc::default(),
             batch_start: server.clock.now(),
-            bundles: Bundles::default(),
             barrier: Barrier::default(),
             in_flight_max: limits::IN_FLIGHT_INITIAL,
             stalls: stops,
@@ -269,7 +272,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Waits for the reply of a blocking command, as long as the client stays connected.
     async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
-        let Some(BlockedCommand { row, mut reply, wanted, bytes, written }) = self.blocked.take()
+        let Some(BlockedCommand { row, mut reply, wanted, bytes, written, stopwatch }) =
+            self.blocked.take()
         else {
             return Ok(());
         };
@@ -305,6 +309,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 () = messages_arrived(mailbox.as_deref(), is_backlogged) => {}
             }
         };
+        stopwatch.stop(self.order.take_resumed(), self.server, &client);
         let ended = ended.filter(|_| is_null(&reply));
         if let Some(tracking) = self.session.tracking.as_mut().filter(|_| !is_null(&reply)) {
             tracking.invalidate(&written.iter().map(|name| &**name).collect::<Vec<_>>());
@@ -570,12 +575,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.session.end_transaction(&self.client);
             return Ok(());
         }
-        let Self { replies, io, session, backend, bundles, .. } = self;
+        let Self { replies, io, session, backend, bundles, server, client, order, .. } = self;
+        let mut timer = ReplyTimer::new(server, client, order);
         let queued = session.queued_bytes();
         let all = replies.await_all(
             limit,
             |bytes| io.set_other_bytes(bytes + queued),
             |context, sink| backend.poll_bundles(bundles, context, sink),
+            |stopwatch, is_ready| timer.note_poll(stopwatch, is_ready),
         );
         // Each poll may receive large replies, so poll only while the node is within its limit for
         // all client buffers.

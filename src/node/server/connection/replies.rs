@@ -21,6 +21,7 @@ use chickadee_command::lookups::Lookups;
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
+use crate::server::connection::timing::Stopwatch;
 use crate::server::lookups::Read;
 use crate::server::stats::Route;
 use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink};
@@ -35,6 +36,8 @@ pub(super) struct Replies {
     /// The immediate replies, concatenated.
     pub(super) ready: Vec<u8>,
     waiting: Vec<DeferredReply>,
+    /// The stopwatches of the replies in `waiting`, up to the last that has one.
+    stopwatches: Vec<Option<Stopwatch>>,
 
     /// Writes whose replies are already in `ready`. Such a reply is valid only once replicas have
     /// acknowledged its write.
@@ -144,6 +147,20 @@ impl Replies {
         }
     }
 
+    /// Returns whether there is a deferred reply at `index`, and it has a future of its own.
+    #[inline]
+    pub(super) fn has_future(&self, index: usize) -> bool {
+        self.waiting.get(index).is_some_and(|it| !matches!(it.state, ReplyState::InBundle(_)))
+    }
+
+    /// Gives the deferred reply at `index` a stopwatch, unless it has one.
+    pub(super) fn time(&mut self, index: usize, stopwatch: impl FnOnce() -> Stopwatch) {
+        if self.stopwatches.len() <= index {
+            self.stopwatches.resize_with(index, || None);
+            self.stopwatches.push(Some(stopwatch()));
+        }
+    }
+
     /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
     /// once it has arrived. `review` says how the connection must examine the reply before sending
     /// it, for example to count hits and misses.
@@ -235,11 +252,13 @@ impl Replies {
 
     /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
     /// `max` bytes. Meanwhile it calls `holds` with the total size of the replies received so far.
+    /// After each poll of a future, `note_poll` gets its stopwatch, and whether it is ready.
     pub(super) async fn await_all(
         &mut self,
         max: u64,
         mut holds: impl FnMut(usize),
         mut poll_bundles: impl FnMut(&mut Context<'_>, ReplySink<'_>) -> Poll<()>,
+        mut note_poll: impl FnMut(&mut Option<Stopwatch>, bool),
     ) -> Result<(), OutputLimitExceeded> {
         poll_fn(|context| {
             let mut is_pending = false;
@@ -247,7 +266,7 @@ impl Replies {
                 let mut cursor = 0;
                 let mut sink = |position, reply| self.fill(&mut cursor, position, reply);
                 is_pending = poll_bundles(context, &mut sink).is_pending();
-                is_pending |= self.poll_futures(context).is_pending();
+                is_pending |= self.poll_futures(context, &mut note_poll).is_pending();
             }
             let length = self.len();
             holds(length);
@@ -282,7 +301,11 @@ impl Replies {
     }
 
     /// Is ready once all replies that have a future of their own have arrived.
-    fn poll_futures(&mut self, context: &Context<'_>) -> Poll<()> {
+    fn poll_futures(
+        &mut self,
+        context: &Context<'_>,
+        note_poll: &mut impl FnMut(&mut Option<Stopwatch>, bool),
+    ) -> Poll<()> {
         let has_future = |it: &DeferredReply| {
             matches!(it.state, ReplyState::Pending(..) | ReplyState::Detailed(..))
         };
@@ -290,7 +313,7 @@ impl Replies {
         *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(context.waker().clone());
         let mut pending = false;
-        for waiting in &mut self.waiting[first..] {
+        for (index, waiting) in self.waiting.iter_mut().enumerate().skip(first) {
             let polled = match &mut waiting.state {
                 ReplyState::Pending(future, alarm) => alarm.poll(future),
                 ReplyState::Detailed(future, alarm) => alarm.poll(future).map(|reply| {
@@ -301,6 +324,9 @@ impl Replies {
                 }),
                 ReplyState::InBundle(_) | ReplyState::Done(_) => continue,
             };
+            if let Some(stopwatch) = self.stopwatches.get_mut(index) {
+                note_poll(stopwatch, polled.is_ready());
+            }
             match polled {
                 Poll::Ready(reply) if waiting.wanted => waiting.state = ReplyState::Done(reply),
                 Poll::Ready(_) => waiting.state = ReplyState::Done(Bytes::new()),
@@ -336,6 +362,7 @@ impl Replies {
         if self.waiting.is_empty() {
             return outbox.append(&mut self.ready);
         }
+        self.stopwatches.clear();
         let mut joined = outbox.buffer();
         let mut from = 0;
         for waiting in self.waiting.drain(..) {
@@ -359,6 +386,7 @@ impl Replies {
         self.ready.clear();
         self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
         self.waiting.clear();
+        self.stopwatches.clear();
 
         self.writes.clear();
         self.write_ranges.clear();
@@ -394,7 +422,8 @@ mod tests {
             tokio::task::yield_now().await;
             first.send("1").unwrap();
         };
-        let (within, ()) = tokio::join!(replies.await_all(5, |_| {}, |_, _| Poll::Ready(())), late);
+        let all = replies.await_all(5, |_| {}, |_, _| Poll::Ready(()), |_, _| {});
+        let (within, ()) = tokio::join!(all, late);
         assert_eq!(within, Ok(()));
         let mut outbox = Outbox::default();
         let mut out = Vec::new();
@@ -415,7 +444,7 @@ mod tests {
         large.send("more than that").unwrap();
         let mut held = 0;
         assert_eq!(
-            replies.await_all(5, |bytes| held = bytes, |_, _| Poll::Ready(())).await,
+            replies.await_all(5, |bytes| held = bytes, |_, _| Poll::Ready(()), |_, _| {}).await,
             Err(OutputLimitExceeded)
         );
         assert_eq!(held, 14);

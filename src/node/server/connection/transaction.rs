@@ -22,6 +22,7 @@ use crate::server::backend::OperationReply;
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::RequestContext;
 use crate::server::connection::review::{Review, TransactionReview};
+use crate::server::connection::timing::{ShownRequest, Stopwatch};
 use crate::server::session::queue::TransactionQueue;
 use crate::server::session::tracking::Tracking;
 use crate::server::stats::Route;
@@ -138,6 +139,7 @@ impl<B: Backend> RequestContext<'_, B> {
         }
         let proto = self.session.proto;
         let port = self.port;
+        let stopwatch = Stopwatch::new(ShownRequest::of_transaction(&commands), self.readings.lap);
         let turns = Arc::clone(self.order);
         let transaction = Transaction { commands, watched, proto, port, reply_limit, order: turns };
         let mut reply = self.backend.transact_with(transaction, contexts);
@@ -151,6 +153,7 @@ impl<B: Backend> RequestContext<'_, B> {
         }
         let is_cached = self.session.tracking.as_ref().is_some_and(Tracking::is_cached);
         let review = TransactionReview { is_cached, trace: None };
+        self.replies.time(self.replies.deferred_count(), || stopwatch);
         self.replies.push_detailed(reply, Review::Transaction(Box::new(review)), wanted);
         self.hold_until_tracked();
         (Route::Proxied, after)

@@ -10,7 +10,7 @@ use chickadee_base::types::{Figures, Generation, Key, SlotSet, Span, Trailer, Wa
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, WRITE, db, slot, slots};
-use crate::wire::clients::{ClientAnswer, ClientRequest};
+use crate::wire::clients::{ClientAnswer, ClientRequest, SlowCommand};
 use crate::wire::comparison::{
     CompareAnswer, CompareRequest, EntrySummary, RangeDigest, SlotListing, SlotRanges,
 };
@@ -225,6 +225,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             client: 424,
             messages: vec![Some(vec!["key".into()]), None],
         }),
+        Request::Clients(ClientRequest::SlowLog(7)),
         Request::Execute {
             context: OperationContext { wants_lookup: true, ..OperationContext::default() },
             is_long: false,
@@ -353,7 +354,8 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Listeners(vec![367, 0]),
         Response::Names(names()),
         Response::Script(Some(Raw(b"return 1"))),
-        Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned() }),
+        Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned(), slow: Trailer(None) }),
+        Response::Clients(slow_commands()),
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
@@ -367,6 +369,18 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Summary(summary_update()),
         Response::FetchedCompressed(Raw(b"compressed records")),
     ]
+}
+
+fn slow_commands() -> ClientAnswer {
+    let command = SlowCommand {
+        id: 2,
+        at: WallMillis(3),
+        took: std::time::Duration::new(4, 5),
+        args: vec![b"a".to_vec()],
+        client: "c".to_owned(),
+        client_name: b"n".to_vec(),
+    };
+    ClientAnswer { slow: Trailer(Some(vec![command])), ..ClientAnswer::default() }
 }
 
 fn event_handover() -> EventHandover {

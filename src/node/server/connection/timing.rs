@@ -1,0 +1,148 @@
+//! Measures a connection's commands for the slow log, accurate to a few milliseconds.
+//!
+//! | command | duration |
+//! |---|---|
+//! | answered at once | the time for which it occupied the thread |
+//! | sent in a bundle | the same at its primary, which reports it with the replies |
+//! | any other | the time until its reply, from the end of its wait for data or for its turn |
+//!
+//! The commands of a `MULTI`, and the programs of a group, are measured together.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chickadee_command::{Flags, Id};
+
+use crate::limits::{SLOW_QUEUED_MAX, SLOW_QUEUED_PER_NAME_MAX};
+use crate::server::clients::Client;
+use crate::server::slow_log::ShownArgs;
+use crate::server::{Bundles, CommandOrder, Queued, Server};
+
+/// The commands that the slow log shows for a request.
+pub(super) enum ShownRequest {
+    Command(ShownArgs),
+    /// Some of the `total` commands of a `MULTI`.
+    Transaction {
+        suspects: Vec<(Id, ShownArgs)>,
+        total: usize,
+    },
+}
+
+impl ShownRequest {
+    /// Selects the commands of a `MULTI` that can be slow. If none can, the first represents it.
+    pub(super) fn of_transaction(queued: &[Queued]) -> Self {
+        let mut commands = queued.iter().filter_map(|command| match command {
+            Queued::Command { row, args, .. } => Some((*row, args)),
+            Queued::Done(_) => None,
+        });
+        let mut suspects: Vec<(Id, ShownArgs)> = Vec::new();
+        for (row, args) in commands.clone().filter(|(row, _)| !row.flags.has(Flags::FAST)) {
+            let namesakes = suspects.iter().filter(|(id, _)| *id == row.id).count();
+            if suspects.len() < SLOW_QUEUED_MAX && namesakes < SLOW_QUEUED_PER_NAME_MAX {
+                suspects.push((row.id, ShownArgs::of(args)));
+            }
+        }
+        if suspects.is_empty() {
+            let Some((row, args)) = commands.next() else {
+                return Self::Command(ShownArgs::of(&["EXEC"]));
+            };
+            suspects.push((row.id, ShownArgs::of(args)));
+        }
+        Self::Transaction { suspects, total: queued.len() }
+    }
+}
+
+/// The measurement of a request in flight. Its times are readings of `Clock::roughly`.
+pub(super) struct Stopwatch {
+    request: ShownRequest,
+    began: Duration,
+    resumed: Option<Duration>,
+}
+
+impl Stopwatch {
+    pub(super) const fn new(request: ShownRequest, began: Duration) -> Self {
+        Self { request, began, resumed: None }
+    }
+
+    /// Logs the request if it was slow. `resumed` applies unless it has recorded its own turn.
+    pub(super) fn stop(self, resumed: Option<Duration>, server: &Server, client: &Client) {
+        let began = self.resumed.or(resumed).unwrap_or_default().max(self.began);
+        let took = server.clock.roughly().saturating_sub(began);
+        if !server.slow.is_slow(took) {
+            return;
+        }
+        match self.request {
+            ShownRequest::Command(args) => server.log_slow(&args, took, client),
+            ShownRequest::Transaction { suspects, total } => {
+                let remark = format!("(in a MULTI of {total})");
+                for (_, args) in suspects {
+                    server.log_slow(&args.with_remark(&remark), took, client);
+                }
+            }
+        }
+    }
+}
+
+/// The observer of a connection's replies in flight, during one wait for them.
+pub(super) struct ReplyTimer<'c> {
+    server: &'c Server,
+    client: &'c Client,
+    order: &'c CommandOrder,
+    /// The start of the latest turn. Only the first program of a group gets a turn.
+    last_turn: Option<Duration>,
+}
+
+impl<'c> ReplyTimer<'c> {
+    pub(super) const fn new(
+        server: &'c Server,
+        client: &'c Client,
+        order: &'c CommandOrder,
+    ) -> Self {
+        Self { server, client, order, last_turn: None }
+    }
+
+    /// Updates the stopwatch of the reply that was polled last.
+    pub(super) fn note_poll(&mut self, stopwatch: &mut Option<Stopwatch>, is_ready: bool) {
+        if let Some((stopwatch, resumed)) = stopwatch.as_mut().zip(self.order.take_resumed()) {
+            stopwatch.resumed = Some(resumed);
+            self.last_turn = Some(resumed);
+        }
+        if let Some(finished) = stopwatch.take_if(|_| is_ready) {
+            finished.stop(self.last_turn, self.server, self.client);
+        }
+    }
+}
+
+impl Server {
+    /// Creates the bundles of a connection, which log its slow commands.
+    pub(super) fn timed_bundles(&self, client: &Arc<Client>) -> Bundles {
+        let slow = Arc::clone(&self.slow);
+        let clock = Arc::clone(&self.clock);
+        let client = Arc::clone(client);
+        Bundles::with_slow_log(move |args, took| {
+            if slow.is_slow(took) {
+                slow.add(clock.wall(), took, &ShownArgs::of(args), Some(&client));
+            }
+        })
+    }
+
+    /// Adds a command that this node has executed for another node to the slow log, if it was slow.
+    pub(crate) fn log_proxied(&self, args: &[&[u8]], took: Duration) {
+        if self.slow.is_slow(took) {
+            self.slow.add(self.clock.wall(), took, &ShownArgs::of(args), None);
+        }
+    }
+
+    /// Adds a command of `client` to the slow log.
+    pub(super) fn log_slow(&self, args: &ShownArgs, took: Duration, client: &Client) {
+        self.slow.add(self.clock.wall(), took, args, Some(client));
+    }
+
+    /// Adds a connection's commands that waited long for a key lock to the slow log.
+    pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
+        for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
+            let args = ShownArgs::of(&wait.args).with_remark("(waited for a lock)");
+            self.log_slow(&args, wait.waited, client);
+        }
+    }
+}
