@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use chickadee_base::types::{MemberState, NodeId, Phase};
+use chickadee_peer::ServerAnswer;
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
 use chickadee_peer::wire::message::{Request, Response};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 
 use crate::context::NodeContext;
 use crate::limits::CLIENT_SURVEY_TIMEOUT;
 use crate::link::peer_health::Liveness;
 use crate::links::Links;
+use crate::observers::ClientService;
 use crate::peer_calls::PeerCalls;
 
 /// One thread's access to the clients of other nodes.
@@ -100,5 +103,19 @@ impl RemoteClients {
     #[doc(hidden)]
     pub fn is_gone(&self, node: NodeId) -> bool {
         self.context.view().standing(node) == Liveness::Gone
+    }
+}
+
+/// Answers a peer's request. Until the node has a `service`, it has no clients.
+pub(super) fn serve_clients(
+    service: Option<&ClientService>,
+    request: &ClientRequest,
+) -> ServerAnswer {
+    let encode = |answer| Response::Clients(answer).encode();
+    let Some(service) = service else { return ServerAnswer::Now(encode(ClientAnswer::default())) };
+    let mut answer = service(request);
+    match answer.as_mut().now_or_never() {
+        Some(answer) => ServerAnswer::Now(encode(answer)),
+        None => ServerAnswer::Later(Box::pin(answer.map(encode))),
     }
 }

@@ -19,6 +19,7 @@ use crate::executor::shipment::BundleTurn;
 use crate::keyspace::explain::explain_local;
 use crate::publisher::commands::serve_channels;
 use crate::recovery::repair::{answer_list, digests, fetch_records};
+use crate::remote_clients::serve_clients;
 use crate::replication::compression::decompress_from;
 use crate::state::{ClusterHandle, ClusterState};
 
@@ -281,10 +282,7 @@ impl Serve for PeerService {
                 respond_now(&services.publisher.serve_summary(from.node, known))
             }
             Request::Subscribed(entries) => respond_now(&shared.summaries.add(from.node, &entries)),
-            Request::Clients(request) => {
-                let answer = observers.clients.get().map(|serve| serve(&request));
-                respond_now(&Response::Clients(answer.unwrap_or_default()))
-            }
+            Request::Clients(request) => serve_clients(observers.clients.get(), &request),
             Request::Events(place) => services.event_reader.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => services.dispatcher.serve_waiting(&decoded),
             Request::Probe { node } => services.reconciler.probe(node),

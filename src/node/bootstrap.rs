@@ -32,6 +32,7 @@ use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
 use super::{Addresses, Error, Seams, library_file, provisional_file};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file};
+use crate::server::UsersDigest;
 use crate::server::{Admission, Users};
 
 /// The inputs from which a node's parts are built.
@@ -287,6 +288,10 @@ impl Bootstrap {
         shared.registry().restore(&libraries);
         shared.inherit_provisional_writes(provisional);
         Ok(shared)
+    }
+
+    pub(super) fn users_digest(&self) -> UsersDigest {
+        UsersDigest::new(&self.secret.users_key(&self.config.cluster.name))
     }
 
     fn store(&self) -> Store {

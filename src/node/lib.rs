@@ -176,6 +176,7 @@ pub(crate) struct NodeState {
     /// Whether changed certificate files cannot be used.
     is_renewal_failing: AtomicBool,
     overrides: Overrides,
+    users_digest: server::UsersDigest,
     me: NodeId,
     generation: Generation,
     /// Whether the node had never joined a cluster before this start.

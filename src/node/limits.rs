@@ -10,6 +10,9 @@ use chickadee_base::limits::{BUFFER_KEPT_MAX, READ_AHEAD_MAX, REQUEST_BYTES_MAX}
 /// commands. The reply for each takes a few kilobytes.
 pub(crate) const COMMAND_NAMES_MAX: usize = 1024;
 
+/// Maximum nodes for which an error reply gives the reason. It only names the others.
+pub(crate) const FAULTS_EXPLAINED_MAX: usize = 4;
+
 /// Maximum entries in the slow log for one `MULTI`, so that it does not displace all others.
 pub(crate) const SLOW_QUEUED_MAX: usize = 16;
 

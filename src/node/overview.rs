@@ -222,6 +222,7 @@ impl NodeState {
             (FigureId::FOREIGN_CLUSTER, self.members.ids().foreign.first().map_or(0, |id| id.0)),
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
+            (FigureId::USERS_DIGEST, self.users_digest.current(&self.server)),
             (FigureId::DISK_SHORTFALL, faults.shortfall),
             (FigureId::MINORITY, u64::from(self.minority.minority().is_some())),
         ];

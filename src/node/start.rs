@@ -123,6 +123,7 @@ async fn start_parts(
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
     let parts =
         members_parts(&bootstrap.seams, ports.gossip, &control_peers, &vitals, &metrics, &tasks);
+    let users_digest = bootstrap.users_digest();
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server =
@@ -149,6 +150,7 @@ async fn start_parts(
         flights: Arc::default(),
         rng,
         server,
+        users_digest,
         tasks,
         listeners: TaskGroup::new(),
         cluster_listeners: TaskGroup::new(),

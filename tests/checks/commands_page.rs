@@ -138,7 +138,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Covers only this node. Omits denials inside scripts, which run at other nodes, and the \
          names of unknown users, which may be passwords.",
     ),
-    ("acl|load", "Reloads the ACL file of this node."),
+    (
+        "acl|load",
+        "On the client port, [every node](security.md#changing-users) loads its own file.",
+    ),
 ];
 
 /// Returns every command and subcommand that can run. A command that only groups subcommands, such

@@ -409,3 +409,58 @@ fn the_script_of_a_restricted_user_shows_in_monitor_at_any_node() {
         }
     }
 }
+
+#[test]
+fn a_user_is_revoked_at_every_node_or_the_reply_names_the_node() {
+    const ADMIN: &str = "user default on nopass ~* &* +@all\n";
+    let folder = tempfile::tempdir().unwrap();
+    let files = ["a", "b", "c"].map(|name| folder.path().join(name));
+    let mut cluster = Cluster::new(&[]);
+    for file in &files {
+        fs::write(file, format!("{ADMIN}user app on >word ~* +@all\n")).unwrap();
+        cluster.add(&[&setting("acl_file", file)]);
+    }
+    cluster.wait_settled(3);
+    let log_in = |node: usize| {
+        let mut client = cluster.client(node);
+        (client.run(&["AUTH", "app", "word"]) == ok()).then_some(client)
+    };
+    let all = || (0..3).filter_map(log_in).collect::<Vec<_>>();
+    let kill = ["CLIENT", "KILL", "USER", "app"];
+    let mut admin = cluster.client(0);
+
+    let mut apps = all();
+    assert_eq!(apps[0].run(&[&kill[..], &["SKIPME", "no"]].concat()), Reply::Int(3));
+    apps.iter().for_each(wait_closed);
+
+    let apps = all();
+    assert_eq!(admin.run(&["CLIENT", "KILL", "TYPE", "normal"]), Reply::Int(1));
+    admin.pipeline(&[vec!["MULTI"], kill.to_vec(), vec!["EXEC"]]);
+    apps.iter().for_each(wait_closed);
+
+    // The cluster port covers one node. The user's clients at the others can still be killed.
+    for (file, text) in files.iter().zip([ADMIN, ADMIN, "user app on >word +@raed\n"]) {
+        fs::write(file, text).unwrap();
+    }
+    assert_eq!(Client::connect(cluster.nodes[0].address("cluster")).run(&["ACL", "LOAD"]), ok());
+    let _apps = all();
+    assert_eq!(admin.run(&kill), Reply::Int(2));
+
+    let text = error(&admin.run(&["ACL", "LOAD"]));
+    assert!(text.contains("except on n2 (") && text.contains("c:1: rule 3"), "{text}");
+    assert!(log_in(1).is_none());
+    let last = log_in(2).unwrap();
+    fs::write(&files[2], ADMIN).unwrap();
+    assert_eq!(admin.run(&["ACL", "LOAD"]), ok());
+    wait_closed(&last);
+    assert!(all().is_empty());
+    assert!(error(&admin.run(&kill)).contains("No such user"));
+
+    assert_eq!(cluster.nodes[2].terminate(), Some(0));
+    wait_for("a stopped node is no fault", || (admin.run(&["ACL", "LOAD"]) == ok()).then_some(()));
+    cluster.nodes[1].kill();
+    for command in [&["ACL", "LOAD"][..], &kill] {
+        let text = error(&admin.run(command));
+        assert!(text.contains("on n1 ("), "{text}");
+    }
+}

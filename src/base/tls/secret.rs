@@ -165,6 +165,12 @@ impl Secret {
         first_word(&self.derive("digest", &[cluster.as_str().as_bytes()]))
     }
 
+    /// Derives the key of the digest by which nodes compare their users.
+    #[doc(hidden)]
+    pub fn users_key(&self, cluster: &ClusterName) -> DerivedKey {
+        self.derive("users", &[cluster.as_str().as_bytes()])
+    }
+
     /// Derives the stateless reset key of a node's QUIC port. It is stable across restarts, so
     /// peers learn immediately that their connections are gone.
     pub fn reset_key(&self, node: NodeId) -> DerivedKey {

@@ -173,6 +173,9 @@ impl FigureId {
     pub const RENEWAL_FAILING: Self = Self(62);
     /// 1 if the node's log collector takes no lines, or lines were dropped in the last minute.
     pub const LOG_BLOCKED: Self = Self(63);
+    /// A keyed digest of the node's users, with their passwords and rights. It is never shown.
+    #[doc(hidden)]
+    pub const USERS_DIGEST: Self = Self(75);
     /// The milliseconds by which the node's system clock is wrong. Each observer measures this
     /// itself, so no node sends it.
     #[doc(hidden)]

@@ -17,6 +17,7 @@ pub(super) mod wait_queues;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_peer::pubsub::Channels;
 use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
 use event_handover::ExpiryPauses;
@@ -32,7 +33,8 @@ use crate::context::NodeContext;
 pub(crate) type SlowLogSink = Box<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
 
 /// A function that answers a peer's request about this node's clients.
-pub(crate) type ClientService = Box<dyn Fn(&ClientRequest) -> ClientAnswer + Send + Sync>;
+pub(crate) type ClientService =
+    Box<dyn Fn(&ClientRequest) -> BoxFuture<'static, ClientAnswer> + Send + Sync>;
 
 /// The parts of a node that are told when keys change.
 pub(super) struct Observers {

@@ -14,8 +14,8 @@
 //! what this node knows about the cluster at one moment.
 //!
 //! `scene` defines the input, and `losses` adds up the data that was lost. `symptoms`, `strain`,
-//! `disk`, `host`, `upgrade` and `weights` hold rules of the verdict, and `words` formats numbers,
-//! names and times.
+//! `disk`, `host`, `upgrade`, `users` and `weights` hold rules of the verdict, and `words` formats
+//! numbers, names and times.
 
 mod disk;
 mod history;
@@ -28,6 +28,7 @@ mod strain;
 mod strangers;
 mod symptoms;
 mod upgrade;
+mod users;
 mod verdict;
 mod weights;
 mod words;
@@ -227,6 +228,7 @@ pub struct Observer {
     /// When slots began to lack a primary.
     unserved_since: Option<u64>,
     losses: losses::Losses,
+    users: users::UsersRollout,
 }
 
 impl Observer {
@@ -305,6 +307,7 @@ impl Observer {
         let dropped_writes = self.losses.writes();
         Observations {
             disagree,
+            users_differ: self.users.note_digests(scene),
             is_lost,
             unserved,
             loss,

@@ -18,6 +18,7 @@ use super::symptoms::{
     has_slow_writes, refuses_clients,
 };
 use super::upgrade::{incompatible_releases, pending_upgrade};
+use super::users::has_different_users;
 use super::weights::memory_advice_for;
 use super::words::{about, count, named, time};
 
@@ -40,6 +41,8 @@ pub struct Verdict {
 pub(super) struct Observations {
     /// Whether the nodes have had different placements for a while.
     pub(super) disagree: bool,
+    /// Whether the nodes have had different users for longer than a rollout takes.
+    pub(super) users_differ: bool,
     /// Whether this node has been looking for its cluster for a while.
     pub(super) is_lost: bool,
     /// Whether slots have been without a primary for a while.
@@ -78,6 +81,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         refuses_clients(scene),
         has_dropped_messages(scene),
         has_slow_writes(scene),
+        observations.users_differ.then_some(scene).and_then(has_different_users),
     ];
     let findings = findings.into_iter().flatten().chain(host_faults(scene));
     let judged = findings.reduce(|first, next| combine(first, &next));

@@ -130,6 +130,7 @@ impl CommandSpec {
                 | Id::ClientList
                 | Id::ClientKill
                 | Id::ClientUnblock
+                | Id::AclLoad
         )
     }
 

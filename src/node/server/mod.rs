@@ -58,6 +58,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 pub use auth::acl::{Users, UsersError};
+pub(crate) use auth::digest::UsersDigest;
 pub use auth::password::{Passwords, PasswordsError};
 pub use backend::{
     Backend, CommandCall, DatabaseFacts, Port, Queued, ServerFacts, SlotRange, StartResult,

@@ -26,12 +26,14 @@ pub enum ClientRequest {
     },
     /// Asks for up to this many slow commands of the receiver's clients, newest first.
     SlowLog(u8),
+    /// `ACL LOAD`. The answer has the count 1, or the error as its lines.
+    LoadUsers,
 }
 
 impl ClientRequest {
     /// Returns whether the request may be sent at a cluster level.
     pub const fn exists_at(&self, level: u16) -> bool {
-        level >= LEVEL_FIVE || !matches!(self, Self::SlowLog(_))
+        level >= LEVEL_FIVE || !matches!(self, Self::SlowLog(_) | Self::LoadUsers)
     }
 }
 

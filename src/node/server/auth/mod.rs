@@ -10,6 +10,7 @@
 
 pub(super) mod acl;
 pub(super) mod denial_log;
+pub(super) mod digest;
 pub(super) mod password;
 pub(super) mod permission;
 pub(super) mod refusals;

@@ -2,16 +2,20 @@
 //! changed only in the file.
 
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::resp::{Encoder, errors};
 use chickadee_base::runtime::tasks::lock;
+use chickadee_cluster::ClientAnswer;
 use chickadee_command::number::parse_integer;
 use chickadee_command::rights::AclDenial;
 use chickadee_command::{CommandError, CommandSpec, Id, table};
 
+use crate::server::Server;
 use crate::server::auth::acl::{CATEGORIES, SelectorRules, User};
 use crate::server::auth::denial_log::{DenialEntry, kept_part};
+use crate::server::auth::digest::needs_users;
 use crate::server::auth::password::PasswordHash;
 use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::commands::help::help;
@@ -61,12 +65,6 @@ pub(in crate::server) fn run(
         (Id::AclGenPass, options @ ([] | [_])) => {
             reply.bulk(generated(options.first().copied(), context)?);
         }
-        (Id::AclLoad, _) if live.config.acl_file.is_none() => return Err(NO_FILE),
-        (Id::AclLoad, _) => {
-            let loaded = context.server.load_users();
-            loaded.map_err(|error| ErrorReply::Text(format!("ERR {error}").into_bytes()))?;
-            reply.ok();
-        }
         (Id::AclLog, []) => write_log(LOG_COUNT_DEFAULT, context, reply),
         (Id::AclLog, [word]) if word.eq_ignore_ascii_case(b"reset") => {
             lock(&context.server.denials).clear();
@@ -89,6 +87,31 @@ pub(in crate::server) fn run(
         _ => return Err(CommandError::WrongArity(row.name).into()),
     }
     Ok(())
+}
+
+/// Runs `ACL LOAD` at this node. The connection has read the files.
+pub(super) fn load(server: &Server) -> Result<(), ErrorReply> {
+    if server.live().config.acl_file.is_none() {
+        return Err(NO_FILE);
+    }
+    server.load_users().map_err(|error| ErrorReply::Text(format!("ERR {error}").into_bytes()))
+}
+
+/// Runs `ACL LOAD` for another node.
+pub(super) async fn load_for_peer(server: Arc<Server>) -> ClientAnswer {
+    let config = server.live().config.clone();
+    let loaded = if config.acl_file.is_some() {
+        Arc::clone(&server.user_files).read_again(config).await;
+        server.load_users()
+    } else if needs_users(&config) {
+        Err("client.acl_file is not set".to_owned())
+    } else {
+        Ok(())
+    };
+    match loaded {
+        Ok(()) => ClientAnswer { count: 1, ..ClientAnswer::default() },
+        Err(lines) => ClientAnswer { lines, ..ClientAnswer::default() },
+    }
 }
 
 fn write_log(count: usize, context: &CommandContext<'_>, reply: &mut Encoder<'_>) {

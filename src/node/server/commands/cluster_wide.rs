@@ -1,15 +1,15 @@
 //! Administrative commands that can involve the other nodes, and then reply only after those have
-//! answered: `CONFIG SET`, `SAVE`, `BGSAVE`. Within a transaction they reply without waiting.
+//! answered: `CONFIG SET`, `SAVE`, `BGSAVE`, `ACL LOAD`. Within a transaction they reply without
+//! waiting.
 
 use bytes::Bytes;
-use chickadee_base::log;
 use chickadee_base::resp::Encoder;
-use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_command::{CommandSpec, Id};
 
 use crate::server::backend::SaveMode;
-use crate::server::commands::config;
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX};
+use crate::server::commands::{acl, all_nodes, config};
 
 /// Starts a command, and returns the future of its encoded reply.
 pub(in crate::server) fn start(
@@ -24,6 +24,10 @@ pub(in crate::server) fn start(
                 confirmed.await;
                 Bytes::from_static(b"+OK\r\n")
             }));
+        }
+        (Id::AclLoad, _) => {
+            acl::load(context.server)?;
+            return Ok(Box::pin(all_nodes::load_users(all_nodes::other_nodes(context))));
         }
         (Id::Save, _) => (SaveMode::Foreground, "OK"),
         (_, options) if has_valid_options(options) => {
@@ -50,13 +54,7 @@ pub(super) fn schedule(
     context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), ErrorReply> {
-    let confirmed = start(row, args, context)?;
-    tasks::spawn("command of a transaction", async move {
-        if let Some(error) = confirmed.await.strip_prefix(b"-") {
-            let error = String::from_utf8_lossy(error.trim_ascii_end());
-            log::warn!(%error, "scheduled snapshot was not started");
-        }
-    });
+    all_nodes::finish_in_background(row.name, start(row, args, context)?);
     reply.simple(if row.id == Id::BgSave { "Background saving scheduled" } else { "OK" });
     Ok(())
 }

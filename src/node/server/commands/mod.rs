@@ -9,9 +9,10 @@
 //! - `cluster_wide` starts those commands about the node that have to wait for the other nodes.
 //!
 //! `help` writes the reply to any `HELP` subcommand, and `transaction` queues commands between
-//! `MULTI` and `EXEC`.
+//! `MULTI` and `EXEC`. `all_nodes` repeats a command at the other nodes.
 
 mod acl;
+mod all_nodes;
 pub(super) mod cluster_wide;
 mod command_docs;
 mod config;

@@ -71,7 +71,9 @@ fn execute(
         }
         // These commands reach this function only when `EXEC` runs them. Outside a transaction, the
         // connection calls `cluster_wide::start` instead, and waits for the other nodes.
-        (Id::ConfigSet | Id::BgSave, _) => cluster_wide::schedule(row, args, context, reply),
+        (Id::ConfigSet | Id::BgSave | Id::AclLoad, _) => {
+            cluster_wide::schedule(row, args, context, reply)
+        }
         (Id::ConfigResetStat, _) => {
             lock(&context.server.denials).reset_counts();
             let facts = context.backend.facts();

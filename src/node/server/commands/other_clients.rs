@@ -1,8 +1,9 @@
 //! `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK`.
 //!
 //! On the client port the cluster appears as one server, so the list has the clients of all nodes,
-//! and an id finds its client at any node.
+//! and an id or a user finds its clients at any node.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +16,14 @@ use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandSpec, Id};
 use chickadee_peer::pubsub::Channels;
 
+use crate::server::Server;
 use crate::server::auth::acl::Users;
 use crate::server::clients::{Client, UnblockMode};
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
 };
 use crate::server::commands::subscribe::mailbox_of;
-use crate::server::{Port, Server};
+use crate::server::commands::{acl, all_nodes};
 
 /// Starts a command that concerns the clients of other nodes, and returns the future of its reply.
 /// Returns `None` if this node answers alone, which it also does for invalid arguments.
@@ -29,18 +31,23 @@ pub(in crate::server) fn start_everywhere(
     row: &CommandSpec,
     args: &[&[u8]],
     context: &CommandContext<'_>,
-) -> Option<BoxFuture<'static, Bytes>> {
-    if context.port != Port::Client || context.session.is_sentinel {
-        return None;
-    }
+) -> Option<(BoxFuture<'static, Bytes>, AfterCommand)> {
     let CommandContext { server, reply_limit, .. } = *context;
-    let remote = context.backend.remote_clients()?;
+    let remote = all_nodes::other_nodes(context)?;
     let args = args.get(2..)?;
     let owned = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
     let is_remote = |id| server.clients.get(id).is_none();
     let (request, own_lines) = match row.id {
         Id::ClientList => (ClientRequest::List(owned), Some(list(args, server).ok()?.lines)),
-        Id::ClientKill if is_remote(parse_kill_filter(args, &server.live().users).ok()?.id?) => {
+        Id::ClientKill => {
+            let filter = parse_kill_filter(args).ok()?;
+            let unknown_user = filter.unknown_user(&server.live().users);
+            if filter.is_by_user() {
+                let (killed, after) = filter.close(server, context.client.id());
+                let reply = all_nodes::kill_clients(remote, owned, killed, unknown_user);
+                return Some((Box::pin(reply), after));
+            }
+            filter.id.filter(|id| is_remote(*id) && unknown_user.is_none())?;
             (ClientRequest::Kill(owned), None)
         }
         Id::ClientUnblock if is_remote(parse_unblock(args).ok()?.0) => {
@@ -49,7 +56,7 @@ pub(in crate::server) fn start_everywhere(
         _ => return None,
     };
     let proto = context.session.proto;
-    Some(Box::pin(async move {
+    let reply = async move {
         let answers = remote.ask_all(&request).await.into_iter();
         let mut out = Vec::new();
         let mut reply = Encoder::within(&mut out, proto, reply_limit);
@@ -60,13 +67,18 @@ pub(in crate::server) fn start_everywhere(
         if let Err(error) = check_reply_size(&mut reply) {
             error.encode(&mut reply);
         }
-        out.into()
-    }))
+        Bytes::from(out)
+    };
+    Some((Box::pin(reply), AfterCommand::Continue))
 }
 
 impl Server {
     /// Answers another node's request about this node's clients.
-    pub(crate) fn answer_peer(&self, request: &ClientRequest, channels: &Channels) -> ClientAnswer {
+    pub(crate) fn answer_peer(
+        self: &Arc<Self>,
+        request: &ClientRequest,
+        channels: &Channels,
+    ) -> BoxFuture<'static, ClientAnswer> {
         fn borrowed(args: &[Bytes]) -> Vec<&[u8]> {
             args.iter().map(|arg| &**arg).collect()
         }
@@ -74,21 +86,25 @@ impl Server {
         let answer = match request {
             ClientRequest::List(args) => list(&borrowed(args), self),
             ClientRequest::Unblock(args) => unblock(&borrowed(args), self).map(counted),
-            ClientRequest::Kill(args) => parse_kill_filter(&borrowed(args), &self.live().users)
-                .map(|filter| counted(filter.close_others(self, 0).len())),
+            ClientRequest::Kill(args) => {
+                parse_kill_filter(&borrowed(args)).map(|filter| counted(filter.close(self, 0).0))
+            }
+            ClientRequest::LoadUsers => return Box::pin(acl::load_for_peer(Arc::clone(self))),
             ClientRequest::SlowLog(count) => {
                 Ok(ClientAnswer { slow: Trailer(Some(self.slow_commands(*count))), ..counted(0) })
             }
             ClientRequest::Invalidate { client, messages } => {
-                let Some(client) = self.clients.get(*client) else { return counted(0) };
+                let Some(client) = self.clients.get(*client) else {
+                    return Box::pin(ready(counted(0)));
+                };
                 for keys in messages {
                     channels.receive_redirected(mailbox_of(&client, self), keys.as_deref());
                 }
                 Ok(counted(1))
             }
         };
-        // The sender has checked the arguments. A user that only it knows matches no client here.
-        answer.unwrap_or_default()
+        // The sender has checked the arguments.
+        Box::pin(ready(answer.unwrap_or_default()))
     }
 }
 
@@ -178,13 +194,26 @@ struct KillFilter<'a> {
 }
 
 impl KillFilter<'_> {
-    /// Returns the matching clients, and closes all of them but `me`.
-    fn close_others(&self, server: &Server, me: u64) -> Vec<Arc<Client>> {
+    /// Returns whether the filter selects a user's connections, which may be at any node.
+    const fn is_by_user(&self) -> bool {
+        self.user.is_some() && self.id.is_none()
+    }
+
+    /// Returns the error for a user that is not among `users`.
+    fn unknown_user(&self, users: &Users) -> Option<Vec<u8>> {
+        let name = self.user?;
+        let is_known = str::from_utf8(name).is_ok_and(|name| users.get(name).is_some());
+        (!is_known).then(|| [&b"ERR No such user '"[..], name, b"'"].concat())
+    }
+
+    /// Closes the matching clients but `me`. Returns the number of matches, and the action of `me`.
+    fn close(&self, server: &Server, me: u64) -> (usize, AfterCommand) {
         let now = server.clock.now();
         let mut clients = server.clients.staying();
         clients.retain(|client| self.matches(client, me, now));
         clients.iter().filter(|client| client.id() != me).for_each(|client| client.close());
-        clients
+        let is_killed = clients.iter().any(|client| client.id() == me);
+        (clients.len(), if is_killed { AfterCommand::Close } else { AfterCommand::Continue })
     }
 
     fn matches(&self, client: &Client, me: u64, now: Instant) -> bool {
@@ -207,7 +236,7 @@ fn parse_max_age(seconds: &[u8]) -> Result<Duration, ErrorReply> {
     }
 }
 
-fn parse_kill_filter<'a>(filter: &[&'a [u8]], users: &Users) -> Result<KillFilter<'a>, ErrorReply> {
+fn parse_kill_filter<'a>(filter: &[&'a [u8]]) -> Result<KillFilter<'a>, ErrorReply> {
     let mut victims = KillFilter { skip_me: true, ..KillFilter::default() };
     for pair in filter.chunks(2) {
         let [name, value] = pair else { return Err(SYNTAX) };
@@ -220,15 +249,7 @@ fn parse_kill_filter<'a>(filter: &[&'a [u8]], users: &Users) -> Result<KillFilte
             b"addr" => victims.from = Some(value),
             b"laddr" => victims.to = Some(value),
             b"type" => victims.kind = Some(ClientType::named(value)?),
-            b"user" => {
-                let known = str::from_utf8(value).is_ok_and(|name| users.get(name).is_some());
-                if !known {
-                    return Err(ErrorReply::Text(
-                        [&b"ERR No such user '"[..], value, b"'"].concat(),
-                    ));
-                }
-                victims.user = Some(value);
-            }
+            b"user" => victims.user = Some(value),
             b"maxage" => victims.age = Some(parse_max_age(value)?),
             b"skipme" => {
                 victims.skip_me = match value.to_ascii_lowercase().as_slice() {
@@ -243,7 +264,8 @@ fn parse_kill_filter<'a>(filter: &[&'a [u8]], users: &Users) -> Result<KillFilte
     Ok(victims)
 }
 
-/// Runs `CLIENT KILL` at this node.
+/// Runs `CLIENT KILL`, and counts the clients of this node. In a transaction, a user's clients at
+/// other nodes are closed after the reply.
 pub(super) fn kill(
     filter: &[&[u8]],
     context: &CommandContext<'_>,
@@ -252,15 +274,21 @@ pub(super) fn kill(
     let one = matches!(filter, [_]);
     let victims = match filter {
         [address] => KillFilter { from: Some(address), ..KillFilter::default() },
-        _ => parse_kill_filter(filter, &context.server.live().users)?,
+        _ => parse_kill_filter(filter)?,
     };
-    let me = context.client.id();
-    let killed = victims.close_others(context.server, me);
-    match (one, killed.len()) {
+    if let Some(error) = victims.unknown_user(&context.server.live().users) {
+        return Err(ErrorReply::Text(error));
+    }
+    let (killed, after) = victims.close(context.server, context.client.id());
+    if let Some(remote) = all_nodes::other_nodes(context).filter(|_| victims.is_by_user()) {
+        let owned = filter.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let others = all_nodes::kill_clients(remote, owned, killed, None);
+        all_nodes::finish_in_background("client|kill", Box::pin(others));
+    }
+    match (one, killed) {
         (true, 0) => return Err(ErrorReply::Fixed("ERR No such client")),
         (true, _) => reply.ok(),
         (false, count) => reply.count(count),
     }
-    let is_killed = killed.iter().any(|client| client.id() == me);
-    Ok(if is_killed { AfterCommand::Close } else { AfterCommand::Continue })
+    Ok(after)
 }

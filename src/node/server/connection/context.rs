@@ -175,18 +175,20 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Starts a command about other clients at all nodes. Returns `false` if this node answers it
+    /// Starts a command about other clients at all nodes. Returns `None` if this node answers it
     /// alone.
     pub(super) fn start_on_all_clients(
         &mut self,
         row: &CommandSpec,
         args: &[&[u8]],
         wanted: bool,
-    ) -> bool {
+    ) -> Option<AfterCommand> {
         self.show_own_state(row);
         let limit = self.readings.reply_limit;
-        let reply = other_clients::start_everywhere(row, args, &self.command_context(limit));
-        reply.map(|reply| self.replies.push_pending(reply, wanted)).is_some()
+        let (reply, after) =
+            other_clients::start_everywhere(row, args, &self.command_context(limit))?;
+        self.replies.push_pending(reply, wanted);
+        Some(after)
     }
 
     /// Starts a command about the node that replies only after the other nodes have answered.

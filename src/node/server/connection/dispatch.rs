@@ -111,12 +111,12 @@ impl<B: Backend> RequestContext<'_, B> {
                 self.start_cluster_wide(row, args, wanted);
                 (Route::Local, AfterCommand::Continue)
             }
-            Runs::Connection
-                if row.waits_for_nodes() && self.start_on_all_clients(row, args, wanted) =>
-            {
-                (Route::Local, AfterCommand::Continue)
-            }
             Runs::Connection | Runs::Node => {
+                if row.waits_for_nodes()
+                    && let Some(after) = self.start_on_all_clients(row, args, wanted)
+                {
+                    return (Route::Local, after);
+                }
                 let mut out = mem::take(&mut self.replies.ready);
                 let after = self.run_local(row, args, limit, &mut out);
                 if after == AfterCommand::CloseSlowly {

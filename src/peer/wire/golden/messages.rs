@@ -226,6 +226,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             messages: vec![Some(vec!["key".into()]), None],
         }),
         Request::Clients(ClientRequest::SlowLog(7)),
+        Request::Clients(ClientRequest::LoadUsers),
         Request::Execute {
             context: OperationContext { wants_lookup: true, ..OperationContext::default() },
             is_long: false,

@@ -1,0 +1,72 @@
+//! The digest by which nodes compare their users.
+//!
+//! Its key derives from the cluster secret, so the digest alone cannot confirm a guessed password.
+
+use std::sync::Mutex;
+
+use chickadee_base::config::ClientConfig;
+use chickadee_base::runtime::tasks::lock;
+use ring::hmac;
+
+use crate::server::Server;
+use crate::server::auth::acl::{User, Users};
+use crate::server::auth::password::PasswordHash;
+
+/// Returns whether a node should have the cluster's users. One that defines none and that only its
+/// own host can reach, as is usual for an embedded node, need not.
+pub(in crate::server) fn needs_users(config: &ClientConfig) -> bool {
+    config.acl_file.is_some() || config.password_file.is_some() || config.lets_strangers_connect()
+}
+
+/// The digest of a node's users, computed once for each reload.
+pub(crate) struct UsersDigest {
+    key: hmac::Key,
+    /// The version of the users, and their digest.
+    latest: Mutex<Option<(u64, u64)>>,
+}
+
+impl UsersDigest {
+    pub(crate) fn new(key: &[u8; 32]) -> Self {
+        Self { key: hmac::Key::new(hmac::HMAC_SHA256, key), latest: Mutex::default() }
+    }
+
+    /// Returns the digest of the current users, or 0 if the node is exempt from the comparison.
+    pub(crate) fn current(&self, server: &Server) -> u64 {
+        let live = server.live();
+        if !needs_users(&live.config) {
+            return 0;
+        }
+        let mut latest = lock(&self.latest);
+        latest.take_if(|(version, _)| *version != live.users_version);
+        latest.get_or_insert_with(|| (live.users_version, self.compute(&live.users))).1
+    }
+
+    fn compute(&self, users: &Users) -> u64 {
+        let mut context = hmac::Context::with_key(&self.key);
+        for user in users.all() {
+            let mut user = User::clone(user);
+            user.passwords.sort_by_cached_key(PasswordHash::to_hex);
+            user.passwords.dedup();
+            context.update(user.line().as_bytes());
+            context.update(b"\n");
+        }
+        context.sign().as_ref().first_chunk().map_or(0, |word| u64::from_le_bytes(*word)).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::Passwords;
+
+    #[test]
+    fn the_digest_depends_on_the_key_and_the_passwords_in_any_order() {
+        let digest = |key: u8, lines: &str| {
+            let users = Users::with_passwords(Some(Passwords::from_lines(lines).unwrap()));
+            UsersDigest::new(&[key; 32]).compute(&users)
+        };
+        assert_eq!(digest(1, "old\nnew"), digest(1, "new\nold"));
+        assert_ne!(digest(1, "old\nnew"), digest(1, "new"));
+        assert_ne!(digest(1, "new"), digest(2, "new"));
+    }
+}
