@@ -40,6 +40,7 @@ mod queues;
 mod reads;
 mod recovery;
 mod saved_users;
+mod script_errors;
 mod scripts;
 mod sentinel;
 mod service;

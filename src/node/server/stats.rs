@@ -8,9 +8,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chickadee_base::resp::errors;
 use chickadee_base::runtime::stripe::{Striped, StripedCounter};
 use chickadee_base::runtime::tasks::lock;
-use chickadee_cluster::{OperationOutcome, outcome_of};
+use chickadee_cluster::{OperationOutcome, ReplyDetails, outcome_of};
 use chickadee_command::lookups::Lookups;
 use chickadee_command::script_trace::ScriptTrace;
 use chickadee_command::{CommandSpec, Flags, table};
@@ -40,6 +41,25 @@ pub(crate) const REASONS: [&str; 12] = [
 /// codes.
 const OTHER_CODES_MAX: usize = 128;
 const CODE_LEN_MAX: usize = 32;
+
+/// The author of a reply's text.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum ReplyAuthor {
+    #[default]
+    Node,
+    /// A script, which may use any error code for its own purposes.
+    Script,
+}
+
+impl ReplyAuthor {
+    /// Returns the author of a reply. Only a script that ran to its end leaves a trace.
+    pub(super) const fn of(details: &ReplyDetails) -> Self {
+        match (&details.trace, details.outcome) {
+            (Some(_), OperationOutcome::Answered) => Self::Script,
+            _ => Self::Node,
+        }
+    }
+}
 
 /// The class of a command in the duration metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,8 +131,8 @@ pub struct CommandStats {
     /// The errors of the reason `other`, by their first word.
     other_codes: Mutex<BTreeMap<String, u64>>,
     batches: Striped<Mutex<BatchTotals>>,
-    /// The number of writes that were answered with "outcome unknown".
-    unknown: AtomicU64,
+    /// The number of commands that failed through no fault of the client.
+    failures: AtomicU64,
     /// The bytes received from clients and sent to them.
     received: StripedCounter,
     sent: StripedCounter,
@@ -200,7 +220,7 @@ impl Default for CommandStats {
             errors: std::array::from_fn(zero),
             other_codes: Mutex::default(),
             batches: Striped::default(),
-            unknown: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
             received: StripedCounter::default(),
             sent: StripedCounter::default(),
             rejected: AtomicU64::new(0),
@@ -289,7 +309,7 @@ impl CommandStats {
         self.sent.reset();
         let of_commands =
             self.commands.iter().flat_map(|of| [&of.in_scripts, &of.failed, &of.rejected]);
-        for count in of_commands.chain(&self.errors).chain([&self.unknown, &self.rejected]) {
+        for count in of_commands.chain(&self.errors).chain([&self.failures, &self.rejected]) {
             count.store(0, Ordering::Relaxed);
         }
     }
@@ -359,10 +379,7 @@ impl CommandStats {
     /// Returns the number of commands that failed through no fault of the client: the node could
     /// not run them, or their outcome is unknown.
     pub fn failures(&self) -> u64 {
-        let is_ours =
-            |reason: &str| matches!(reason, "TRYAGAIN" | "OOM" | "NOREPLICAS" | "CLUSTERDOWN");
-        let errors = self.errors().filter(|(reason, _)| is_ours(reason)).map(|(_, count)| count);
-        errors.sum::<u64>() + self.unknown.load(Ordering::Relaxed)
+        self.failures.load(Ordering::Relaxed)
     }
 
     /// Returns the number of commands of all kinds in each of [`BUCKETS`], and above the last
@@ -388,8 +405,13 @@ impl CommandStats {
         )
     }
 
-    /// Counts an error reply by its first word.
+    /// Counts an error reply of the node.
     pub(super) fn count_error(&self, reply: &[u8]) {
+        self.count_error_from(ReplyAuthor::Node, reply);
+    }
+
+    /// Counts an error reply by its first word.
+    pub(super) fn count_error_from(&self, author: ReplyAuthor, reply: &[u8]) {
         let text = reply.get(1..).unwrap_or_default();
         let code = text.split(u8::is_ascii_whitespace).next().unwrap_or_default();
         let at = REASONS.iter().position(|reason| code == reason.as_bytes());
@@ -405,8 +427,16 @@ impl CommandStats {
                 *codes.entry(code.into_owned()).or_default() += 1;
             }
         }
-        if outcome_of(reply) == OperationOutcome::Unknown {
-            self.unknown.fetch_add(1, Ordering::Relaxed);
+        let is_failure = match author {
+            ReplyAuthor::Node => {
+                matches!(code, b"TRYAGAIN" | b"OOM" | b"NOREPLICAS" | b"CLUSTERDOWN")
+                    || outcome_of(reply) == OperationOutcome::Unknown
+            }
+            // A script passes on this error of a command. The other failures end it.
+            ReplyAuthor::Script => text.starts_with(errors::OOM.as_bytes()),
+        };
+        if is_failure {
+            self.failures.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -526,5 +556,9 @@ mod tests {
             stats.count_error(reply.as_bytes());
         }
         assert_eq!(stats.failures(), 3);
+        for error in ["TRYAGAIN x", "OOM x", errors::OOM] {
+            stats.count_error_from(ReplyAuthor::Script, format!("-{error} script: 1").as_bytes());
+        }
+        assert_eq!(stats.failures(), 4);
     }
 }

@@ -16,7 +16,7 @@ use crate::server::connection::review::{Review, ScriptReview};
 use crate::server::connection::timing::{ShownRequest, Stopwatch};
 use crate::server::monitor::has_secrets;
 use crate::server::slow_log::ShownArgs;
-use crate::server::stats::Route;
+use crate::server::stats::{ReplyAuthor, Route};
 use crate::server::{Backend, CommandCall, Port, StartResult};
 
 const BLOCKING_WRITE: Flags = Flags::BLOCKING.with(Flags::WRITE);
@@ -235,6 +235,7 @@ impl<B: Backend> RequestContext<'_, B> {
                 return Route::Proxied;
             }
         }
+        self.replies.script_author = ReplyAuthor::of(&review.details);
         review.apply(self.server, self.session);
         Route::Local
     }

@@ -86,7 +86,7 @@ use crate::server::connection::signals::{messages_arrived, unblock_requested};
 use crate::server::connection::timing::ReplyTimer;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
-use crate::server::stats::{BatchCounts, Route};
+use crate::server::stats::{BatchCounts, ReplyAuthor, Route};
 use crate::server::{Backend, Bundles, CommandOrder, PendingWrite, Port, Server};
 
 /// The next step after a batch.
@@ -435,8 +435,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         self.adapt_in_flight_max();
         self.server.log_lock_waits(&self.order, &self.client);
-        for (row, failure) in self.replies.failures() {
-            self.server.stats.count_error(failure);
+        for (row, author, failure) in self.replies.failures() {
+            self.server.stats.count_error_from(author, failure);
             self.server.stats.command_failed(row, false);
             if let Some(tracking) = &mut self.session.tracking
                 && outcome_of(failure) == OperationOutcome::Unknown
@@ -725,7 +725,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     fn count_failure(&self, request: &ParsedRequest, from: usize, was_rejected: bool) {
         let reply = self.replies.ready.get(from..).unwrap_or_default();
         if reply.first() == Some(&b'-') {
-            self.server.stats.count_error(reply);
+            let is_script = !was_rejected && request.row.is_some_and(|it| it.runs == Runs::Script);
+            let author = if is_script { self.replies.script_author } else { ReplyAuthor::Node };
+            self.server.stats.count_error_from(author, reply);
             self.server.stats.command_failed(request.row, was_rejected);
         }
     }

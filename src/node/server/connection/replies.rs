@@ -23,7 +23,7 @@ use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
 use crate::server::connection::timing::Stopwatch;
 use crate::server::lookups::Read;
-use crate::server::stats::Route;
+use crate::server::stats::{ReplyAuthor, Route};
 use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink};
 
 /// The error that a client has more unsent replies or messages than its limit allows.
@@ -35,6 +35,8 @@ pub(super) struct OutputLimitExceeded;
 pub(super) struct Replies {
     /// The immediate replies, concatenated.
     pub(super) ready: Vec<u8>,
+    /// The author of the last immediate reply to a script.
+    pub(super) script_author: ReplyAuthor,
     waiting: Vec<DeferredReply>,
     /// The stopwatches of the replies in `waiting`, up to the last that has one.
     stopwatches: Vec<Option<Stopwatch>>,
@@ -59,6 +61,7 @@ struct DeferredReply {
     review: Option<Review>,
     /// The command that it answers.
     row: Option<&'static CommandSpec>,
+    author: ReplyAuthor,
 }
 
 enum ReplyState {
@@ -134,7 +137,14 @@ impl Replies {
 
     fn defer(&mut self, state: ReplyState, wanted: bool) {
         let at = self.ready.len();
-        self.waiting.push(DeferredReply { at, wanted, state, review: None, row: None });
+        self.waiting.push(DeferredReply {
+            at,
+            wanted,
+            state,
+            review: None,
+            row: None,
+            author: ReplyAuthor::Node,
+        });
     }
 
     /// Records `row` as the command of the last deferred reply, unless that reply has one already.
@@ -317,6 +327,7 @@ impl Replies {
             let polled = match &mut waiting.state {
                 ReplyState::Pending(future, alarm) => alarm.poll(future),
                 ReplyState::Detailed(future, alarm) => alarm.poll(future).map(|reply| {
+                    waiting.author = ReplyAuthor::of(&reply.details);
                     if let Some(review) = &mut waiting.review {
                         review.set_details(reply.details);
                     }
@@ -344,10 +355,14 @@ impl Replies {
         })
     }
 
-    /// Returns the deferred replies that are errors, each with its command.
-    pub(super) fn failures(&self) -> impl Iterator<Item = (Option<&'static CommandSpec>, &Bytes)> {
+    /// Returns the deferred replies that are errors, each with its command and its author.
+    pub(super) fn failures(
+        &self,
+    ) -> impl Iterator<Item = (Option<&'static CommandSpec>, ReplyAuthor, &Bytes)> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
-            ReplyState::Done(reply) if reply.starts_with(b"-") => Some((waiting.row, reply)),
+            ReplyState::Done(reply) if reply.starts_with(b"-") => {
+                Some((waiting.row, waiting.author, reply))
+            }
             _ => None,
         })
     }
