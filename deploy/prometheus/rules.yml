@@ -1,6 +1,10 @@
 # Alerts and recorded series for a Chickadee cluster. Prometheus must scrape it as job "chickadee" and
 # find it by the nodes' own service discovery (prometheus.yml), which sets the labels `cluster` and
 # `node`. `runbook` says what to look at first.
+#
+# `increase` and `rate` miss what a node counts before its first scrape. So an alert that one burst
+# can raise also takes the whole counter of a process that has started within its window, or of a new
+# series if the start is unknown. The other alerts on counters need a lasting rate, and lose nothing.
 groups:
   - name: chickadee-recorded
     rules:
@@ -88,7 +92,12 @@ groups:
             host, chickadee_swim_health_score and chickadee_udp_receive_buffer_bytes.
 
       - alert: ChickadeeMemberFlapping
-        expr: sum by (cluster, namespace, instance) (increase(chickadee_swim_refutations_total[15m])) > 3
+        expr: >-
+          sum by (cluster, namespace, instance) (increase(chickadee_swim_refutations_total[15m])) > 3
+          or (sum by (cluster, namespace, instance) (chickadee_swim_refutations_total) > 3
+          unless on (cluster, namespace, instance) (time() - process_start_time_seconds > 15 * 60
+          or (chickadee_swim_refutations_total offset 15m
+          unless on (cluster, namespace, instance) process_start_time_seconds)))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is suspected again and again"
@@ -133,7 +142,15 @@ groups:
             Stop the client that gets this error, and read the log of the node that failed.
 
       - alert: ChickadeeWritesDropped
-        expr: increase(chickadee_provisional_writes_dropped_total[15m]) > 0
+        # A split can hide the node from Prometheus for longer than the window, so the counter is
+        # also compared with its last value before that.
+        expr: >-
+          increase(chickadee_provisional_writes_dropped_total[15m]) > 0
+          or (chickadee_provisional_writes_dropped_total > 0
+          and on (cluster, namespace, instance) time() - process_start_time_seconds <= 15 * 60)
+          or (chickadee_provisional_writes_dropped_total > 0
+          unless chickadee_provisional_writes_dropped_total
+          == last_over_time(chickadee_provisional_writes_dropped_total[1d] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} dropped acknowledged writes after a network split"
@@ -230,7 +247,12 @@ groups:
             an expiry. If the hit ratio is still good, you need not act.
 
       - alert: ChickadeeWritesRefused
-        expr: sum by (cluster, namespace, instance) (rate(chickadee_writes_refused_total[5m])) > 0
+        expr: >-
+          sum by (cluster, namespace, instance) (rate(chickadee_writes_refused_total[5m])) > 0
+          or (sum by (cluster, namespace, instance) (chickadee_writes_refused_total) > 0
+          unless on (cluster, namespace, instance) (time() - process_start_time_seconds > 5 * 60
+          or (chickadee_writes_refused_total offset 5m
+          unless on (cluster, namespace, instance) process_start_time_seconds)))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -335,6 +357,10 @@ groups:
       - alert: ChickadeeClientsRefused
         expr: >-
           sum by (cluster, namespace, instance) (rate(chickadee_client_rejections_total{reason="limit"}[5m])) > 0
+          or (sum by (cluster, namespace, instance) (chickadee_client_rejections_total{reason="limit"}) > 0
+          unless on (cluster, namespace, instance) (time() - process_start_time_seconds > 5 * 60
+          or (chickadee_client_rejections_total{reason="limit"} offset 5m
+          unless on (cluster, namespace, instance) process_start_time_seconds)))
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -406,7 +432,12 @@ groups:
             may fail.
 
       - alert: ChickadeeLogBlocked
-        expr: increase(chickadee_log_lines_dropped_total[5m]) > 0 or chickadee_log_queue_bytes > 0
+        expr: >-
+          increase(chickadee_log_lines_dropped_total[5m]) > 0 or chickadee_log_queue_bytes > 0
+          or (chickadee_log_lines_dropped_total > 0
+          unless on (cluster, namespace, instance) (time() - process_start_time_seconds > 5 * 60
+          or (chickadee_log_lines_dropped_total offset 5m
+          unless on (cluster, namespace, instance) process_start_time_seconds)))
         for: 2m
         labels: {severity: warning}
         annotations:

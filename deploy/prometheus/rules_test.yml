@@ -172,3 +172,61 @@ tests:
     alert_rule_test:
       - alertname: ChickadeeMembershipSplit
         eval_time: 15m
+
+  - name: counts before the first scrape raise their alerts for a while
+    interval: 1m
+    input_series:
+      - {series: 'up{job="chickadee"}', values: '1x60'}
+      - {series: 'chickadee_provisional_writes_dropped_total{instance="a"}', values: '_x30 50x30'}
+      - {series: 'chickadee_swim_refutations_total{instance="a"}', values: '_x30 50x30'}
+      - {series: 'chickadee_writes_refused_total{instance="a"}', values: '_x30 50x30'}
+      - {series: 'chickadee_client_rejections_total{reason="limit",instance="a"}', values: '_x30 50x30'}
+      - {series: 'chickadee_log_lines_dropped_total{instance="a"}', values: '_x30 50x30'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 33m
+        exp_samples:
+          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
+          - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
+          - {labels: '{alertname="ChickadeeWritesRefused"}', value: 1}
+          - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
+          - {labels: '{alertname="ChickadeeLogBlocked"}', value: 1}
+      - {expr: ALERTS, eval_time: 47m, exp_samples: []}
+
+  - name: so do counts that equal those before a restart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="chickadee"}', values: '1x60'}
+      - {series: 'process_start_time_seconds{instance="a"}', values: '0x29 1790x30'}
+      - {series: 'chickadee_provisional_writes_dropped_total{instance="a"}', values: '50x60'}
+      - {series: 'chickadee_swim_refutations_total{instance="a"}', values: '50x60'}
+      - {series: 'chickadee_writes_refused_total{instance="a"}', values: '50x60'}
+      - {series: 'chickadee_client_rejections_total{reason="limit",instance="a"}', values: '50x60'}
+      - {series: 'chickadee_log_lines_dropped_total{instance="a"}', values: '50x60'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 33m
+        exp_samples:
+          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
+          - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
+          - {labels: '{alertname="ChickadeeWritesRefused"}', value: 1}
+          - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
+          - {labels: '{alertname="ChickadeeLogBlocked"}', value: 1}
+      - {expr: ALERTS, eval_time: 47m, exp_samples: []}
+
+  - name: after a long gap in the scrapes only dropped writes still matter
+    interval: 1m
+    input_series:
+      - {series: 'up{job="chickadee"}', values: '1x60'}
+      - {series: 'process_start_time_seconds{instance="a"}', values: '0x4 _x25 0x30'}
+      - {series: 'chickadee_provisional_writes_dropped_total{instance="a"}', values: '0x4 _x25 50x30'}
+      - {series: 'chickadee_swim_refutations_total{instance="a"}', values: '0x4 _x25 50x30'}
+      - {series: 'chickadee_writes_refused_total{instance="a"}', values: '0x4 _x25 50x30'}
+      - {series: 'chickadee_client_rejections_total{reason="limit",instance="a"}', values: '0x4 _x25 50x30'}
+      - {series: 'chickadee_log_lines_dropped_total{instance="a"}', values: '0x4 _x25 50x30'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 33m
+        exp_samples:
+          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
+      - {expr: ALERTS, eval_time: 47m, exp_samples: []}

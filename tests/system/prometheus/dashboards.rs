@@ -135,6 +135,18 @@ fn the_dashboards_are_sound() {
     }
 }
 
+#[test]
+fn the_dashboards_show_losses_symptoms_and_the_quarantine() {
+    for name in NAMES {
+        let all = queries(&read(name)).concat();
+        for metric in
+            ["slots_lost", "slots_rolled_back", "writes_dropped", "symptom", "quarantined"]
+        {
+            assert!(all.contains(metric), "{name}: {metric}");
+        }
+    }
+}
+
 /// An edit that introduces a defect into a dashboard.
 type Change<'a> = &'a dyn Fn(&mut Value);
 

@@ -32,6 +32,8 @@ impl Prometheus {
         });
         let shortened = shortened.collect::<Vec<_>>().join("\n");
         let shortened = shortened.replace("[5m]", "[10s]").replace("[15m]", "[40s]");
+        let shortened = shortened.replace("offset 5m", "offset 10s").replace(" 5 * 60", " 10");
+        let shortened = shortened.replace("offset 15m", "offset 40s").replace(" 15 * 60", " 40");
         // `ChickadeeAntiEntropyStalled` now fires after 20 s without a full repair pass. That is
         // several times the nodes' `SHORT_REPAIR_INTERVAL`, so it does not fire for a healthy node.
         let shortened = shortened.replace("_timestamp_seconds > 900", "_timestamp_seconds > 20");
