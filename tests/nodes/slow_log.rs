@@ -53,8 +53,9 @@ fn slow_commands_are_listed_at_their_clients_node_and_merged() {
             ("MULTI; LLEN list; SORT list DESC ALPHA LIMIT 50000 1; EXEC", "SORT list DESC"),
             ("EVAL return#redis.call('SORT',KEYS[1],'ALPHA') 1 list", "EVAL"),
         ] {
+            let pipeline = commands(&pipeline.replace("; ", ";").replace(' ', "|"));
             wait_for(shown, || {
-                let replies = client.pipeline(&commands(pipeline));
+                let replies = client.pipeline(&pipeline);
                 assert!(!replies.iter().any(Reply::is_error), "{replies:?}");
                 durations(&mut client, shown).pop()
             });

@@ -2,7 +2,7 @@
 //!
 //! - `password` stores and compares passwords.
 //! - `acl` defines users and their rights.
-//! - `user_files` reads them again for `ACL LOAD`.
+//! - `user_files` reads them again for `ACL LOAD`, and `digest` lets nodes compare them.
 //! - `permission` checks a request against those rights.
 //! - `throttle` counts failed logins by source address.
 //! - `refusals` logs refused clients and delays those that guess passwords.
