@@ -91,7 +91,7 @@ pub trait Keyspace {
     /// Returns the live entry. Counts as an access, and as a hit or a miss.
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>>;
 
-    /// Returns the live entry, without counting an access.
+    /// Returns the live entry. Counts as an access only in a write, and never as a hit or a miss.
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>>;
 
     /// Like [`Self::get`], for a command that needs only a range of a string, or none of the value.
@@ -100,7 +100,7 @@ pub trait Keyspace {
         self.get(name).map(|entry| entry.part(range))
     }
 
-    /// Like [`Self::get_part`], without counting an access.
+    /// Like [`Self::get_part`], but counts as [`Self::peek`] does.
     fn peek_part(&mut self, name: &[u8], range: Range<usize>) -> Option<EntryPart<'_>> {
         self.peek(name).map(|entry| entry.part(range))
     }
@@ -282,7 +282,7 @@ impl dyn Keyspace + '_ {
         self.get(name).map(EntryView::string).transpose()
     }
 
-    /// Returns the live string, without counting an access.
+    /// Returns the live string, and counts as [`Keyspace::peek`] does.
     ///
     /// # Errors
     /// The value has another type.
@@ -299,7 +299,7 @@ impl dyn Keyspace + '_ {
         self.get_part(name, range).unwrap_or_default().require_string()
     }
 
-    /// Like `string_part`, without counting an access.
+    /// Like `string_part`, but counts as [`Keyspace::peek`] does.
     pub(super) fn peek_string_part(
         &mut self,
         name: &[u8],

@@ -39,7 +39,7 @@
 //!    pads a value needs `work.rs` and `parse::offset`, and one that extends a string in place
 //!    needs `CommandSpec::lengthens`. A `COUNTED` write names its destination in `lookups.rs`.
 //! 6. Test it in `tests.rs`. Add an example to `cost_tests/table.rs` of `cluster`, or list the
-//!    command there as `LINEAR`.
+//!    command there as `LINEAR`. Add one to `cost_tests/uses.rs` too.
 //! 7. If Redis has the command, compare the two in `tests/nodes/oracle`. A write of Redis 7.0 also
 //!    goes into `notifications.rs`, and a command of Redis 8 or Valkey into `newer.rs`. One that
 //!    Redis 7.0 lacks needs a later version in its row. If that is a 7.x, add the command to

@@ -90,7 +90,7 @@ impl Shard {
         (part.len(), table.start_of(index + 1))
     }
 
-    /// Raises an entry's use count to the one that its last primary had.
+    /// Raises an entry's use count to the given one, such as that of its last primary.
     #[doc(hidden)]
     pub fn inherit_uses(&mut self, UseCount { slot, hash, uses }: UseCount) {
         if let Some(handle) = self.find_value(slot, hash) {

@@ -266,3 +266,15 @@ fn scripts_exceed_the_memory_limit_by_a_bounded_amount() {
     let refused = (0..20).find(|key| is_oom(&client.run(&["EVAL", leak, "1", &key.to_string()])));
     assert!(refused.is_some_and(|count| (5..=13).contains(&count)), "{refused:?}");
 }
+
+#[test]
+fn a_full_cache_keeps_keys_that_only_get_refused_writes() {
+    let cluster = Cluster::started(1, &["memory.limit=8MiB"]);
+    let mut client = cluster.client(0);
+    let claims = [vec!["SETNX", "lock", "owner"], vec!["SADD", "seen", "id"]];
+    assert_eq!(client.pipeline(&claims), [1, 1].map(Reply::Int));
+    for round in 0..50 {
+        assert_eq!(fill(&mut client, &format!("cold:{round}:"), 0..100, None), 100);
+        assert_eq!(client.pipeline(&claims), [0, 0].map(Reply::Int), "round {round}");
+    }
+}

@@ -9,6 +9,7 @@ mod renames;
 mod scripts;
 mod streams;
 mod table;
+mod uses;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

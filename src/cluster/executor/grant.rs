@@ -70,6 +70,7 @@ impl SlotExecutor {
         let mut bytes = 0;
         let values = keys.iter().map(|wanted| {
             let prefetch = match (wanted.wants_value && bytes < PREFETCH_MAX, has_copy) {
+                (false, _) if wanted.wants_value => Prefetch::Later,
                 (false, _) => Prefetch::Nothing,
                 (true, true) => Prefetch::Small,
                 (true, false) => Prefetch::Prefix,

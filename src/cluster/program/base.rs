@@ -30,7 +30,7 @@ use super::patch::Patch;
 use crate::context::NodeContext;
 use crate::primary::watch::{last_change, state_of};
 
-/// The size in bytes up to which a value is *small*: copied whole, except with `Prefetch::Nothing`.
+/// The size in bytes up to which a value is *small*: copied whole, if any of it is.
 pub(super) const SMALL_MAX: usize = 4 * 1024;
 /// The maximum bytes of a larger value that are sent in the response that grants its lock.
 const PREFIX_MAX: usize = 12 * 1024;
@@ -68,6 +68,8 @@ type Page = Box<[OnceLock<Bytes>; PAGE]>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prefetch {
     Nothing,
+    /// Copies nothing yet of a value that will be read.
+    Later,
     /// Copies the value only if it is small. The reader can load the blocks of a large value from
     /// its own store.
     Small,
@@ -173,7 +175,7 @@ pub(crate) fn read(
             Prefetch::Prefix if bytes <= PREFIX_MAX => (usize::MAX, PREFIX_MAX),
             Prefetch::Prefix if blocks.count() > UNCHUNKED_BLOCKS_MAX => (1, TABLE_CHUNK),
             Prefetch::Prefix => (TABLE_BLOCKS, PREFIX_MAX),
-            Prefetch::Small | Prefetch::Nothing => (0, 0),
+            Prefetch::Small | Prefetch::Later | Prefetch::Nothing => (0, 0),
         };
         let fits = |block: &&[u8]| room.checked_sub(block.len()).map(|left| room = left).is_some();
         ValueHead {

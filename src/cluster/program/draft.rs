@@ -320,7 +320,8 @@ impl<'d> Draft<'d> {
     /// Returns whether a key has changed since a watch began, in the store or through an earlier
     /// program of the group. A key that the source could not supply counts as unchanged.
     pub(super) fn has_changed(&mut self, name: &[u8], watched: WatchedState) -> bool {
-        let position = self.position(name, false);
+        // Only this first access can count as a use for the commands that follow.
+        let position = self.position(name, true);
         let entry = &mut self.entries[position];
         entry.is_read = true;
         entry.is_watched = true;

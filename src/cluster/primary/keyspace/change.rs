@@ -62,8 +62,10 @@ impl SlotKeyspace<'_> {
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<ChangeOutcome, CommandError> {
+        self.uses.settle_other(self.shard, place);
         let live = self.shard.look(place).filter(|entry| is_visible(*entry, self.now));
         let Some(entry) = live else { return Ok(ChangeOutcome::Absent) };
+        self.uses.note(place, entry.uses());
         if entry.kind() != Some(kind) {
             return Err(CommandError::WrongType);
         }

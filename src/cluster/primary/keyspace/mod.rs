@@ -9,6 +9,7 @@ pub(crate) mod change;
 mod provisional;
 mod receipt;
 mod rename;
+mod uses;
 
 use std::borrow::Cow;
 
@@ -29,6 +30,7 @@ use chickadee_peer::quarantine::thread::{Stage, begin_stage};
 use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
+use uses::PendingUse;
 
 use super::{Primary, watch};
 use crate::call::operation::{Operation, ReplyTo};
@@ -77,6 +79,7 @@ pub(crate) struct SlotKeyspace<'a> {
     lookups: Lookups,
     /// The hits and misses of the commands that were passed to `count_lookups`.
     counted: Lookups,
+    uses: PendingUse,
     now: WallMillis,
     term: Term,
     /// Whether writes to this slot must be sent to any other node.
@@ -148,6 +151,7 @@ impl<'a> SlotKeyspace<'a> {
             wants_lookup: false,
             lookups: Lookups::default(),
             counted: Lookups::default(),
+            uses: PendingUse::default(),
             now,
             term: shard.header(slot).copy.term(),
             is_committed: false,
@@ -217,6 +221,7 @@ impl<'a> SlotKeyspace<'a> {
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "a call copies the keyspace")]
     pub(crate) fn end(mut self) -> Option<Group> {
+        self.uses.settle(self.shard);
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
             self.count_if_provisional();
@@ -530,6 +535,7 @@ impl Keyspace for SlotKeyspace<'_> {
     #[inline(never)]
     fn count_lookups(&mut self, row: &CommandSpec, args: &[&[u8]]) {
         if self.wants_lookup {
+            self.command = row.id;
             let mut counted = self.counted;
             counted.add_keys(row, args, self);
             self.counted = counted;
@@ -585,7 +591,12 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        let found = self.shard.look(&self.place(name)).filter(|entry| is_visible(*entry, self.now));
+        let place = self.place(name);
+        self.uses.settle_other(self.shard, &place);
+        let found = self.shard.look(&place).filter(|entry| is_visible(*entry, self.now));
+        if let Some(entry) = found.filter(|_| self.command.row().is_write()) {
+            self.uses.note(&place, entry.uses());
+        }
         self.lookups.add_one(found.is_some());
         found.and_then(entry_view)
     }
