@@ -71,3 +71,7 @@ pub(crate) const HOST_NAME_MAX: usize = 253;
 
 /// The longest part of a DNS name between two dots, in bytes.
 pub(crate) const HOST_LABEL_MAX: usize = 63;
+
+/// The highest `client.max_value_size`, which is also the limit of Redis. An error names the
+/// setting only up to this size: beyond it, raising the setting would not help.
+pub const VALUE_SIZE_MAX: usize = 512 * 1024 * 1024;

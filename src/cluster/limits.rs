@@ -175,6 +175,15 @@ pub(crate) const SCRIPT_MESSAGES_MAX: usize = 64 * 1024;
 /// a slot must fit in one call.
 pub(crate) const DRAFT_BYTES_MAX: usize = 512 * 1024 * 1024;
 const _: () = assert!(DRAFT_BYTES_MAX < CALL_PAYLOAD_MAX);
+/// The size up to which a draft keeps the large strings that it reads. The rest is left for writes.
+pub(crate) const DRAFT_STRINGS_MAX: usize = TRANSIENT_MEMORY_MIN / 8;
+/// The number of times that a draft copies a string before [`DRAFT_REREAD_STRINGS_MAX`] applies.
+pub(crate) const DRAFT_REREADS_MAX: usize = 8;
+/// The size up to which a draft keeps strings that it would otherwise copy over and over.
+pub(crate) const DRAFT_REREAD_STRINGS_MAX: usize = TRANSIENT_MEMORY_MIN / 4 * 3;
+/// The strings that a transaction fetches may use the memory budget divided by this number. The
+/// transient memory admits only one transaction of that size at a time.
+pub(crate) const FETCHED_STRINGS_DIVISOR: u64 = 2;
 /// Maximum multi-slot transactions that one node coordinates at a time. Further ones wait.
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Maximum requests from other nodes waiting for locks at one node. For each of them, the

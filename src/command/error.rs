@@ -1,5 +1,6 @@
 //! Command errors. Where Redis has the same error, the text matches it byte for byte.
 
+use chickadee_base::limits::VALUE_SIZE_MAX;
 use chickadee_base::resp::{Encoder, errors};
 use thiserror::Error;
 
@@ -49,7 +50,7 @@ pub enum CommandError {
     /// The offset into a string is negative.
     #[error("ERR offset is out of range")]
     Offset,
-    /// The value would exceed `client.max_value_size`.
+    /// The value would exceed even the highest `client.max_value_size`.
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     TooLong,
     /// `NX` with another condition.
@@ -124,6 +125,22 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// The value would exceed `client.max_value_size`.
+    pub(crate) const VALUE_SIZE: Self = Self::Refused(
+        "ERR string exceeds maximum allowed size (proto-max-bulk-len): raise client.max_value_size",
+    );
+
+    /// Refuses a string of `length` bytes if that exceeds `max`.
+    pub(crate) const fn check_length(length: usize, max: usize) -> Result<(), Self> {
+        if length <= max {
+            Ok(())
+        } else if length <= VALUE_SIZE_MAX {
+            Err(Self::VALUE_SIZE)
+        } else {
+            Err(Self::TooLong)
+        }
+    }
+
     /// Writes this error as a reply.
     pub fn encode(&self, reply: &mut Encoder<'_>) {
         match self {

@@ -283,7 +283,7 @@ fn parts_of_strings_are_read_and_written_within_the_bound() {
          setrange k 8 z => :9
          strlen k => :9
          setrange k -1 z => -ERR offset is out of range
-         setrange k 1024 z => -ERR string exceeds maximum allowed size (proto-max-bulk-len)
+         setrange k 1024 z => -ERR string exceeds maximum allowed size (proto-max-bulk-len): raise client.max_value_size
          setrange k 9223372036854775807 z => -ERR string exceeds maximum allowed size (proto-max-bulk-len)
          setrange none 5 '' => :0
          exists none => :0",

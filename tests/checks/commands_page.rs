@@ -30,7 +30,6 @@ const DIFFERENCES: &[(&str, &str)] = &[
          are not stored in radix tree nodes as in Redis.",
     ),
     ("lcs", "Refused if the product of the two lengths exceeds about four million."),
-    ("bitfield bitfield_ro", "At most 64 fields if they span more than 64 KiB."),
     ("keys scan dbsize", "May see a part of a transaction."),
     ("delmatch", "Not in Redis. See [deleting by pattern](#deleting-by-pattern)."),
     ("flushdb flushall", "Atomic only within each slot. `SYNC` and `ASYNC` are equivalent."),

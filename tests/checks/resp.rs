@@ -318,7 +318,7 @@ async fn an_oversized_value_gets_an_error_reply() {
     let node = FrontEnd::start(settings, None);
     let mut client = Connection::open(node.address(Port::Client)).await;
     client.send(&bulk_request(&[b"set", b"k", &vec![b'x'; 50_000_000]])).await;
-    let text = b"ERR Protocol error: invalid bulk length".to_vec();
+    let text = b"ERR Protocol error: invalid bulk length: raise client.max_value_size".to_vec();
     assert_eq!(client.reply().await, Some(Reply::Error(text)));
     assert_eq!(client.reply().await, None);
     node.stop().await;

@@ -2,6 +2,7 @@
 
 mod administration;
 mod applications;
+mod bitmaps;
 mod busy;
 mod changes;
 mod channels;

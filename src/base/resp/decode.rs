@@ -81,6 +81,10 @@ pub enum ProtocolError {
     /// The request as a whole exceeds the size limit.
     #[error("ERR Protocol error: too big request")]
     TooBig,
+    /// An argument exceeds `client.max_value_size`.
+    #[doc(hidden)]
+    #[error("ERR Protocol error: invalid bulk length: raise client.max_value_size")]
+    ValueSize,
 }
 
 /// The position of an argument: `start..end` in the buffer of the request.
@@ -344,6 +348,7 @@ impl RequestParser {
             Some(length) if self.limits.before_auth && length < limits::REQUEST_BYTES_MAX => {
                 Err(ProtocolError::UnauthenticatedBulkLength)
             }
+            Some(..=limits::VALUE_SIZE_MAX) => Err(ProtocolError::ValueSize),
             _ => Err(ProtocolError::BulkLength),
         }
     }

@@ -55,8 +55,7 @@ or DISCARD, and send the rest in another one";
 pub const TRANSACTION_TOO_LARGE: &str = "ERR the writes of this transaction are too large: this one \
 did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
-pub const TRANSACTION_NEEDS_MEMORY: &str =
-    "ERR the transaction needs too much memory; nothing that it wrote was stored";
+pub const TRANSACTION_NEEDS_MEMORY: &str = "ERR the transaction needs too much memory for this memory.limit; nothing that it wrote was stored";
 /// The connection limit is reached.
 pub const MAX_CLIENTS: &str = "ERR max number of clients reached";
 /// A connection did not log in within the timeout, and is closed with this error.

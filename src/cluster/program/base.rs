@@ -22,7 +22,7 @@ use bytes::Bytes;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::blocks::BlockPatch;
 use chickadee_base::types::{Blocks, BlocksRef, BodyRef, Key, Kind, Slot, Version, WallMillis};
-use chickadee_command::WatchedState;
+use chickadee_command::{OwnedEntry, WatchedState};
 use chickadee_peer::wire::transaction::{LockedValue, StoredValue, ValueHead};
 use chickadee_store::{EntryRef, Shard, Store};
 
@@ -86,6 +86,13 @@ pub(crate) struct BaseValue {
     head: Option<ValueHead>,
     /// The blocks that are loaded on demand; `None` if `head` already has all blocks.
     rest: Option<Box<LazyBlocks>>,
+}
+
+/// A copy of a whole string.
+pub(super) struct StringCopy {
+    pub(super) value: OwnedEntry,
+    /// Whether it comes from this node's store. Otherwise the base value must hold the string.
+    pub(super) is_local: bool,
 }
 
 /// The blocks that are loaded on demand.
@@ -275,6 +282,21 @@ impl BaseValue {
     /// Returns whether the value is a string that can be loaded in chunks.
     pub(super) fn has_chunks(&self) -> bool {
         self.head.as_ref().is_some_and(|head| chunk_count(head) > 0)
+    }
+
+    /// Returns a copy of the whole string, which is empty if it is missing. One that this node's
+    /// store has stays unloaded. The caller must hold no shard lock.
+    pub(super) fn copy_string(&self) -> StringCopy {
+        if let Some(rest) = &self.rest {
+            let shard = rest.store.lock(rest.slot);
+            if let Some(entry) = shard.find(rest.slot, rest.key.stored())
+                && entry.version() == self.version
+                && let BodyRef::String(value) = entry.body()
+            {
+                return StringCopy { value: OwnedEntry::string(value, None), is_local: true };
+            }
+        }
+        StringCopy { value: OwnedEntry::string(self.block(0), None), is_local: false }
     }
 
     /// Returns the chunk of a string that begins at `index * CHUNK`.

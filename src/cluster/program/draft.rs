@@ -31,8 +31,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::base::{BaseValue, FETCH_COST, SMALL_MAX};
 use super::overdraft::Overdraft;
+use super::passing::{CopyTag, PassingString};
 use super::string_layer::StringLayer;
 use super::trace::{Trace, is_traceable, substitute_args};
+use crate::limits::DRAFT_STRINGS_MAX;
 use crate::primary::keyspace::change::SpliceRecorder;
 use crate::publisher::audience::ChannelQuery;
 
@@ -85,6 +87,7 @@ pub(super) struct Draft<'d> {
     random: u64,
     /// The next random number, if a trace prescribes it.
     pub(super) next_random: Option<u64>,
+    passing: PassingString,
     bytes: usize,
 }
 
@@ -209,7 +212,7 @@ impl Entry {
         if self.origin.is_some() { self.origin_position } else { position }
     }
 
-    /// Returns the value, which [`Draft::read_whole`] must have prepared if it is a string.
+    /// Returns the value, which [`Draft::keep_whole`] must have prepared if it is a string.
     fn view(&self) -> Option<EntryView<'_>> {
         match &self.content {
             Content::Unread | Content::Absent | Content::Chunked { .. } => None,
@@ -270,6 +273,7 @@ impl<'d> Draft<'d> {
             draws: 0,
             random: 0,
             next_random: None,
+            passing: PassingString::default(),
             bytes: 0,
         }
     }
@@ -282,6 +286,11 @@ impl<'d> Draft<'d> {
     /// Returns the memory that the draft takes, roughly.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns the bytes of the strings from other nodes that [`Self::bytes`] omits.
+    pub(super) const fn fetched_bytes(&self) -> usize {
+        self.passing.fetched()
     }
 
     /// Returns the number of keys that the program has touched.
@@ -440,9 +449,8 @@ impl<'d> Draft<'d> {
         position
     }
 
-    /// Like [`Self::read`], for a command that needs all of a string.
-    fn read_whole(&mut self, name: &[u8]) -> usize {
-        let position = self.read(name);
+    /// Keeps all of a string that the current command has read.
+    fn keep_whole(&mut self, position: usize) {
         let Entry { content, base, origin, .. } = &mut self.entries[position];
         let base = origin.as_ref().or(base.as_ref());
         if let (Content::Chunked { layer, expires_at }, Some(base)) =
@@ -455,12 +463,15 @@ impl<'d> Draft<'d> {
                 None => Content::Base { kind: None, layer: Layer::over(base), expires_at },
             };
         }
-        position
     }
 
     /// Like [`Self::read`], for a command that uses `length` bytes of a string.
     fn read_part(&mut self, name: &[u8], length: usize) -> usize {
-        if length > FETCH_COST { self.read_whole(name) } else { self.read(name) }
+        let position = self.read(name);
+        if length > FETCH_COST {
+            self.keep_whole(position);
+        }
+        position
     }
 
     fn record(&mut self, position: usize, change: Change<'_>) {
@@ -562,7 +573,15 @@ impl Keyspace for Draft<'_> {
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
-        let position = self.read_whole(name);
+        let position = self.read(name);
+        if let Content::Chunked { layer, expires_at } = &mut self.entries[position].content
+            && self.passing.load(layer, CopyTag { position, changes: self.changes }, self.bytes)
+        {
+            // This ends a brief run, as a kept string of that size would.
+            self.bytes = self.bytes.max(DRAFT_STRINGS_MAX);
+            return Some(EntryView { expires_at: *expires_at, ..self.passing.value().view() });
+        }
+        self.keep_whole(position);
         self.entries[position].view()
     }
 

@@ -3,6 +3,7 @@
 //! - `steps`, `runner`: the commands of a program, and one run of them.
 //! - `draft`, `base`: the buffered writes, and the values that they apply to.
 //! - `string_layer`: the parts of a large string that a draft uses.
+//! - `passing`: the large strings that a draft reads without keeping them.
 //! - `patch`: the changes to a table of which a draft has only chunks.
 //! - `trace`: the commands by which a primary finds the blocks that a draft lacks.
 //! - `overdraft`: the writes that may exceed the memory limit.
@@ -20,6 +21,7 @@ pub(super) mod history;
 mod info;
 pub(super) mod listing;
 mod overdraft;
+mod passing;
 mod patch;
 pub(super) mod runner;
 mod running;

@@ -48,7 +48,10 @@ use crate::call::program::Program;
 use crate::call::{args_len, hazard};
 use crate::context::NodeContext;
 use crate::fault_injection::inject_into;
-use crate::limits::{ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX};
+use crate::limits::{
+    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, FETCHED_STRINGS_DIVISOR, SCRIPT_CHANGES_MAX,
+    SCRIPT_MESSAGES_MAX,
+};
 use crate::publisher::audience::{ChannelQuery, local_audience};
 
 /// The work limit of a *brief* run, one on a thread that serves clients: about a millisecond.
@@ -483,7 +486,15 @@ impl Runner<'_> {
         let is_too_much = !matches!(self.options.pace, Pace::Plain(_))
             && (self.draft.key_count() + self.draft.change_count() > SCRIPT_CHANGES_MAX
                 || self.messages.len() > SCRIPT_MESSAGES_MAX);
-        if bytes > self.memory || is_too_much { Err(Stop::Memory) } else { Ok(()) }
+        let fetched = self.draft.fetched_bytes();
+        let fetches_too_much = fetched > self.memory
+            && (fetched > DRAFT_BYTES_MAX
+                || fetched as u64 > self.programs.context.store.limit() / FETCHED_STRINGS_DIVISOR);
+        if bytes > self.memory || is_too_much || fetches_too_much {
+            Err(Stop::Memory)
+        } else {
+            Ok(())
+        }
     }
 
     fn end(mut self, ended: Result<(), Stop>, reply: Option<Vec<u8>>) -> RunResult {

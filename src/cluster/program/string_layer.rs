@@ -7,7 +7,7 @@ use std::sync::Arc;
 use chickadee_base::types::{Blocks, WallMillis};
 use chickadee_command::OwnedEntry;
 
-use super::base::{BaseValue, CHUNK};
+use super::base::{BaseValue, CHUNK, StringCopy};
 
 /// A stored string, with the changes of a draft.
 pub(super) struct StringLayer {
@@ -16,11 +16,13 @@ pub(super) struct StringLayer {
     /// The chunks that were read or written, by index. Each is padded with zeros to `CHUNK` bytes.
     chunks: BTreeMap<usize, Vec<u8>>,
     is_changed: bool,
+    /// The number of calls of [`Self::copy`].
+    copies: usize,
 }
 
 impl StringLayer {
     pub(super) fn over(base: Arc<BaseValue>) -> Self {
-        Self { len: base.bytes(), base, chunks: BTreeMap::new(), is_changed: false }
+        Self { len: base.bytes(), base, chunks: BTreeMap::new(), is_changed: false, copies: 0 }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -58,12 +60,28 @@ impl StringLayer {
     pub(super) fn changed_value(&self, expires_at: Option<WallMillis>) -> Option<OwnedEntry> {
         self.is_changed.then(|| {
             let mut whole = OwnedEntry::string(self.base.block(0), expires_at);
-            for (index, chunk) in &self.chunks {
-                let at = index * CHUNK;
-                whole.overwrite((at, &chunk[..CHUNK.min(self.len - at)]));
-            }
+            self.apply_to(&mut whole);
             whole
         })
+    }
+
+    /// Returns a copy of the whole string, for one command.
+    pub(super) fn copy(&mut self) -> StringCopy {
+        self.copies += 1;
+        let mut copy = self.base.copy_string();
+        self.apply_to(&mut copy.value);
+        copy
+    }
+
+    pub(super) const fn copies(&self) -> usize {
+        self.copies
+    }
+
+    fn apply_to(&self, whole: &mut OwnedEntry) {
+        for (index, chunk) in &self.chunks {
+            let at = index * CHUNK;
+            whole.overwrite((at, &chunk[..CHUNK.min(self.len - at)]));
+        }
     }
 
     /// Calls `visit` with the bytes of a range, chunk by chunk.

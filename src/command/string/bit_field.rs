@@ -2,6 +2,8 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use std::ops::Range;
+
 use crate::call::{Args, Call, CommandResult};
 use crate::error::CommandError;
 use crate::keyspace::{EntryPart, NO_BYTES};
@@ -16,11 +18,8 @@ const NO_OVERFLOW: CommandError = CommandError::Refused("ERR Invalid OVERFLOW ty
 const ONLY_GET: CommandError =
     CommandError::Refused("ERR BITFIELD_RO only supports the GET subcommand");
 
-/// If all fields of a command lie within this many bytes, they are stored in a single write.
-const WINDOW: usize = 64 * 1024;
-/// The maximum number of fields in a command whose fields span more than `WINDOW` bytes. It is
-/// limited because each field then needs its own write.
-const SCATTERED_MAX: usize = 64;
+/// The bytes that cost about as much as one more write, apart from its key.
+const WRITE_OVERHEAD: usize = 256;
 
 /// The handling of a number that does not fit its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +50,7 @@ enum Operation {
 }
 
 impl Field {
-    fn parse(kind: &[u8], offset: &[u8], max_len: usize) -> Result<Self, CommandError> {
+    fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, CommandError> {
         let (is_signed, width) = match kind.split_first() {
             Some((b'i', width)) => (true, width),
             Some((b'u', width)) => (false, width),
@@ -61,12 +60,9 @@ impl Field {
         let widest = if is_signed { 64 } else { 63 };
         let width = width.filter(|width| (1..=widest).contains(width)).ok_or(NO_TYPE)?;
         let at = match offset.strip_prefix(b"#") {
-            Some(nth) => bit_offset(nth, max_len)?.saturating_mul(width as usize),
-            None => bit_offset(offset, max_len)?,
+            Some(nth) => bit_offset(nth, width as usize)?,
+            None => bit_offset(offset, 1)?,
         };
-        if at.saturating_add(width as usize).div_ceil(8) > max_len {
-            return Err(CommandError::Refused("ERR bit offset is not an integer or out of range"));
-        }
         Ok(Self { is_signed, width, at })
     }
 
@@ -157,17 +153,17 @@ impl Operation {
     }
 }
 
-fn parse(args: Args<'_>, max_len: usize) -> Result<Vec<(Field, Operation)>, CommandError> {
+fn parse(args: Args<'_>) -> Result<Vec<(Field, Operation)>, CommandError> {
     let mut operations = Vec::new();
     let mut overflow = Overflow::Wrap;
     let mut rest = args;
     while let Some((name, tail)) = rest.split_first() {
         let (operation, tail) = match (name.to_ascii_lowercase().as_slice(), tail) {
             (b"get", [kind, offset, tail @ ..]) => {
-                ((Field::parse(kind, offset, max_len)?, Operation::Get), tail)
+                ((Field::parse(kind, offset)?, Operation::Get), tail)
             }
             (name @ (b"set" | b"incrby"), [kind, offset, value, tail @ ..]) => {
-                let field = Field::parse(kind, offset, max_len)?;
+                let field = Field::parse(kind, offset)?;
                 let value = i128::from(parse_integer(value)?);
                 let operation = if name == b"set" {
                     Operation::Set(value, overflow)
@@ -198,79 +194,91 @@ fn parse(args: Args<'_>, max_len: usize) -> Result<Vec<(Field, Operation)>, Comm
 /// command name and the key.
 pub(crate) fn only_reads(args: &[&[u8]]) -> bool {
     let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
-    // The bound on offsets is checked when the command runs.
-    parse(args.get(2..).unwrap_or_default(), usize::MAX).is_ok_and(|all| all.iter().all(is_get))
+    parse(args.get(2..).unwrap_or_default()).is_ok_and(|all| all.iter().all(is_get))
+}
+
+/// A part of the string whose fields lie close together. It is read once, and written at most once.
+struct Window {
+    range: Range<usize>,
+    /// The bytes of the range, as far as the string reaches.
+    bytes: Vec<u8>,
+    /// The changed part of `bytes`.
+    changed: Option<Range<usize>>,
+}
+
+impl Window {
+    /// Returns the windows of all fields in ascending order, with more than `gap` bytes between
+    /// them. Their bytes are not read yet.
+    fn around(operations: &[(Field, Operation)], gap: usize) -> Vec<Self> {
+        let mut ranges: Vec<_> = operations.iter().map(|(field, _)| field.bytes()).collect();
+        ranges.sort_unstable();
+        let mut windows = Vec::<Self>::new();
+        for (start, end) in ranges {
+            match windows.last_mut() {
+                Some(Self { range, .. }) if start <= range.end.saturating_add(gap) => {
+                    range.end = range.end.max(end);
+                }
+                _ => windows.push(Self { range: start..end, bytes: Vec::new(), changed: None }),
+            }
+        }
+        windows
+    }
+
+    /// Runs an operation on a field of this window, and returns the number to reply with.
+    fn apply(&mut self, field: Field, operation: Operation) -> Option<i128> {
+        let field =
+            Field { at: field.at.saturating_sub(self.range.start.saturating_mul(8)), ..field };
+        let (start, end) = field.bytes();
+        let (new, answer) = operation.apply(field, &self.bytes, end > self.bytes.len());
+        if let Some(new) = new {
+            let part = field.put(&self.bytes, new);
+            self.bytes.resize(self.bytes.len().max(end), 0);
+            self.bytes.splice(start..end, part);
+            let earlier = self.changed.take().unwrap_or(start..end);
+            self.changed = Some(earlier.start.min(start)..earlier.end.max(end));
+        }
+        answer
+    }
 }
 
 /// Runs `BITFIELD` and `BITFIELD_RO`.
 pub(crate) fn run(call: &mut Call<'_, '_>) -> CommandResult {
     let ([key], args) = call.first()?;
-    let operations = parse(args, call.keyspace.max_value_size())?;
-    let is_get = |(_, operation): &(Field, Operation)| matches!(operation, Operation::Get);
-    if call.row.id == Id::BitFieldRo && !operations.iter().all(is_get) {
-        return Err(ONLY_GET);
+    let operations = parse(args)?;
+    let writes = operations.iter().filter(|(_, operation)| !matches!(operation, Operation::Get));
+    if let Some(end) = writes.map(|(field, _)| field.bytes().1).max() {
+        if call.row.id == Id::BitFieldRo {
+            return Err(ONLY_GET);
+        }
+        CommandError::check_length(end, call.keyspace.max_value_size())?;
     }
-    let (start, end) = operations.iter().fold((usize::MAX, 0), |(start, end), (field, _)| {
-        let (first, stop) = field.bytes();
-        (start.min(first), end.max(stop))
-    });
-    let is_scattered = end.saturating_sub(start) > WINDOW;
-    let EntryPart { len: length, bytes, expires_at, .. } =
-        call.keyspace.string_part(key, if is_scattered { NO_BYTES } else { start..end })?;
-    let mut window = bytes.into_owned();
+    let EntryPart { expires_at, .. } = call.keyspace.string_part(key, NO_BYTES)?;
+    // With this gap, all writes together cost no more than one write of the whole string.
+    let mut windows = Window::around(&operations, WRITE_OVERHEAD.saturating_add(key.len()));
+    // The lookup above has counted the use.
+    call.keyspace.begins(Id::BitFieldRo);
+    for window in &mut windows {
+        window.bytes =
+            call.keyspace.peek_string_part(key, window.range.clone())?.bytes.into_owned();
+    }
+    call.keyspace.begins(call.row.id);
     call.reply.array(operations.len());
-    if is_scattered {
-        return run_scattered(call, key, operations);
-    }
-    window.resize(end.saturating_sub(start), 0);
-    let mut first = usize::MAX;
-    let mut stop = 0;
     for (field, operation) in operations {
-        let is_past_end = field.bytes().1 > length;
-        let field = Field { at: field.at.saturating_sub(start.saturating_mul(8)), ..field };
-        let (new, answer) = operation.apply(field, &window, is_past_end);
-        if let Some(new) = new {
-            let (at, end) = field.bytes();
-            let part = field.put(&window, new);
-            window.splice(at..end, part);
-            (first, stop) = (first.min(at), stop.max(end));
+        let index = windows.partition_point(|window| window.range.end <= field.bytes().0);
+        let answer = windows.get_mut(index).and_then(|window| window.apply(field, operation));
+        match answer.and_then(|answer| i64::try_from(answer).ok()) {
+            Some(answer) => call.reply.integer(answer),
+            None => call.reply.null(),
         }
-        reply(call, answer);
     }
-    // Write all changed fields at once.
-    if let Some(part) = window.get(first..stop) {
-        call.keyspace.overwrite(key, (start.saturating_add(first), part), expires_at)?;
-    }
-    Ok(())
-}
-
-fn reply(call: &mut Call<'_, '_>, answer: Option<i128>) {
-    match answer.and_then(|answer| i64::try_from(answer).ok()) {
-        Some(answer) => call.reply.integer(answer),
-        None => call.reply.null(),
-    }
-}
-
-/// Runs operations that lie far apart, one after the other.
-fn run_scattered(
-    call: &mut Call<'_, '_>,
-    key: &[u8],
-    operations: Vec<(Field, Operation)>,
-) -> CommandResult {
-    if operations.len() > SCATTERED_MAX {
-        return Err(CommandError::Refused("ERR too many fields that lie far apart"));
-    }
-    for (field, operation) in operations {
-        let (start, end) = field.bytes();
-        let field = Field { at: field.at % 8, ..field };
-        let EntryPart { len, bytes, expires_at, .. } =
-            call.keyspace.peek_string_part(key, start..end)?;
-        let (new, answer) = operation.apply(field, &bytes, end > len);
-        if let Some(new) = new {
-            let part = field.put(&bytes, new);
-            call.keyspace.overwrite(key, (start, &part), expires_at)?;
-        }
-        reply(call, answer);
+    call.ensure_reply_fits()?;
+    // The last window goes first, so that only the first write needs memory and can fail.
+    for Window { range, bytes, changed } in windows.into_iter().rev() {
+        let Some(changed) = changed else { continue };
+        let at = range.start.saturating_add(changed.start);
+        call.keyspace.overwrite(key, (at, bytes.get(changed).unwrap_or_default()), expires_at)?;
+        // The other writes send no keyspace event.
+        call.keyspace.begins(Id::BitFieldRo);
     }
     Ok(())
 }

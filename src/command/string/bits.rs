@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use chickadee_base::limits::VALUE_SIZE_MAX;
+
 use crate::call::{Call, CommandResult};
 use crate::error::CommandError;
 use crate::number::{parse_integer, refuse_repeats};
@@ -12,21 +14,24 @@ const NOT_AN_OFFSET: CommandError =
     CommandError::Refused("ERR bit offset is not an integer or out of range");
 const NOT_A_BIT: CommandError = CommandError::Refused("ERR bit is not an integer or out of range");
 
-/// Parses a bit offset within a string of at most `max` bytes.
-pub(crate) fn bit_offset(text: &[u8], max: usize) -> Result<usize, CommandError> {
+/// Parses an offset in units of `unit` bits, and returns it in bits. A read may lie beyond the
+/// largest value of this node, and finds zeros there.
+pub(crate) fn bit_offset(text: &[u8], unit: usize) -> Result<usize, CommandError> {
     let offset = parse_integer(text).ok().and_then(|offset| usize::try_from(offset).ok());
-    offset.filter(|offset| offset / 8 < max).ok_or(NOT_AN_OFFSET)
+    let offset = offset.and_then(|offset| offset.checked_mul(unit));
+    offset.filter(|offset| offset / 8 < VALUE_SIZE_MAX).ok_or(NOT_AN_OFFSET)
 }
 
 pub(crate) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset, bit] = call.all()?;
-    let offset = bit_offset(offset, call.keyspace.max_value_size())?;
+    let offset = bit_offset(offset, 1)?;
     let bit = match bit {
         b"0" => 0,
         b"1" => u8::MAX,
         _ => return Err(NOT_A_BIT),
     };
     let at = offset / 8;
+    CommandError::check_length(at.saturating_add(1), call.keyspace.max_value_size())?;
     let mask = 0x80_u8 >> (offset % 8);
     let string = call.keyspace.peek_string_part(key, at..at.saturating_add(1))?;
     let old = string.bytes.first().copied();
@@ -41,7 +46,7 @@ pub(crate) fn set_bit(call: &mut Call<'_, '_>) -> CommandResult {
 
 pub(crate) fn get_bit(call: &mut Call<'_, '_>) -> CommandResult {
     let [key, offset] = call.all()?;
-    let offset = bit_offset(offset, call.keyspace.max_value_size())?;
+    let offset = bit_offset(offset, 1)?;
     let at = offset / 8;
     let string = call.keyspace.string_part(key, at..at.saturating_add(1))?;
     let byte = string.bytes.first().copied().unwrap_or(0);

@@ -330,9 +330,7 @@ pub(super) fn append(call: &mut Call<'_, '_>) -> CommandResult {
     let EntryPart { len: before, expires_at, .. } =
         call.keyspace.peek_string_part(key, NO_BYTES)?;
     let length = before.saturating_add(tail.len());
-    if length > max {
-        return Err(CommandError::TooLong);
-    }
+    CommandError::check_length(length, max)?;
     call.keyspace.overwrite(key, (before, tail), expires_at)?;
     call.reply.count(length);
     Ok(())
@@ -374,9 +372,7 @@ pub(super) fn set_range(call: &mut Call<'_, '_>) -> CommandResult {
     let EntryPart { len: length, expires_at, .. } =
         call.keyspace.peek_string_part(key, NO_BYTES)?;
     let end = if part.is_empty() { 0 } else { offset.saturating_add(part.len()) };
-    if end > max {
-        return Err(CommandError::TooLong);
-    }
+    CommandError::check_length(end, max)?;
     if end > 0 {
         call.keyspace.overwrite(key, (offset, part), expires_at)?;
     }

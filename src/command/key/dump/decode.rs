@@ -41,7 +41,7 @@ struct Refusal(CommandError);
 impl From<rdb::Error> for Refusal {
     fn from(error: rdb::Error) -> Self {
         Self(match error.fault {
-            Fault::TooLong { .. } => CommandError::TooLong,
+            Fault::TooLong { .. } => CommandError::VALUE_SIZE,
             Fault::TooLarge => TOO_LARGE,
             _ => MALFORMED,
         })
