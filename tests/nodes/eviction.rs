@@ -220,6 +220,7 @@ fn full_node() -> (Cluster, Client) {
     let push = |job| vec!["RPUSH".to_owned(), "q".to_owned(), format!("{job:0500}")];
     assert_eq!(client.pipeline(&(0..500).map(push).collect::<Vec<_>>())[499], Reply::Int(500));
     assert_eq!(client.run(&["SADD", "{s}from", "a", "b"]), Reply::Int(2));
+    assert_eq!(client.run(&["HSET", "h", "f", "v"]), Reply::Int(1));
     assert_eq!(fill(&mut client, "kept:", 0..1_000, None), 1_000);
     assert_eq!(client.run(&["CONFIG", "SET", "maxmemory", "4194304"]), ok());
     wait_for("writes are refused", || is_oom(&client.run(&["SET", "k", "v"])).then_some(()));
@@ -277,4 +278,22 @@ fn a_full_cache_keeps_keys_that_only_get_refused_writes() {
         assert_eq!(fill(&mut client, &format!("cold:{round}:"), 0..100, None), 100);
         assert_eq!(client.pipeline(&claims), [0, 0].map(Reply::Int), "round {round}");
     }
+}
+
+#[test]
+fn a_full_node_expires_fields_and_lets_a_script_catch_its_refusal() {
+    let (_cluster, mut client) = full_node();
+    let expire = ["HEXPIRE", "h", "3600", "FIELDS", "1", "f"];
+    assert_eq!(client.run(&expire), Reply::Array(Some(vec![Reply::Int(1)])));
+    let catch = "local code = (redis.pcall('SET', KEYS[2], 1).err or ''):sub(1, 3) \
+                 redis.call('LPOP', KEYS[1]) return code";
+    let half = "redis.call('EXPIRE', KEYS[1], 3600) redis.call('SET', KEYS[2], 1)";
+    for key in ["{q}new", "new"] {
+        let mut eval = |script: &str| client.run(&["EVAL", script, "2", "q", key]);
+        assert_eq!(eval(catch), bulk("OOM"), "{key}");
+        assert_eq!(eval(&format!("for i = 1, 2e5 do end {catch}")), bulk("OOM"), "{key}");
+        assert!(is_oom(&eval(&format!("#!lua\n{catch}"))) && is_oom(&eval(half)), "{key}");
+        assert_eq!(client.run(&["EXISTS", key]), Reply::Int(0));
+    }
+    assert_eq!(["LLEN", "TTL"].map(|it| client.run(&[it, "q"])), [496, -1].map(Reply::Int));
 }

@@ -118,19 +118,22 @@ impl SlotExecutor {
             out.put(error_reply(proto_of(run), error).into());
             Some(ExecutionResult::Done)
         };
-        let Completion { now, reply, details, reads, writes, messages, .. } = match result {
-            Ok(RunResult::Complete(completion)) => completion,
-            // The blocks of a large value are loaded on demand, and the value changed before the
-            // script had read all that it needed. This counts as a conflict.
-            Ok(RunResult::Incomplete(missing)) if missing.queries.is_empty() => return None,
-            Ok(RunResult::Long | RunResult::Incomplete(_)) => return Some(ExecutionResult::Long),
-            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
-                out.put(needs_many_slots());
-                return Some(ExecutionResult::Done);
-            }
-            Ok(RunResult::Failed(error)) => return fail(error),
-            Err(obstacle) => return Some(obstacle),
-        };
+        let Completion { now, reply, details, reads, writes, messages, may_catch_oom, .. } =
+            match result {
+                Ok(RunResult::Complete(completion)) => completion,
+                // The blocks of a large value are loaded on demand, and the value changed before the
+                // script had read all that it needed. This counts as a conflict.
+                Ok(RunResult::Incomplete(missing)) if missing.queries.is_empty() => return None,
+                Ok(RunResult::Long | RunResult::Incomplete(_)) => {
+                    return Some(ExecutionResult::Long);
+                }
+                Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
+                    out.put(needs_many_slots());
+                    return Some(ExecutionResult::Done);
+                }
+                Ok(RunResult::Failed(error)) => return fail(error),
+                Err(obstacle) => return Some(obstacle),
+            };
         let Some(_running) = hazard::enter(row, &run.args) else {
             return fail(errors::QUARANTINED);
         };
@@ -144,6 +147,13 @@ impl SlotExecutor {
             let operation = Operation { row, run, context, now, place: None };
             match self.commit_unlocked(operation, &reads, writes.as_ref(), receipt, messages)? {
                 Ok(executed) => executed,
+                Err(errors::OOM) if may_catch_oom => {
+                    let mut history = History::default();
+                    history.note_lack_of_memory();
+                    let scope = Scope::Slot(run.slot);
+                    let result = self.run_unlocked(operation, scope, Pace::Brief, &history);
+                    return self.conclude(row, run, context, result, out);
+                }
                 Err(error) => return fail(error),
             }
         };

@@ -33,6 +33,8 @@ pub(crate) struct History {
     /// Whether each run of the script records its commands. This is off until the script needs a
     /// history, so other scripts avoid the cost.
     is_recording: bool,
+    /// Whether a commit was refused for lack of memory.
+    lacks_memory: bool,
     page: Option<ScanPage>,
     pub(crate) listing: KeyListing,
     audience: Audience,
@@ -96,6 +98,14 @@ impl Record {
 }
 
 impl History {
+    pub(super) const fn lacks_memory(&self) -> bool {
+        self.lacks_memory
+    }
+
+    pub(crate) const fn note_lack_of_memory(&mut self) {
+        self.lacks_memory = true;
+    }
+
     pub(super) fn audience(&self, query: &ChannelQuery) -> Option<&PubSubResult> {
         self.audience.get(query).map(|result| &**result)
     }

@@ -3,6 +3,9 @@
 //! A script that removes something before it adds anything may finish, so that a worker can pop a
 //! job and record it elsewhere. Redis also accepts a removal that finds nothing. Here, that would
 //! let producers use up the memory that the workers need.
+//!
+//! Only the commit shows whether a script's writes fit. If they do not, the script runs once more,
+//! and the commands that would be its first addition fail. So `redis.pcall` can catch the error.
 
 use chickadee_command::{CommandSpec, Property};
 use chickadee_peer::wire::transaction::Change;
@@ -17,10 +20,14 @@ pub(super) enum Overdraft {
 }
 
 impl Overdraft {
+    /// Returns whether a script's command adds data before the script has removed any.
+    pub(super) fn is_first_addition(self, row: &CommandSpec) -> bool {
+        self == Self::Undecided && row.needs_memory() && !row.id.has(Property::Pops)
+    }
+
     /// Notes a command that is about to run.
     pub(super) fn note_command(&mut self, row: &CommandSpec) {
-        let pops = row.id.has(Property::Pops);
-        if *self == Self::Undecided && row.needs_memory() && !pops {
+        if self.is_first_addition(row) {
             *self = Self::Denied;
         }
     }

@@ -162,6 +162,8 @@ pub(crate) struct Completion {
     pub(crate) messages: Vec<OwnedCommand>,
     /// Set if the script continues after the commit. `reply` is then meaningless.
     pub(crate) checkpoint: Option<Checkpoint>,
+    /// Whether the program should run again if its writes are refused with `OOM`.
+    pub(crate) may_catch_oom: bool,
 }
 
 /// The point at which a script commits before its end.
@@ -189,6 +191,8 @@ pub(super) struct Runner<'r> {
     /// The number of commands so far.
     position: usize,
     scripts: u64,
+    /// Whether the last script may catch `OOM`. As in Redis, one with a shebang fails as a whole.
+    may_catch_oom: bool,
     lookups: Lookups,
     messages: Vec<OwnedCommand>,
     /// The questions about subscribers that this run has answered for this node alone. They make
@@ -292,6 +296,7 @@ impl Programs {
             last_miss: (0, 0),
             position: 0,
             scripts: 0,
+            may_catch_oom: false,
             lookups: Lookups::default(),
             messages: Vec::new(),
             queries: BTreeSet::new(),
@@ -426,6 +431,7 @@ impl Runner<'_> {
             return self.interrupt(RunResult::Long);
         }
         self.scripts += 1;
+        self.may_catch_oom = !text.starts_with(b"#!");
         self.draft.overdraft = Overdraft::Undecided;
         self.first_reading = None;
         Ok((self.memory, self.options.random_seed.wrapping_add(self.scripts)))
@@ -479,6 +485,16 @@ impl Runner<'_> {
             }
             Pace::Brief | Pace::Plain(_) => Ok(()),
         }
+    }
+
+    /// Returns whether the current command fails with `OOM`. After a change, that would leave the
+    /// script half done, so its commit is refused instead.
+    fn lacks_memory_for(&self, row: &CommandSpec) -> bool {
+        self.options.history.lacks_memory()
+            && self.may_catch_oom
+            && self.options.history.get(self.position - 1).is_none()
+            && self.draft.change_count() == 0
+            && self.draft.overdraft.is_first_addition(row)
     }
 
     fn check_memory(&self, more: usize) -> Result<(), Stop> {
@@ -536,7 +552,17 @@ impl Runner<'_> {
         let (reads, writes) = self.draft.into_parts();
         let now = self.options.now;
         let messages = self.messages;
-        RunResult::Complete(Completion { now, reply, details, reads, writes, messages, checkpoint })
+        let may_catch_oom = self.may_catch_oom && !self.options.history.lacks_memory();
+        RunResult::Complete(Completion {
+            now,
+            reply,
+            details,
+            reads,
+            writes,
+            messages,
+            checkpoint,
+            may_catch_oom,
+        })
     }
 
     /// Runs a command that is not part of the history.
@@ -548,6 +574,10 @@ impl Runner<'_> {
     ) -> Result<(), Stop> {
         if let Err(error) = row.check_level(|| self.programs.context.level()) {
             reply.error(error);
+            return Ok(());
+        }
+        if self.lacks_memory_for(row) {
+            reply.error(errors::OOM);
             return Ok(());
         }
         if row.runs == Runs::Keyspace {
@@ -722,7 +752,9 @@ impl Commands for Runner<'_> {
     ) -> Result<(), Stop> {
         let history = self.options.history;
         self.position += 1;
-        self.draft.overdraft.note_command(row);
+        if !self.lacks_memory_for(row) {
+            self.draft.overdraft.note_command(row);
+        }
         if let Some(trace) = &mut self.script_trace {
             trace.record(row, self.draft.db(), args);
         }

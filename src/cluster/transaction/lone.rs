@@ -70,6 +70,7 @@ struct LoneProgram {
     /// The result of the last complete run.
     reply: OperationReply,
     checkpoint: Option<Checkpoint>,
+    may_catch_oom: bool,
 }
 
 /// The locked values, as the source of a draft.
@@ -248,6 +249,7 @@ impl LoneProgram {
             retries_until: None,
             reply: Bytes::new().into(),
             checkpoint: None,
+            may_catch_oom: false,
         }
     }
 
@@ -278,7 +280,14 @@ impl LoneProgram {
 
     async fn commit_parts(&mut self, driver: &mut Driver<'_>) -> Result<(), Interruption> {
         loop {
-            let has_written = driver.commit(self).await?;
+            let has_written = match driver.commit(self).await {
+                Err(Interruption::Refused(error)) if self.may_catch_oom && error == errors::OOM => {
+                    self.may_catch_oom = false;
+                    Arc::make_mut(&mut driver.history).note_lack_of_memory();
+                    continue;
+                }
+                result => result?,
+            };
             self.has_written |= has_written;
             let Some(Checkpoint { records, next }) = self.checkpoint.take() else { return Ok(()) };
             driver.transactor.context.metrics.transactions.splits.increment(u64::from(has_written));
@@ -302,6 +311,7 @@ impl LoneProgram {
         let Completion { now, reply, details, writes, messages, checkpoint, .. } = completion;
         self.reply = OperationReply { bytes: reply.into(), details };
         self.checkpoint = checkpoint;
+        self.may_catch_oom = completion.may_catch_oom;
         let receipt = self.program.context.receipt.map(|it| (it.id, self.reply.bytes.clone()));
         Changes { now, writes, messages, receipt, voters: Vec::new() }
     }

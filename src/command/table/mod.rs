@@ -838,16 +838,16 @@ commands! {
     415 HScan "hscan" -3, Slot(hash::scan), one RO_ACCESS, READONLY | HASH,
         Hash "2.8.0" "Reads a hash a page at a time, until the cursor is 0 again"
             ["nondeterministic_output"];
-    580 HExpire "hexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+    580 HExpire "hexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | FAST | HASH
         => HExpire,
         Hash "7.4.0" "Makes fields expire the given seconds from now";
-    581 HPExpire "hpexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+    581 HPExpire "hpexpire" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | FAST | HASH
         => HExpire,
         Hash "7.4.0" "Makes fields expire the given milliseconds from now";
-    582 HExpireAt "hexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+    582 HExpireAt "hexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | FAST | HASH
         => HExpire,
         Hash "7.4.0" "Makes fields expire at an instant, in seconds since 1970";
-    583 HPExpireAt "hpexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | DENYOOM | FAST | HASH
+    583 HPExpireAt "hpexpireat" -6, Slot(field_expiry::expire), one RW_UPDATE, WRITE | FAST | HASH
         => HExpire,
         Hash "7.4.0" "Makes fields expire at an instant, in milliseconds since 1970";
     584 HTtl "httl" -5, Slot(field_expiry::time), one RO_ACCESS, READONLY | FAST | HASH,
