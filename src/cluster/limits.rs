@@ -286,3 +286,8 @@ pub(crate) const BLOCKED_MAX: usize = 65_536;
 /// Maximum commands that are blocked at a node for the clients of any one other node. Each command
 /// occupies a call in its lane.
 pub(crate) const BLOCKED_REMOTE_MAX: usize = 2_048;
+
+/// The timestamps that keys share for `OBJECT IDLETIME`: one MiB.
+pub(crate) const USE_TIMES: usize = 128 * 1024;
+/// The slots that `RANDOMKEY` tries at a node. One fails if its keys have expired.
+pub(crate) const RANDOM_KEY_ATTEMPTS: usize = 8;

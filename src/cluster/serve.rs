@@ -241,6 +241,7 @@ impl Serve for PeerService {
             }
             Request::Keys(_) => services.keyspace.serve_keys(request),
             Request::CountKeys(db) => respond_now(&services.keyspace.answer_count(db)),
+            Request::RandomKey(db) => ServerAnswer::Now(services.keyspace.answer_random_key(db)),
             Request::DeleteKeys(_) => services.coordinator.serve_delete_keys(request, budget),
             Request::Flush { db, slots } => self.flush(db, slots, budget),
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),

@@ -99,8 +99,7 @@ pub enum CommandError {
     /// `COMMAND GETKEYS` with too few or too many arguments.
     #[error("ERR Invalid number of arguments specified for command")]
     InvalidArity,
-    /// `OBJECT IDLETIME`: a node tracks access counts, not access times, like Redis under an LFU
-    /// policy.
+    /// `OBJECT IDLETIME` under the policy that is reported as LFU.
     #[error(
         "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
          switching between policies at runtime LRU and LFU data will take some time to adjust."

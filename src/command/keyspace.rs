@@ -108,6 +108,13 @@ pub trait Keyspace {
     /// Returns the statistics of the live entry, without counting an access.
     fn kept(&mut self, name: &[u8]) -> Option<EntryStats>;
 
+    /// Returns the seconds since the last use of a live entry; `None` if the memory policy is one
+    /// under which Redis does not track that.
+    #[doc(hidden)]
+    fn idle_seconds(&self, _name: &[u8]) -> Option<u64> {
+        None
+    }
+
     /// Stores a string, replacing any existing value. `expires_at` must not be before `now`.
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>);
 

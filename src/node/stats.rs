@@ -21,9 +21,9 @@ pub struct Stats {
     pub hits: u64,
     /// Reads at this node that found no live value.
     pub misses: u64,
-    /// Entries that were removed because they had expired.
+    /// Keys that expired while this node was their primary.
     pub expired: u64,
-    /// Entries that were evicted to free memory.
+    /// Keys that this node evicted as their primary, to free memory.
     pub evicted: u64,
     /// Clients connected to this node's ports now.
     pub clients: usize,

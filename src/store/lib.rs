@@ -68,6 +68,7 @@ mod place;
 mod prefetch;
 mod put;
 mod queue;
+mod random;
 mod receipts;
 mod reclaim;
 mod removal;
@@ -337,6 +338,12 @@ impl Store {
     /// Returns whether the policy allows eviction.
     pub fn evicts(&self) -> bool {
         self.evicts.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the policy is [`Policy::Evict`].
+    #[doc(hidden)]
+    pub fn evicts_without_expiry(&self) -> bool {
+        self.evicts_all.load(Ordering::Relaxed)
     }
 
     /// Returns whether no key is exempt from eviction.

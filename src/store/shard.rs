@@ -88,6 +88,8 @@ pub struct Shard {
     pub receipts: ReceiptLog,
     clock: Hlc,
     reads: Reads,
+    /// The number of expired values that a write has replaced before the sweep found them.
+    replaced_expired: u64,
     draws: Draws,
     pub(super) budget: Arc<Budget>,
     /// Bytes of the tables, including those that wait to be freed.
@@ -134,6 +136,7 @@ impl Shard {
             receipts: ReceiptLog::default(),
             clock: Hlc::default(),
             reads: Reads::default(),
+            replaced_expired: 0,
             draws: Draws::new(layout.index as u64),
             budget,
             table_bytes: 0,
@@ -229,6 +232,12 @@ impl Shard {
         self.reads
     }
 
+    /// Returns the number of expired values that writes have replaced since the last call.
+    #[doc(hidden)]
+    pub fn take_replaced_expired(&mut self) -> u64 {
+        mem::take(&mut self.replaced_expired)
+    }
+
     /// Returns a pseudo-random number, for sampling. Each shard has its own generator, so this
     /// needs no synchronization beyond the shard's lock.
     #[inline]
@@ -259,9 +268,14 @@ impl Shard {
         let hash = place.hash();
         let key = place.stored();
         let old = self.find_at(place);
-        let stored = old.map_or(Version::ZERO, |handle| self.log.entry(handle).version());
+        let entry = old.map(|handle| self.log.entry(handle));
+        let stored = entry.map_or(Version::ZERO, EntryRef::version);
+        let old_expiry = entry.and_then(EntryRef::expires_at);
         let record =
             RecordRef { key, version: self.stamp_at(place, stored, stamp), expires_at, body };
+        if old_expiry.is_some_and(|at| at < self.approximate_now()) {
+            self.replaced_expired += 1;
+        }
         let plan = self.plan(slot, hash, old, &record);
         let need = self.bytes_needed(&plan);
         if need > 0 {

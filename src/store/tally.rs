@@ -63,6 +63,10 @@ pub(super) struct Tally {
 }
 
 impl Tally {
+    pub(super) fn keys_in(&self, db: Db) -> u64 {
+        self.keys[usize::from(db.get())]
+    }
+
     pub(super) const fn invalidate(&mut self) {
         self.revision = None;
     }

@@ -51,7 +51,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "object|freq",
         "Grows with the cube root of the recent operations, which are sampled. `redis-cli --hotkeys` works under any policy.",
     ),
-    ("object|idletime", "Always an error for an existing key: access times are not tracked."),
+    ("object|idletime", "An [estimate](#statistics-and-monitor)."),
     ("pfcount", "Does not cache its result in the value's header, so that it is not a write."),
     ("object|refcount", "Always 1."),
     ("wait", "Never blocks. Returns the number of replicas that a write currently waits for."),
@@ -78,7 +78,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("xreadgroup xautoclaim", "Returns at most 10,000 entries of a stream."),
     (
         "xinfo|consumers xinfo|stream",
-        "A consumer's idle time counts from its last delivery, so that an empty read is not a write. \
+        "An empty read resets a consumer's idle time only if that is at least 50 ms. \
          The radix tree fields count blocks.",
     ),
     (

@@ -30,6 +30,7 @@ mod host_names;
 mod hosts;
 mod import;
 mod journal;
+mod key_tools;
 mod loaders;
 mod locks;
 mod minority;

@@ -754,8 +754,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "auto",
         change: Change::Reload,
         doc: "Whether the client port answers `CLUSTER`, or refuses it as a standalone Redis does.",
-        more: "`auto` refuses it to rueidis, valkey-go and StackExchange.Redis, which would switch \
-               to cluster mode by themselves. The cluster port always answers.",
+        more: "`auto` refuses it to rueidis, valkey-go, StackExchange.Redis and Redis Insight, \
+               which would switch to cluster mode by themselves. The cluster port always answers.",
         put: |c, v| c.client.cluster_commands = chosen(&CLUSTER_COMMANDS, v),
         get: |c| word(&CLUSTER_COMMANDS, c.client.cluster_commands),
         ..BLANK

@@ -90,7 +90,7 @@ const LINEAR: &str = "
     restore-asking hgetall hkeys hvals smembers sunion sunionstore zunion zunionstore
 ";
 
-/// The command that always fails, because the store keeps no times of access.
+/// The command that fails under the default memory policy.
 const REFUSED: &str = "object|idletime";
 
 /// The commands that choose at random.

@@ -143,7 +143,6 @@ impl Maintenance {
             }
             let expired = self.sweep_shard(index, now, remains);
             if expired > 0 {
-                self.observers.removals.add_expired(expired);
                 self.context.metrics.store.expired.increment(expired);
                 tokio::task::yield_now().await;
             }
@@ -156,6 +155,7 @@ impl Maintenance {
             return 0;
         }
         let mut shard = self.context.store.lock_shard(index);
+        self.observers.removals.add_expired(shard.take_replaced_expired());
         let mut expired = 0;
         let has_readers = self.observers.events.are_wanted();
         shard.sweep_promptly(has_readers);
@@ -177,6 +177,7 @@ impl Maintenance {
                         gone.key,
                         gone.expires_at.unwrap_or(now),
                     );
+                    self.observers.removals.add_expired(1);
                     self.observers.waits.key_removed(gone.key);
                 }
                 remains

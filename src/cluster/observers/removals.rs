@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The entries that this node has removed by expiry or eviction since it started.
+/// The keys that this node has removed by expiry or eviction as their primary, since it started.
+/// The counts of all nodes add up to those of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct RemovalCounts {
     expired: AtomicU64,

@@ -50,14 +50,15 @@ impl EvictionSink for Notifier<'_> {
         if !gone.header.copy.is_primary() {
             return Remains::Nothing;
         }
-        self.primary
-            .usage
-            .observe_eviction(gone, *self.now.get_or_insert_with(|| self.primary.context.wall()));
-        let Observers { events, waits, .. } = &*self.primary.observers;
-        match gone.expires_at.filter(|at| events.are_wanted() && *at < self.primary.context.wall())
-        {
-            Some(at) => events.note_expired(gone.slot, gone.key, at),
-            None => events.note(Event::Evicted, gone.key),
+        let now = *self.now.get_or_insert_with(|| self.primary.context.wall());
+        self.primary.usage.observe_eviction(gone, now);
+        let Observers { events, waits, removals, .. } = &*self.primary.observers;
+        if let Some(at) = gone.expires_at.filter(|at| *at < now) {
+            removals.add_expired(1);
+            events.note_expired(gone.slot, gone.key, at);
+        } else {
+            removals.add_evicted(1);
+            events.note(Event::Evicted, gone.key);
         }
         waits.key_removed(gone.key);
         let has_replicas = || self.primary.context.view.load().links(gone.slot).next().is_some();
@@ -74,7 +75,6 @@ impl EvictionSink for Notifier<'_> {
         if count == 0 {
             return;
         }
-        self.primary.observers.removals.add_evicted(count);
         self.primary.context.metrics.store.evicted_memory.increment(count);
         let view = self.primary.context.view.load();
         for (slot, group) in self.notices.drain(..) {

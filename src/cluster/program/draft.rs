@@ -59,6 +59,8 @@ pub(super) struct DraftOptions {
     pub(super) random_seed: u64,
     /// Whether a command may read keys of any slot.
     pub(super) spans_slots: bool,
+    /// Whether `OBJECT IDLETIME` is answered.
+    pub(super) has_idle_times: bool,
 }
 
 /// The keys that a program has touched, and its writes.
@@ -611,6 +613,11 @@ impl Keyspace for Draft<'_> {
             Content::Base { .. } => entry.stored()?.bytes(),
         };
         Some(EntryStats { uses: 0, bytes: name.len() + bytes })
+    }
+
+    fn idle_seconds(&self, _name: &[u8]) -> Option<u64> {
+        // Loading a key is a use.
+        self.options.has_idle_times.then_some(0)
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

@@ -243,6 +243,7 @@ impl Programs {
             hash_seed: self.context.store.hash_seed(),
             random_seed,
             spans_slots: scope == Scope::Cluster,
+            has_idle_times: !self.context.store.evicts_without_expiry(),
         }
     }
 

@@ -120,7 +120,7 @@ impl ReplicaReader {
                 slots: Some(slots).filter(|slots| slots.fingerprint() != request.known),
                 wall: reader.context.wall(),
                 tracked_up_to: reader.usage.recorder.tracked_up_to(),
-                wants_all_hits: reader.may_evict_soon(),
+                wants_all_hits: reader.may_evict_soon() || reader.usage.use_times.are_recorded(),
             };
             Response::ReadLease(lease).encode()
         }))

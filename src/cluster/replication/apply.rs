@@ -511,7 +511,6 @@ struct ShedCounter<'a>(&'a Replication);
 
 impl EvictionSink for ShedCounter<'_> {
     fn evicted(&mut self, _: &RemovedEntry<'_>) -> Remains {
-        self.0.observers.removals.add_evicted(1);
         self.0.context.metrics.store.evicted_memory.increment(1);
         Remains::Nothing
     }

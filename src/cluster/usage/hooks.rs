@@ -115,6 +115,9 @@ impl Usage {
         is_read: bool,
         now: WallMillis,
     ) {
+        if is_read && self.use_times.are_recorded() {
+            self.use_times.note(shard.key_hash(key.stored()), now);
+        }
         let weight = self.recorder.operation_sampler().offer(shard.draw(), now);
         let access =
             KeyAccess { slot, db: key.db(), name: key.name(), is_read, now, weight, bytes: None };
@@ -179,6 +182,9 @@ impl Usage {
         if let Some(&ReadSample { db, ref name, is_hit, weight, bytes }) = read.sample.as_deref() {
             let outcome = if is_hit { Outcome::Hit } else { Outcome::Miss };
             self.recorder.record(Sample { db, outcome, weight, bytes, ..hit }, name);
+        }
+        if is_use {
+            self.use_times.note(hash, at);
         }
         let mut shard = self.context.store.lock(slot);
         if !is_use {

@@ -6,14 +6,17 @@
 //! - `recorder` owns the samples of this node.
 //! - `hooks` passes samples from the data path to the recorder.
 //! - `gather` builds this node's reports, and collects those of all members.
+//! - `use_times` estimates when a key was last used.
 
 mod gather;
 pub(super) mod hooks;
 mod recorder;
+mod use_times;
 
 use std::sync::Arc;
 
 use recorder::UsageRecorder;
+use use_times::UseTimes;
 
 use crate::context::NodeContext;
 use crate::peer_calls::PeerCalls;
@@ -23,11 +26,16 @@ pub(super) struct Usage {
     context: Arc<NodeContext>,
 
     pub(super) recorder: UsageRecorder,
+    pub(super) use_times: UseTimes,
 }
 
 impl Usage {
     pub(super) fn new(context: &Arc<NodeContext>) -> Arc<Self> {
-        Arc::new(Self { context: Arc::clone(context), recorder: UsageRecorder::default() })
+        Arc::new(Self {
+            context: Arc::clone(context),
+            recorder: UsageRecorder::default(),
+            use_times: UseTimes::default(),
+        })
     }
 }
 

@@ -12,6 +12,7 @@
 //!   1 │ name of a group              │ its number 4 │ last id read 16 │ entries read 8
 //!                                    │ consumers created 4
 //!   2 │ group 4 │ name of a consumer │ its number 4 │ last seen 8
+//!                                    │ last active 8, only if that differs
 //!   3 │ group 4 │ id of an entry 16  │ consumer 4 │ delivery time 8 │ deliveries 4
 //!   3 │ `INDEX_GROUP` 4 │ group 4 │ consumer 4 │ id of an entry 16, without a value
 //!   4 │ id of an entry 16            │ fields and values
@@ -93,6 +94,8 @@ pub struct Consumer {
     pub number: u32,
     /// The time at which it was last seen, in milliseconds since 1970.
     pub seen: u64,
+    /// The time at which it last got a pending entry, if it ever has.
+    pub active: Option<u64>,
 }
 
 /// The delivery state of an entry that has not been acknowledged.
@@ -210,11 +213,16 @@ impl Group {
 impl Consumer {
     fn read(value: &[u8]) -> Self {
         let mut numbers = FieldReader(value);
-        Self { number: numbers.read_u32(), seen: numbers.read_u64() }
+        let number = numbers.read_u32();
+        let seen = numbers.read_u64();
+        let active = if numbers.0.is_empty() { seen } else { numbers.read_u64() };
+        Self { number, seen, active: Some(active).filter(|active| *active != UNKNOWN) }
     }
 
     fn to_bytes(self) -> Vec<u8> {
-        [&self.number.to_be_bytes()[..], &self.seen.to_be_bytes()].concat()
+        let active = self.active.unwrap_or(UNKNOWN).to_be_bytes();
+        let trailer: &[u8] = if self.active == Some(self.seen) { &[] } else { &active };
+        [&self.number.to_be_bytes()[..], &self.seen.to_be_bytes(), trailer].concat()
     }
 }
 
@@ -654,16 +662,24 @@ impl<'b> StreamMut<'b> {
         self.take(&named_key(&[GROUP], name))
     }
 
-    /// Records that a consumer was seen at `now`, creating it if needed. Returns its number.
-    pub fn see(&mut self, (name, group): (&[u8], &mut Group), consumer: &[u8], now: u64) -> u32 {
-        let known = self.view().consumer(group.number, consumer).map(|known| known.number);
-        let number = known.unwrap_or(group.consumers);
+    /// Records that a consumer was seen at `now`, creating it if needed. Returns its number. It
+    /// `is_active` if it has got a pending entry.
+    pub fn see(
+        &mut self,
+        (name, group): (&[u8], &mut Group),
+        consumer: &[u8],
+        now: u64,
+        is_active: bool,
+    ) -> u32 {
+        let known = self.view().consumer(group.number, consumer);
+        let number = known.map_or(group.consumers, |known| known.number);
+        let active = if is_active { Some(now) } else { known.and_then(|known| known.active) };
         if known.is_none() {
             group.consumers = group.consumers.saturating_add(1);
             self.set_group(name, *group);
         }
         let key = named_key(&group_key(CONSUMER, group.number), consumer);
-        self.put(&key, &Consumer { number, seen: now }.to_bytes());
+        self.put(&key, &Consumer { number, seen: now, active }.to_bytes());
         number
     }
 

@@ -101,12 +101,14 @@ pub(crate) fn ref_count(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 pub(crate) fn idle_time(call: &mut Call<'_, '_>) -> CommandResult {
-    answer_stats(call, |_| Err(CommandError::NoIdleTimes))
+    let [_subcommand, key] = call.all()?;
+    let idle = call.keyspace.idle_seconds(key);
+    answer_stats(call, |_| idle.map(u64::cast_signed).ok_or(CommandError::NoIdleTimes))
 }
 
 fn answer_stats(
     call: &mut Call<'_, '_>,
-    select: fn(EntryStats) -> Result<i64, CommandError>,
+    select: impl FnOnce(EntryStats) -> Result<i64, CommandError>,
 ) -> CommandResult {
     let [_subcommand, key] = call.all()?;
     match call.keyspace.kept(key) {

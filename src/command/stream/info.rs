@@ -147,11 +147,10 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
             reply.map(5);
             reply.bulk("name");
             reply.bulk(name);
-            // A consumer has only one timestamp, `seen`, so both fields are derived from it.
-            for name in ["seen-time", "active-time"] {
-                reply.bulk(name);
-                reply.integer(consumer.seen.cast_signed());
-            }
+            reply.bulk("seen-time");
+            reply.integer(consumer.seen.cast_signed());
+            reply.bulk("active-time");
+            reply.integer(consumer.active.map_or(-1, u64::cast_signed));
             reply.bulk("pel-count");
             reply.count(own.len());
             reply.bulk("pending");
@@ -200,17 +199,16 @@ pub(crate) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
     let consumers: BTreeMap<&[u8], _> = stream.consumers(group).collect();
     call.reply.array(consumers.len());
     for (name, consumer) in consumers {
-        let idle = now.saturating_sub(consumer.seen).cast_signed();
+        let since = |time| now.saturating_sub(time).cast_signed();
         call.reply.map(4);
         call.reply.bulk("name");
         call.reply.bulk(name);
         call.reply.bulk("pending");
         call.reply.count(counts.get(&consumer.number).copied().unwrap_or(0));
-        // A consumer has only one timestamp, `seen`, so both fields are derived from it.
-        for name in ["idle", "inactive"] {
-            call.reply.bulk(name);
-            call.reply.integer(idle);
-        }
+        call.reply.bulk("idle");
+        call.reply.integer(since(consumer.seen));
+        call.reply.bulk("inactive");
+        call.reply.integer(consumer.active.map_or(-1, since));
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use chickadee_base::resp::Proto;
 use crate::call::{Args, Call, CommandResult};
 use crate::collections::{EntryId, Group, Pending, StreamRef};
 use crate::error::CommandError;
+use crate::limits::CONSUMER_IDLE_STEP_MILLIS;
 use crate::number::parse_integer;
 use crate::stream::id::parse_id;
 use crate::stream::{answer, answer_one};
@@ -190,14 +191,33 @@ pub(crate) struct GroupConsumer<'a> {
 impl GroupConsumer<'_> {
     /// Creates the consumer, with the notification of `XGROUP CREATECONSUMER`.
     pub(crate) fn create(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
+        self.see(call, key)?;
+        call.also_notify(Id::XGroupCreateConsumer, key);
+        Ok(())
+    }
+
+    /// Resets the idle time of a consumer that may have got nothing. Must be the last write of its
+    /// command to the stream.
+    pub(crate) fn note_attempt(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
+        let now = call.keyspace.now().0;
+        let stream = call.keyspace.stream(key)?;
+        let known = stream.group(self.group).and_then(|it| stream.consumer(it.number, self.name));
+        if known.is_none_or(|known| now.abs_diff(known.seen) < CONSUMER_IDLE_STEP_MILLIS) {
+            return Ok(());
+        }
+        // A write of `XREADGROUP` would wake the next blocked consumer, whose empty read would wake
+        // the next, without end.
+        call.keyspace.begins(Id::XAck);
+        self.see(call, key)
+    }
+
+    fn see(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
         let now = call.keyspace.now().0;
         call.keyspace.change_stream(key, |stream| {
             if let Some(mut group) = stream.view().group(self.group) {
-                stream.see((self.group, &mut group), self.name, now);
+                stream.see((self.group, &mut group), self.name, now, false);
             }
-        })?;
-        call.also_notify(Id::XGroupCreateConsumer, key);
-        Ok(())
+        })
     }
 }
 
@@ -327,7 +347,11 @@ pub(crate) fn read(call: &mut Call<'_, '_>) -> CommandResult {
         }
     }
     let Some(member) = reads.member else { return Ok(()) };
-    joined.into_iter().try_for_each(|key| member.create(call, key))
+    joined.into_iter().try_for_each(|key| member.create(call, key))?;
+    if deliveries.len() < reads.keys.len() {
+        reads.keys.iter().try_for_each(|key| member.note_attempt(call, key))?;
+    }
+    Ok(())
 }
 
 /// The entries of one stream that are delivered to a consumer.
@@ -348,7 +372,8 @@ impl Delivery<'_> {
         call.keyspace.change_stream(key, |stream| {
             let Some(mut group) = stream.view().group(member.group) else { return };
             let progress = stream.view().progress();
-            let consumer = stream.see((member.group, &mut group), member.name, now);
+            let is_active = !new.is_empty() && !no_ack;
+            let consumer = stream.see((member.group, &mut group), member.name, now, is_active);
             for (id, pending) in redelivered {
                 let count = pending.count.saturating_add(1);
                 stream.set_pending(group.number, *id, Pending { since: now, count, ..*pending });

@@ -372,8 +372,9 @@ commands! {
             [Introspection],
             "4.0.0" "Rates how busy a key is, from a sample of recent operations"
             ["nondeterministic_output"];
-        283 ObjectIdleTime "object|idletime" 3, Slot(object::idle_time) second RO, READONLY | KEYSPACE,
-            "2.2.3" "Fails for an existing key, because access times are not tracked"
+        283 ObjectIdleTime "object|idletime" 3, Slot(object::idle_time) second RO, READONLY | KEYSPACE
+            [Introspection],
+            "2.2.3" "Estimates how many seconds a key has gone unused"
             ["nondeterministic_output"];
         284 ObjectRefCount "object|refcount" 3, Slot(object::ref_count) second RO, READONLY | KEYSPACE
             [Introspection],

@@ -163,8 +163,6 @@ impl BatchTotals {
 /// subtracts them, because those counters cannot be reset themselves.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StatsBaseline {
-    pub(super) hits: u64,
-    pub(super) misses: u64,
     pub(super) expired: u64,
     pub(super) evicted: u64,
     pub(super) accepted: u64,

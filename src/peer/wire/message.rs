@@ -14,6 +14,7 @@
 //! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents`, `HandedOver` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
 //! | `CountKeys` | coordinator → every node | `KeyCount` |
+//! | `RandomKey` | coordinator → every node | `Keys` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests` | primary → replica | `Digests` |
@@ -347,6 +348,9 @@ pub enum Request<'a> {
     CountKeys(Db),
     /// Asks for the entries of the ranges whose digests differ. From level 5.
     Compare(CompareRequest),
+    /// Asks for a random key of the receiver's primary slots, and for their number of keys. Sent
+    /// from level 5.
+    RandomKey(Db),
 }
 
 /// The request for the receipts of a bundle.

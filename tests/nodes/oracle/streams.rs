@@ -216,13 +216,9 @@ fn timeless(command: &str, reply: &Reply) -> String {
             if command.starts_with("xpending") && parts.len() == 4 {
                 parts[2].clear();
             }
-            // Drop the fields that Redis 8 has for features that 7.4 lacks. Also drop
-            // `active-time`, which Redis tracks separately from `seen-time`, and Chickadee does
-            // not.
+            // Drop the fields that Redis 8 has for features that 7.4 lacks.
             let is_newer = |name: &String| {
-                ["idmp-", "pids-", "iids-", "nacked-", "active-time"]
-                    .iter()
-                    .any(|it| name.starts_with(it))
+                ["idmp-", "pids-", "iids-", "nacked-"].iter().any(|it| name.starts_with(it))
             };
             while let Some(at) = parts.iter().position(is_newer) {
                 parts.drain(at..at + 2);

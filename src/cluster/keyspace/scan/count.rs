@@ -5,6 +5,7 @@
 //! failover it may not be, and the coordinator then asks for the slots by name.
 
 use chickadee_base::types::Db;
+use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{Request, Response};
 use chickadee_store::KeyCount;
 
@@ -18,7 +19,7 @@ impl KeyspaceCommands {
         Response::KeyCount { keys, slots }
     }
 
-    fn own_count(&self, db: Db) -> KeyCount {
+    pub(super) fn own_count(&self, db: Db) -> KeyCount {
         self.context.store.count_primary_keys(db, self.roles.reports().revision())
     }
 
@@ -32,18 +33,7 @@ impl KeyspaceCommands {
         if let Some(total) = count.total() {
             return Some(total);
         }
-        let view = self.context.view();
-        let request = Request::CountKeys(db).encode();
-        let budget = self.context.options.call_timeout;
-        let members = view.placement.members().iter().map(|member| member.node);
-        let asked =
-            members.filter(|node| *node != view.me && self.links.is_answering(&view, *node));
-        let calls: Vec<_> = asked
-            .map(|node| (node, self.calls.peers.call(node, request.clone(), budget)))
-            .collect();
-        for (node, call) in calls {
-            let answer = call.await;
-            self.roles.note_answer(node, &answer);
+        for answer in self.ask_ring(&Request::CountKeys(db)).await {
             if let Ok(Some(Response::KeyCount { keys, slots })) =
                 answer.as_deref().map(Response::decode)
             {
@@ -51,5 +41,25 @@ impl KeyspaceCommands {
             }
         }
         count.total()
+    }
+
+    /// Sends a request to the other responsive members of the ring, and returns their answers.
+    pub(super) async fn ask_ring(&self, request: &Request<'_>) -> Vec<Answer> {
+        let view = self.context.view();
+        let request = request.encode();
+        let budget = self.context.options.call_timeout;
+        let members = view.placement.members().iter().map(|member| member.node);
+        let asked =
+            members.filter(|node| *node != view.me && self.links.is_answering(&view, *node));
+        let calls: Vec<_> = asked
+            .map(|node| (node, self.calls.peers.call(node, request.clone(), budget)))
+            .collect();
+        let mut answers = Vec::new();
+        for (node, call) in calls {
+            let answer = call.await;
+            self.roles.note_answer(node, &answer);
+            answers.push(answer);
+        }
+        answers
     }
 }

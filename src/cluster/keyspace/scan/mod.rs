@@ -14,6 +14,7 @@
 
 mod count;
 pub(crate) mod page;
+mod random;
 #[cfg(test)]
 mod tests;
 
@@ -219,9 +220,12 @@ impl KeyspaceCommands {
         Ok(found)
     }
 
-    /// Returns a random one of the first keys found from a random slot onward. It asks for a few
-    /// slots first, then for all later ones, and then for all.
+    /// Returns a random key. If the primaries offer none, as during a failover, takes one of the
+    /// first keys from a random slot onward: in a few slots, then in all later ones, then in all.
     async fn random_key(self: &Arc<Self>, db: Db, port: Port) -> Result<Option<Vec<u8>>, String> {
+        if let Some(name) = self.draw_key(db, port).await {
+            return Ok(Some(name));
+        }
         let rng = &self.context.rng;
         let asked = KeyNameFilter { visit_limit: RANDOM_KEYS, pattern: Raw(b"*"), kind: None };
         let first = Slot::from_hash((rng.next_u64() >> 48) as u16);

@@ -66,6 +66,7 @@ impl SlotKeyspace<'_> {
         let live = self.shard.look(place).filter(|entry| is_visible(*entry, self.now));
         let Some(entry) = live else { return Ok(ChangeOutcome::Absent) };
         self.uses.note(place, entry.uses());
+        self.primary.usage.use_times.note(place.hash(), self.now);
         if entry.kind() != Some(kind) {
             return Err(CommandError::WrongType);
         }

@@ -14,6 +14,7 @@ mod uses;
 use std::borrow::Cow;
 
 use change::ChangeOutcome;
+use chickadee_base::hlc::wall_of;
 use chickadee_base::limits::REPLY_LIMIT_MIN;
 use chickadee_base::resp::Encoder;
 use chickadee_base::types::{
@@ -585,6 +586,7 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let place = self.place(name);
+        self.primary.usage.use_times.note(place.hash(), self.now);
         let found = self.shard.get(&place, self.now).filter(|entry| is_visible(*entry, self.now));
         self.lookups.add_one(found.is_some());
         found.and_then(entry_view)
@@ -596,6 +598,7 @@ impl Keyspace for SlotKeyspace<'_> {
         let found = self.shard.look(&place).filter(|entry| is_visible(*entry, self.now));
         if let Some(entry) = found.filter(|_| self.command.row().is_write()) {
             self.uses.note(&place, entry.uses());
+            self.primary.usage.use_times.note(place.hash(), self.now);
         }
         self.lookups.add_one(found.is_some());
         found.and_then(entry_view)
@@ -606,6 +609,18 @@ impl Keyspace for SlotKeyspace<'_> {
         let bytes = entry.charged() + self.shard.table_share(self.slot);
         let frequency = self.primary.usage.frequency(&self.place(name), self.now);
         Some(EntryStats { uses: entry.uses().saturating_add(frequency), bytes })
+    }
+
+    fn idle_seconds(&self, name: &[u8]) -> Option<u64> {
+        let Primary { context, observers, usage, .. } = self.primary;
+        let entry = self.live(name).filter(|_| !context.store.evicts_without_expiry())?;
+        let written = wall_of(entry.version().clock);
+        let used = usage.use_times.latest(self.place(name).hash(), self.now);
+        // Only eviction and a restart lower a count.
+        let is_unused = entry.uses() == 0 && observers.removals.evicted() == 0;
+        let last = if is_unused { written } else { written.max(used) };
+        let uptime = context.clock.now().since_origin().as_secs();
+        Some(uptime.min(self.now.saturating_since(last) / 1_000))
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

@@ -241,16 +241,8 @@ fn stats_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut S
     let server = context.server;
     let errors: u64 = server.stats().errors().map(|(_, count)| count).sum();
     let before = server.stats().baseline();
-    // A cluster client queries every node and sums the results, so on the cluster port each node
-    // reports the reads that its own store served. On the client port, it reports the reads of its
-    // own clients, whichever node served them.
-    let Lookups { hits, misses } = match context.port {
-        Port::Client => server.stats().lookups(),
-        Port::Cluster => Lookups {
-            hits: facts.hits.saturating_sub(before.hits),
-            misses: facts.misses.saturating_sub(before.misses),
-        },
-    };
+    // A read counts at its client's node, whichever node serves it.
+    let Lookups { hits, misses } = server.stats().lookups();
     lines!(text,
         "total_connections_received": server.clients().accepted().saturating_sub(before.accepted),
         "total_commands_processed": server.stats().total_calls(),

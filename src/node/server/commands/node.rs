@@ -78,8 +78,6 @@ fn execute(
             lock(&context.server.denials).reset_counts();
             let facts = context.backend.facts();
             context.server.stats().reset(StatsBaseline {
-                hits: facts.hits,
-                misses: facts.misses,
                 expired: facts.expired,
                 evicted: facts.evicted,
                 accepted: context.server.clients().accepted(),

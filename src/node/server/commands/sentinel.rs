@@ -14,7 +14,7 @@ use chickadee_command::{CommandError, CommandSpec, Flags, Id};
 use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext, ErrorReply};
 use crate::server::commands::help::help;
-use crate::server::commands::topology::is_stack_exchange;
+use crate::server::commands::topology::{is_stack_exchange, probes_server_kind};
 use crate::server::sentinel::view::NodeAddress;
 use crate::server::{Backend, ClientGroup, Port, SentinelView};
 
@@ -31,10 +31,7 @@ const fn names_master(row: &CommandSpec) -> bool {
 /// Returns whether `SENTINEL` exists for a client.
 fn is_enabled(client: &Client) -> bool {
     let entrance = client.entrance();
-    // StackExchange.Redis sends `SENTINEL MASTERS` to every server, and concludes from a successful
-    // reply that the server is a sentinel, unless `INFO` says otherwise. So for that library, the
-    // command exists only on the sentinel port.
-    entrance.sentinel || entrance.port == Port::Client && !is_stack_exchange(&client.info())
+    entrance.sentinel || entrance.port == Port::Client && !probes_server_kind(&client.info())
 }
 
 /// Returns the check of the client's master, if the command names it.

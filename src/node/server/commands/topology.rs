@@ -38,11 +38,17 @@ pub(super) fn is_stack_exchange(client: &ClientInfo) -> bool {
         || client.name.windows(IN_NAME.len()).any(|part| part == IN_NAME)
 }
 
+/// Returns whether a client takes any server that answers `SENTINEL` for a sentinel, and one that
+/// answers `CLUSTER` for a cluster. StackExchange.Redis and Redis Insight do.
+pub(super) fn probes_server_kind(client: &ClientInfo) -> bool {
+    is_stack_exchange(client) || client.name.starts_with(b"redisinsight")
+}
+
 /// Returns whether a client's library switches to cluster mode if `CLUSTER` commands succeed.
 fn detects_clusters(client: &ClientInfo) -> bool {
     // Frameworks append their own name in parentheses. valkey-go calls itself `valkey`.
     let library = client.library.split(|byte| *byte == b'(').next().unwrap_or_default();
-    matches!(library, b"rueidis" | b"valkey") || is_stack_exchange(client)
+    matches!(library, b"rueidis" | b"valkey") || probes_server_kind(client)
 }
 
 /// Returns whether `CLUSTER` commands are enabled on this connection.
