@@ -104,6 +104,9 @@ pub const INPUT_AHEAD: usize = 256 * 1024;
 /// How long a client may leave its pending replies entirely unread.
 pub(crate) const OUTPUT_STALL: Duration = Duration::from_mins(1);
 
+/// The time after its last request within which a client that closes has not waited for the reply.
+pub(crate) const PROMPT_CLOSE_MAX: Duration = Duration::from_millis(100);
+
 /// The read size in bytes of an idle connection.
 pub(crate) const READ_SIZE_MIN: usize = 1024;
 

@@ -37,6 +37,7 @@ mod minority;
 mod oracle;
 mod parameters;
 mod peer_certificates;
+mod pipelines;
 mod poison;
 mod queues;
 mod reads;

@@ -29,6 +29,8 @@ pub(super) struct BlockedCommand {
     pub(super) row: &'static CommandSpec,
     pub(super) reply: BoxFuture<'static, Bytes>,
     pub(super) wanted: bool,
+    /// Whether it waits if it finds no data. `XREAD` without `BLOCK` does not.
+    pub(super) may_wait: bool,
     /// The size of its arguments in bytes.
     pub(super) bytes: usize,
     /// The keys that the command may write; empty unless the client uses `CLIENT TRACKING`. They

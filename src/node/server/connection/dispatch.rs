@@ -7,7 +7,7 @@ use chickadee_base::resp::is_null;
 use chickadee_command::lookups::is_counted;
 use chickadee_command::pubsub::subscribes;
 use chickadee_command::table::parse::written_keys;
-use chickadee_command::{CommandSpec, Flags, Id, Runs};
+use chickadee_command::{CommandSpec, Flags, Id, Runs, blocking};
 
 use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::commands::context::AfterCommand;
@@ -265,8 +265,16 @@ impl<B: Backend> RequestContext<'_, B> {
                 let written = written.map(Bytes::copy_from_slice).collect();
                 let shown = ShownRequest::Command(ShownArgs::of(args));
                 let stopwatch = Stopwatch::new(shown, self.readings.lap);
-                *self.blocked =
-                    Some(BlockedCommand { row, reply, wanted, bytes, written, stopwatch });
+                let may_wait = !matches!(blocking::timeout(row, args), Ok(Some(Duration::ZERO)));
+                *self.blocked = Some(BlockedCommand {
+                    row,
+                    reply,
+                    wanted,
+                    may_wait,
+                    bytes,
+                    written,
+                    stopwatch,
+                });
                 Route::Proxied
             }
             StartResult::Waiting(reply) => {

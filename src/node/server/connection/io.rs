@@ -1,7 +1,8 @@
 //! The socket of one connection, with its buffers of unprocessed requests and unsent replies.
 //!
 //! Reading continues, up to a limit, while the client is not reading its replies: many clients
-//! write a whole pipeline before they read.
+//! write a whole pipeline before they read. It also continues after a write has failed, so that all
+//! requests of a client that sends and closes are run.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -35,6 +36,8 @@ pub(super) struct ConnectionIo<'a, S> {
     read_size: usize,
     /// Whether the client has sent its last request.
     is_half_closed: bool,
+    /// Whether a write has failed. All further replies are discarded.
+    is_broken: bool,
     /// Whether this connection is exempt from the idle timeout, as a subscriber is.
     pub(super) may_idle: bool,
     /// This connection's share of the budget for client buffers.
@@ -55,6 +58,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             outbox: Outbox::default(),
             read_size: limits::READ_SIZE_MIN,
             is_half_closed: false,
+            is_broken: false,
             may_idle: false,
             buffer_charge: BufferCharge::new(server, Arc::clone(client)),
             other_bytes: 0,
@@ -127,9 +131,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         waiting: bool,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), CloseReason>> {
-        if self.write_fails(context) {
-            return Poll::Ready(Err(CloseReason::ByClient));
-        }
+        self.write_replies(context);
         if waiting && !self.is_backlogged() {
             return Poll::Ready(Ok(()));
         }
@@ -140,8 +142,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             return Poll::Pending;
         }
         match ready!(self.poll_read(context)) {
-            // A client that has closed its sending side may still read the replies.
-            Ok(0) if waiting || !self.outbox.is_empty() => {
+            // A client that has closed its sending side may still read the replies. With TLS,
+            // that end of the input may be an error.
+            Ok(0) | Err(_) if waiting || !self.outbox.is_empty() => {
                 self.is_half_closed = true;
                 Poll::Pending
             }
@@ -150,20 +153,24 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         }
     }
 
-    /// Writes as much as the socket accepts. Returns `true` if the connection is broken.
-    fn write_fails(&mut self, context: &mut Context<'_>) -> bool {
+    /// Writes as much as the socket accepts, or discards the replies if the connection is broken.
+    fn write_replies(&mut self, context: &mut Context<'_>) {
         if self.outbox.is_empty() {
-            return false;
+            return;
         }
         let sent = self.outbox.sent();
-        let written = self.outbox.poll_write(&mut self.stream, context);
+        if self.is_broken
+            || matches!(self.outbox.poll_write(&mut self.stream, context), Poll::Ready(Err(_)))
+        {
+            self.is_broken = true;
+            self.outbox.discard();
+        }
         let sent = self.outbox.sent() - sent;
         self.server.metrics.bytes_sent.increment(sent);
         self.server.stats.count_bytes(0, sent);
         if self.outbox.is_empty() {
             self.charge(0);
         }
-        matches!(written, Poll::Ready(Err(_)))
     }
 
     /// Reads into the reserved capacity of the input buffer.
@@ -189,7 +196,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
                 self.reserve_input();
             }
             let read = poll_fn(|context| {
-                if self.write_fails(context) || self.is_half_closed {
+                self.write_replies(context);
+                if self.is_broken || self.is_half_closed {
                     return Poll::Ready(Ok(0));
                 }
                 if reads { self.poll_read(context) } else { Poll::Pending }
@@ -225,7 +233,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         // connection end. The application may react at once on another connection. If that one
         // redirects its `CLIENT TRACKING` invalidations here, it must find the redirect broken.
         self.client.close_mailbox();
-        while *ended != CloseReason::Output && !self.outbox.is_empty() {
+        while *ended != CloseReason::Output && !self.is_broken && !self.outbox.is_empty() {
             let sent = self.outbox.sent();
             let written = poll_fn(|context| self.outbox.poll_write(&mut self.stream, context));
             let done = within(limits::OUTPUT_STALL, written).await;

@@ -270,9 +270,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    /// Waits for the reply of a blocking command, as long as the client stays connected.
+    /// Waits for the reply of a blocking command. If its client has gone, the command may finish
+    /// its first attempt, but the connection ends instead of waiting for data.
     async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
-        let Some(BlockedCommand { row, mut reply, wanted, bytes, written, stopwatch }) =
+        let Some(BlockedCommand { row, mut reply, wanted, may_wait, bytes, written, stopwatch }) =
             self.blocked.take()
         else {
             return Ok(());
@@ -281,6 +282,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         // Set once the command has found no data and starts to wait.
         let mut unblocked = None;
         let mut ended = None;
+        let mut has_gone = false;
         let proto = self.session.proto;
         let reply = loop {
             if self.send_messages().is_err() {
@@ -292,24 +294,33 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             tokio::select! {
                 biased;
                 () = client.closed() => return Err(CloseReason::ByNode),
-                // Check for a disconnect first, so that the command does not take data, such as a
-                // list element, for a client that has gone.
-                ended = self.io.wait_for_disconnect() => return Err(ended),
+                () = self.order.until_blocked(), if unblocked.is_none() => {
+                    let counted = GaugeGuard::new(&self.server.metrics.clients_blocked);
+                    unblocked = Some((client.block(), counted));
+                }
+                // Check for a disconnect before the reply, so that the command does not take later
+                // data, such as a list element, for a client that has gone.
+                ended = self.io.wait_for_disconnect(), if !has_gone => {
+                    if unblocked.is_some() || may_wait && self.has_given_up() {
+                        return Err(ended);
+                    }
+                    has_gone = true;
+                    self.order.unblock();
+                }
                 // Keep waiting for the reply after `CLIENT UNBLOCK`: if the command is about to get
                 // data, the client must still receive that data.
                 how = unblock_requested(&mut unblocked), if ended.is_none() => {
                     ended = Some(how);
                     self.order.unblock();
                 }
-                () = self.order.until_blocked(), if unblocked.is_none() => {
-                    let counted = GaugeGuard::new(&self.server.metrics.clients_blocked);
-                    unblocked = Some((client.block(), counted));
-                }
                 reply = &mut reply => break reply,
                 () = messages_arrived(mailbox.as_deref(), is_backlogged) => {}
             }
         };
         stopwatch.stop(self.order.take_resumed(), self.server, &client);
+        if has_gone && may_wait && is_null(&reply) {
+            return Err(CloseReason::ByClient);
+        }
         let ended = ended.filter(|_| is_null(&reply));
         if let Some(tracking) = self.session.tracking.as_mut().filter(|_| !is_null(&reply)) {
             tracking.invalidate(&written.iter().map(|name| &**name).collect::<Vec<_>>());
@@ -326,6 +337,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.io.outbox.push(reply);
         }
         Ok(())
+    }
+
+    /// Returns whether a client that has just disconnected was waiting for its last request.
+    fn has_given_up(&self) -> bool {
+        let waited = self.server.clock.now().saturating_since(self.batch_start);
+        self.io.input.is_empty() && waited > limits::PROMPT_CLOSE_MAX
     }
 
     /// Counts this connection's buffers other than input and output, plus `more` bytes, against the

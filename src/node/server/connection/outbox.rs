@@ -107,6 +107,11 @@ impl Outbox {
         self.append(&mut joined);
     }
 
+    /// Drops the unwritten bytes.
+    pub(super) fn discard(&mut self) {
+        *self = Self { sent: self.sent, ..Self::default() };
+    }
+
     /// Writes as much as the stream accepts. Is ready once everything is written and flushed.
     pub(super) fn poll_write(
         &mut self,

@@ -1,0 +1,31 @@
+//! Pipelines over several nodes: their order, and clients that do not wait for the replies.
+
+use crate::support::resp::Reply;
+use crate::support::{Cluster, wait_for};
+
+/// Returns `count` copies of commands that end in `;`, with the copy's number in place of `#`.
+fn repeated(unit: &str, count: usize) -> String {
+    (0..count).map(|number| unit.replace('#', &number.to_string()).replace(';', "\r\n")).collect()
+}
+
+#[test]
+fn a_client_that_sends_and_closes_loses_no_command() {
+    let cluster = Cluster::started(2, &[]);
+    let mut other = cluster.client(1);
+    for (unit, count) in
+        [("set k# v;", 900), ("rpush q# a;blpop q# 0;xread streams s# 0;set k# v;", 50)]
+    {
+        other.run(&["flushall"]);
+        let pipeline = repeated(unit, count) + "blpop empty 0\r\nset unreached v\r\n";
+        let mut sender = cluster.client(0);
+        let id = sender.run(&["client", "id"]).int().unwrap().to_string();
+        sender.send_raw(pipeline.as_bytes()).unwrap();
+        drop(sender);
+        wait_for("the connection ends", || {
+            other.run(&["client", "list", "id", &id]).text().filter(String::is_empty)
+        });
+        assert_eq!(other.run(&["dbsize"]), Reply::Int(count.try_into().unwrap()), "{unit}");
+        other.run(&["rpush", "empty", "later"]);
+        assert_eq!(other.run(&["llen", "empty"]), Reply::Int(1));
+    }
+}
