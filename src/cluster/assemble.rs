@@ -120,6 +120,7 @@ impl ClusterState {
             summaries,
             outbox: Arc::default(),
             destinations: Arc::default(),
+            wait_budget: Arc::default(),
             snapshot_requests,
             key_locks,
             primary,
@@ -154,6 +155,7 @@ impl ClusterHandle {
             summaries: Arc::clone(&shared.summaries),
             outbox: Arc::clone(&shared.outbox),
             destinations: Arc::clone(&shared.destinations),
+            wait_budget: Arc::clone(&shared.wait_budget),
             answer_times: AnswerTimes::default(),
         });
         let snapshot_requester = Arc::new(SnapshotRequester {

@@ -223,6 +223,16 @@ pub(crate) const MESSAGE_BATCH_BYTES: usize = 64 * 1024;
 /// capacity. So one subscriber cannot slow the publishers below 16 MiB a second.
 pub(crate) const SUBSCRIBER_WAIT: Duration = Duration::from_millis(500);
 
+/// The lag that a subscriber may still have after others have used up `SUBSCRIBER_WAIT`. It covers
+/// the pauses of one that keeps up.
+pub(crate) const SUBSCRIBER_JITTER: Duration = Duration::from_millis(80);
+
+/// How long messages wait in vain for all subscribers of a node together.
+pub(crate) const SUBSCRIBER_DEBT_MAX: Duration = Duration::from_secs(1);
+
+/// Beyond that, they wait in vain for the elapsed time divided by this number.
+pub(crate) const SUBSCRIBER_DEBT_DIVISOR: u32 = 20;
+
 /// How long publishers wait for a peer without signs of life: as long as writers do in a failover.
 pub(crate) const SILENT_PEER_WAIT: Duration = Duration::from_millis(800);
 

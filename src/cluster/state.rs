@@ -1,7 +1,7 @@
 //! The subsystems of a node: those that all threads share, and those of each thread.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::NodeId;
 use chickadee_peer::Directory;
@@ -24,6 +24,7 @@ use crate::publisher::Publisher;
 use crate::publisher::outbox::MessageOutbox;
 use crate::publisher::sender::Destinations;
 use crate::publisher::summaries::Summaries;
+use crate::publisher::wait_budget::WaitBudget;
 use crate::recovery::{CopyTransfer, Recovery};
 use crate::registry::Registry;
 use crate::registry::exchange::RegistryExchange;
@@ -47,6 +48,7 @@ pub struct ClusterState {
     pub(super) summaries: Arc<Summaries>,
     pub(super) outbox: Arc<MessageOutbox>,
     pub(super) destinations: Arc<Destinations>,
+    pub(super) wait_budget: Arc<Mutex<WaitBudget>>,
     pub(super) snapshot_requests: Arc<SnapshotRequests>,
     pub(super) key_locks: Arc<KeyLocks>,
     pub(super) primary: Arc<Primary>,

@@ -2,12 +2,14 @@
 //!
 //! A few dozen large messages that arrive together would overflow the mailbox of the fastest
 //! subscriber. So a large message waits for a crowded mailbox to drain, and its publisher with it.
-//! A subscriber that is too slow for that is not waited for again until it has caught up.
+//! A subscriber that is too slow for that is not waited for again until it has caught up. All
+//! such subscribers share one `wait_budget`.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use chickadee_base::runtime::clock::within;
-use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
 use chickadee_base::types::channel::ChannelKind;
 use chickadee_peer::pubsub::Mailbox;
 use futures_util::future::join_all;
@@ -39,9 +41,7 @@ impl Publisher {
         message: &[u8],
     ) -> LocalDelivery {
         let bytes = message.len();
-        if bytes <= SMALL_MESSAGE_MAX
-            || self.observers.channels.crowded(kind, channel, bytes).is_empty()
-        {
+        if bytes <= SMALL_MESSAGE_MAX || self.crowded(kind, channel, bytes).is_empty() {
             return LocalDelivery::Done(self.deliver_now(kind, channel, message));
         }
         let publisher = Arc::clone(self);
@@ -55,11 +55,38 @@ impl Publisher {
 
     async fn await_capacity(&self, kind: ChannelKind, channel: &[u8], bytes: usize) {
         loop {
-            let crowded = self.observers.channels.crowded(kind, channel, bytes);
+            let crowded = self.crowded(kind, channel, bytes);
             if crowded.is_empty() {
                 return;
             }
-            join_all(crowded.into_iter().map(|mailbox| await_subscriber(mailbox, bytes))).await;
+            join_all(crowded.iter().map(|mailbox| self.await_subscriber(mailbox, bytes))).await;
+        }
+    }
+
+    fn crowded(&self, kind: ChannelKind, channel: &[u8], bytes: usize) -> Vec<Arc<Mailbox>> {
+        self.observers.channels.crowded(kind, channel, bytes, self.context.clock.now())
+    }
+
+    /// Waits until a mailbox has drained, or its client lags by more than the budget allows.
+    async fn await_subscriber(&self, mailbox: &Mailbox, bytes: usize) {
+        let clock = &self.context.clock;
+        let began = clock.now();
+        let mut drained = pin!(mailbox.drained(bytes));
+        loop {
+            let now = clock.now();
+            let lag_max = lock(&self.wait_budget).lag_max(now);
+            let left = (began + SUBSCRIBER_WAIT).saturating_since(now);
+            let left = left.min(lag_max.saturating_sub(mailbox.measure_lag(now)));
+            if left.is_zero() {
+                mailbox.mark_slow();
+                break;
+            }
+            if within(left, &mut drained).await.is_some() {
+                break;
+            }
+        }
+        if mailbox.is_given_up() {
+            lock(&self.wait_budget).charge(began..clock.now());
         }
     }
 
@@ -67,11 +94,5 @@ impl Publisher {
         let receivers = self.observers.channels.deliver(kind, channel, message) as u64;
         self.context.metrics.cluster.messages_delivered.increment(receivers);
         receivers
-    }
-}
-
-async fn await_subscriber(mailbox: Arc<Mailbox>, bytes: usize) {
-    if within(SUBSCRIBER_WAIT, mailbox.drained(bytes)).await.is_none() {
-        mailbox.mark_slow();
     }
 }

@@ -2,6 +2,7 @@
 //! have subscribers. For scripts and transactions, `outbox` keeps messages in the order of their
 //! commits, and `audience` counts subscribers in advance. `local` delivers a message at this node,
 //! `sender` carries it to one peer, and `spool` keeps it while that peer is stalled.
+//! `wait_budget` bounds the delay that slow subscribers cause.
 
 pub(super) mod audience;
 pub(super) mod commands;
@@ -10,12 +11,14 @@ pub(super) mod outbox;
 pub(super) mod sender;
 mod spool;
 pub(super) mod summaries;
+pub(super) mod wait_budget;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use outbox::MessageOutbox;
 use sender::{AnswerTimes, Destinations};
 use summaries::Summaries;
+use wait_budget::WaitBudget;
 
 use crate::context::NodeContext;
 use crate::links::Links;
@@ -33,5 +36,6 @@ pub(super) struct Publisher {
     pub(super) summaries: Arc<Summaries>,
     pub(super) outbox: Arc<MessageOutbox>,
     pub(super) destinations: Arc<Destinations>,
+    pub(super) wait_budget: Arc<Mutex<WaitBudget>>,
     pub(super) answer_times: AnswerTimes,
 }

@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::Instant;
 use tokio::sync::Notify;
 
 /// The memory overhead of a queued message, in bytes.
@@ -35,6 +37,11 @@ struct MessageQueue {
     is_slow: bool,
     /// The size above which messages wait, until the queue is down to half of it.
     crowding_mark: usize,
+    /// The time up to which the client has kept pace, by taking `crowding_mark` bytes a second.
+    /// `None` if the queue was empty since the lag was last measured.
+    kept_pace_until: Option<Instant>,
+    /// The bytes taken since the lag was last measured.
+    taken: usize,
 }
 
 /// The result of [`Mailbox::take`].
@@ -157,7 +164,11 @@ impl Mailbox {
             messages.push(message);
         }
         waiting.bytes -= taken;
-        waiting.is_slow &= waiting.bytes > 0;
+        waiting.taken = waiting.taken.saturating_add(taken);
+        if waiting.bytes == 0 {
+            waiting.is_slow = false;
+            waiting.kept_pace_until = None;
+        }
         if taken > 0 && waiting.bytes <= waiting.crowding_mark / 2 {
             self.drained.notify_waiters();
         }
@@ -169,6 +180,24 @@ impl Mailbox {
     pub(super) fn share_with(&self, receivers: usize) {
         let share = (self.limit.saturating_mul(2) / receivers.max(4)).max(self.limit / 32);
         lock(&self.queue).crowding_mark = share;
+    }
+
+    /// Returns how far the client is behind the slowest reader for which messages wait. If it has
+    /// stopped reading, this is the time since the first measurement that found a message queued.
+    #[doc(hidden)]
+    pub fn measure_lag(&self, now: Instant) -> Duration {
+        let mut waiting = lock(&self.queue);
+        let taken = std::mem::take(&mut waiting.taken) as u64;
+        let micros = taken.saturating_mul(1_000_000) / waiting.crowding_mark.max(1) as u64;
+        let until = now.min(waiting.kept_pace_until.unwrap_or(now) + Duration::from_micros(micros));
+        waiting.kept_pace_until = (waiting.bytes > 0).then_some(until);
+        now.saturating_since(until)
+    }
+
+    /// Returns whether messages no longer wait for this client.
+    #[doc(hidden)]
+    pub fn is_given_up(&self) -> bool {
+        lock(&self.queue).is_slow || self.is_closed()
     }
 
     /// Returns whether a message of `bytes` bytes should wait for [`Self::drained`].

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use chickadee_base::resp::{Encoder, Proto};
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::channel::{ByKind, ChannelKind};
-use chickadee_base::types::{Db, Event, Notices, WriterTag};
+use chickadee_base::types::{Db, Event, Instant, Notices, WriterTag};
 use chickadee_command::glob;
 use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
@@ -149,12 +149,19 @@ impl Channels {
 
     /// Returns the mailboxes that should drain before a message of `bytes` bytes is delivered.
     #[doc(hidden)]
-    pub fn crowded(&self, kind: ChannelKind, channel: &[u8], bytes: usize) -> Vec<Arc<Mailbox>> {
+    pub fn crowded(
+        &self,
+        kind: ChannelKind,
+        channel: &[u8],
+        bytes: usize,
+        now: Instant,
+    ) -> Vec<Arc<Mailbox>> {
         let channels = lock(&self.names);
         let mailboxes: Vec<_> =
             channels.receivers(kind, channel).flat_map(|(_, to)| to.values()).collect();
         for mailbox in &mailboxes {
             mailbox.share_with(mailboxes.len());
+            mailbox.measure_lag(now);
         }
         mailboxes.into_iter().filter(|mailbox| mailbox.is_crowded(bytes)).cloned().collect()
     }

@@ -242,6 +242,38 @@ async fn large_messages_wait_for_a_subscriber_only_while_it_reads() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn stopped_subscribers_share_one_wait_and_a_reading_one_misses_nothing() {
+    let cluster = Cluster::publishing().await;
+    let subscribe = |client| {
+        let mailbox = Arc::new(Mailbox::new(client, 100_000));
+        let channels = &cluster.nodes[PUBLISHER].shared.observers.channels;
+        channels.listen(ChannelKind::Plain, &Bytes::from("news"), &mailbox);
+        mailbox
+    };
+    let text = vec![b'x'; 10_000];
+    let began = cluster.clock.now();
+    for client in 2..22 {
+        let stopped = subscribe(client);
+        for _ in 0..11 {
+            cluster.publish_text("news", &text).await;
+        }
+        assert!(matches!(stopped.take(1), Mail::Lost));
+    }
+    assert!(cluster.clock.now() < began + 3 * SUBSCRIBER_WAIT);
+
+    sleep(SUBSCRIBER_WAIT).await;
+    let mailbox = subscribe(22);
+    let reading = async {
+        for _ in 0..30 {
+            sleep(SUBSCRIBER_WAIT / 50).await;
+            assert_eq!(take(&mailbox, 1).len(), 1);
+        }
+    };
+    let burst = join_all((0..30).map(|_| cluster.publish_text("news", &text)));
+    assert_eq!(tokio::join!(burst, reading).0, [":1\r\n"; 30]);
+}
+
 /// Returns how long the first subscription waits on a node that has just joined `others` members.
 async fn first_subscription_among(others: usize) -> Duration {
     let clock = clock();
