@@ -3,6 +3,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::process::ExitCode;
 
+use chickadee_base::runtime::buffer_pool;
 use mimalloc::MiMalloc;
 
 /// The global allocator: mimalloc for small allocations, the C library for large ones.
@@ -80,12 +81,16 @@ unsafe impl GlobalAlloc for Allocator {
 #[cfg(all(unix, target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other interface; see the decisions")]
 fn reuse_large_buffers() {
-    /// The freed bytes that the heap of a thread keeps at its end.
+    /// The freed bytes that a heap keeps at its end.
     const KEPT: libc::c_int = 16 * 1024 * 1024;
+    /// The number of heaps. By default each thread has its own, and would keep that much.
+    const HEAPS: libc::c_int = 3;
     /// The size from which an allocation gets a mapping of its own, unless it fits in a heap.
     const MAPPED: libc::c_int = 8 * 1024 * 1024;
 
-    for (parameter, value) in [(libc::M_TOP_PAD, KEPT), (libc::M_MMAP_THRESHOLD, MAPPED)] {
+    for (parameter, value) in
+        [(libc::M_TOP_PAD, KEPT), (libc::M_MMAP_THRESHOLD, MAPPED), (libc::M_ARENA_MAX, HEAPS)]
+    {
         // SAFETY: `mallopt` takes no pointer, and checks its arguments.
         let _only_speed_depends_on_it = unsafe { libc::mallopt(parameter, value) };
     }
@@ -107,7 +112,18 @@ fn use_built_in_resolvers() -> bool {
     unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) == 0 }
 }
 
+/// Makes the empty pages that mimalloc keeps for this thread available to all threads.
+#[expect(unsafe_code, reason = "the allocator's crate has no such function; see the decisions")]
+fn release_empty_pages() {
+    // SAFETY: This is the signature in `mimalloc.h`, and any thread may call it at any time.
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    mi_collect(false);
+}
+
 fn main() -> ExitCode {
+    buffer_pool::set_allocator_release(release_empty_pages);
     #[cfg(all(unix, target_env = "gnu"))]
     if cfg!(target_feature = "crt-static") {
         assert!(use_built_in_resolvers(), "glibc cannot set up the lookup of host names");

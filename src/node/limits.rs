@@ -107,6 +107,12 @@ pub(crate) const OUTPUT_STALL: Duration = Duration::from_mins(1);
 /// The time after its last request within which a client that closes has not waited for the reply.
 pub(crate) const PROMPT_CLOSE_MAX: Duration = Duration::from_millis(100);
 
+/// The number of shard threads that keep freed buffers indefinitely, a few megabytes each.
+pub(crate) const MEMORY_KEEPING_THREADS: usize = 4;
+
+/// The interval at which the other shard threads release theirs.
+pub(crate) const MEMORY_RELEASE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The read size in bytes of an idle connection.
 pub(crate) const READ_SIZE_MIN: usize = 1024;
 

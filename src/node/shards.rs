@@ -2,10 +2,12 @@
 //! can also run entirely on the caller's runtime.
 
 use chickadee_base::config::NodeConfig;
+use chickadee_base::runtime::buffer_pool::release_kept_memory;
 use chickadee_base::runtime::platform;
 use chickadee_base::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
+use crate::limits::{MEMORY_KEEPING_THREADS, MEMORY_RELEASE_INTERVAL};
 
 /// The threads of a node. They end when this is dropped.
 pub(super) enum Threads {
@@ -62,6 +64,14 @@ impl Threads {
             .map(|number| RuntimeThread::start(&format!("shard-{number}")))
             .collect::<Result<_, _>>()
             .map_err(Error::Thread)?;
+        for shard in shards.iter().skip(MEMORY_KEEPING_THREADS) {
+            shard.executor().spawn("release memory", async {
+                loop {
+                    tokio::time::sleep(MEMORY_RELEASE_INTERVAL).await;
+                    release_kept_memory();
+                }
+            });
+        }
         let port = (shards.len() > 1).then(|| RuntimeThread::start("peers"));
         let port = port.transpose().map_err(Error::Thread)?;
         let files = RuntimeThread::start("files").map_err(Error::Thread)?;

@@ -81,3 +81,31 @@ fn writes_that_return_with_their_answers_keep_their_order_on_several_threads() {
         assert_eq!(survivor.run(&["LLEN", &format!("list:{key}")]), Reply::Int(8 * ROUNDS));
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn many_threads_share_the_freed_buffers() {
+    let mut cluster = Cluster::new(&[]);
+    // The default of glibc on a host with 64 cores.
+    cluster.variables.push(("MALLOC_ARENA_MAX".to_owned(), "512".to_owned()));
+    cluster.add(&["node.threads=32"]);
+    cluster.wait_settled(1);
+    let resident_mib = || {
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", cluster.nodes[0].pid())).unwrap();
+        let mut words = status.split_whitespace().skip_while(|word| *word != "RssAnon:");
+        words.nth(1).unwrap().parse::<usize>().unwrap() / 1024
+    };
+    let before = resident_mib();
+    let value = "x".repeat(4_000_000);
+    for _ in 0..32 {
+        let mut client = cluster.client(0);
+        for size in [30_000, 60_000, 120_000, 200_000, value.len()] {
+            assert!(!client.run(&["SET", "page", &value[..size]]).is_error());
+            assert!(!client.run(&["GET", "page"]).is_error());
+        }
+    }
+    crate::support::wait_for("the buffers are freed", || {
+        (resident_mib() < before + 96).then_some(())
+    });
+}

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::mem;
 use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
 
 /// The number of buffers that a thread retains.
 const BUFFERS_MAX: usize = 64;
@@ -12,6 +13,22 @@ const CAPACITY_MAX: usize = 16 * 1024;
 
 thread_local! {
     static POOL: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+}
+
+static ALLOCATOR_RELEASE: OnceLock<fn()> = OnceLock::new();
+
+/// Sets the function that releases the free memory that the allocator keeps for the calling thread.
+/// Only the first call has an effect.
+pub fn set_allocator_release(release: fn()) {
+    ALLOCATOR_RELEASE.get_or_init(|| release);
+}
+
+/// Releases the free memory that this thread keeps, in its pool and in the allocator.
+pub fn release_kept_memory() {
+    POOL.with_borrow_mut(Vec::clear);
+    if let Some(release) = ALLOCATOR_RELEASE.get() {
+        release();
+    }
 }
 
 /// A buffer that returns to the pool of the thread that drops it.
