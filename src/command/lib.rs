@@ -59,6 +59,7 @@
 //! - `expiry`, `number`, `glob`, `items`, `sampling`: parsing and algorithms that families share.
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
 //! - `function`: the description of a function that a library registers (`FUNCTION LOAD`).
+//! - `deletion`: what a command deletes, for the order of a pipeline.
 //! - `work`: the estimated work of a command.
 //! - `rights`: ACL permissions.
 //! - `owned`: a command that owns its arguments.
@@ -69,6 +70,7 @@
 pub mod blocking;
 mod call;
 pub mod collections;
+pub mod deletion;
 pub mod error;
 mod expiry;
 pub mod function;

@@ -232,3 +232,25 @@ fn a_pipelined_reference_waits_for_the_value_that_it_names() {
     wait_for("the script runs", || (other.run(&["script", "kill"]) == ok()).then_some(()));
     assert_eq!([(); 2].map(|()| writer.receive().unwrap()), [ok(), Reply::Int(1)]);
 }
+
+#[test]
+fn a_pipelined_deletion_waits_for_earlier_writes_and_delays_no_later_one() {
+    let cluster = Cluster::started(2, &UNHURRIED);
+    let [mut script, mut writer, mut other] = [0, 1, 1].map(|number| cluster.client(number));
+    other.run(&["mset", "first", "1", "second", "1"]);
+    other.run(&["sadd", "holders", "me"]);
+    let endless = "redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], 1) while true do end";
+    script.send(&["eval", endless, "2", "cart", "b"]).unwrap();
+    wait_for("the keys are locked", || {
+        (sum(&cluster, "chickadee_locked_keys") > 1.0).then_some(())
+    });
+    let pipeline =
+        "set cart new;del first;exists first;pexpire second 0;srem holders me;del last;incr last;";
+    writer.send_raw(pipeline.replace(';', "\r\n").as_bytes()).unwrap();
+    wait_for("the last write runs", || (other.run(&["get", "last"]) == bulk("1")).then_some(()));
+    assert_eq!(other.run(&["exists", "first", "second", "holders"]), Reply::Int(3));
+
+    wait_for("the script runs", || (other.run(&["script", "kill"]) == ok()).then_some(()));
+    assert_eq!(writer.receive().unwrap(), ok());
+    assert_eq!([(); 6].map(|()| writer.receive().unwrap()), [1, 0, 1, 1, 0, 1].map(Reply::Int));
+}

@@ -29,3 +29,21 @@ fn a_client_that_sends_and_closes_loses_no_command() {
         assert_eq!(other.run(&["llen", "empty"]), Reply::Int(1));
     }
 }
+
+#[test]
+fn only_a_long_chain_of_deletions_and_writes_runs_as_groups() {
+    let cluster = Cluster::started(2, &[]);
+    let mut client = cluster.client(0);
+    for (unit, replies, is_chain) in [
+        ("incr a#;del b#;exists b#;del a#;", [1, 0, 0, 1], false),
+        ("del c#;rpush c# x;expire c# 900;llen c#;", [0, 1, 1, 1], false),
+        ("del c#;del d#;incr c#;incr d#;", [1, 0, 1, 1], true),
+    ] {
+        client.send_raw(repeated(unit, 200).as_bytes()).unwrap();
+        for _ in 0..200 {
+            assert_eq!([(); 4].map(|()| client.receive().unwrap()), replies.map(Reply::Int));
+        }
+        let grouped = cluster.nodes[0].metric("chickadee_transactions_grouped_total", "");
+        assert_eq!(grouped > 0.0, is_chain, "{unit}");
+    }
+}

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use chickadee_base::runtime::tasks::lock;
+use chickadee_command::deletion::Deletes;
 use chickadee_peer::wire::operation::OperationReply;
 
 use super::class::RequestClass;
@@ -61,6 +62,7 @@ struct State {
 #[derive(Debug)]
 struct Entry {
     class: RequestClass,
+    deletes: Deletes,
     offer: Option<Offer>,
     reply: Option<OperationReply>,
     has_started: bool,
@@ -87,6 +89,7 @@ impl State {
             && self.entries.get(index).is_some_and(|entry| {
                 matches!(entry.class, RequestClass::Command | RequestClass::Message)
                     && entry.class == self.entries[index - 1].class
+                    && entry.deletes <= self.entries[index - 1].deletes
             })
     }
 }
@@ -107,6 +110,7 @@ impl Backlog {
         let mut state = lock(&self.state);
         let entry = Entry {
             class,
+            deletes: Deletes::Nothing,
             offer: None,
             reply: None,
             has_started: false,
@@ -116,6 +120,11 @@ impl Backlog {
         state.entries.push_back(entry);
         self.is_open.store(true, Ordering::Relaxed);
         state.first + state.entries.len() - 1
+    }
+
+    /// Makes a command wait for the earlier ones that delete less.
+    pub(crate) fn note_deletion(&self, number: usize, deletes: Deletes) {
+        lock(&self.state).entry(number).deletes = deletes;
     }
 
     pub(crate) fn offer(&self, number: usize, offer: Offer) {

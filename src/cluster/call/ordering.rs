@@ -26,6 +26,7 @@ use hashbrown::HashTable;
 use tokio::sync::Notify;
 
 use super::backlog::Backlog;
+use super::class::RequestClass;
 
 /// A destination to which commands can be pipelined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,6 +213,14 @@ impl CommandOrder {
     #[doc(hidden)]
     pub fn has_backlog(&self) -> bool {
         self.backlog.is_open()
+    }
+
+    /// Queues the commands that `start` starts in the backlog, where they may run as groups.
+    #[doc(hidden)]
+    pub fn with_backlog(&self, start: impl FnOnce()) {
+        let placeholder = self.backlog.push(RequestClass::Global);
+        start();
+        self.backlog.end(placeholder);
     }
 
     /// Records whether the connection watches keys. If so, only primaries answer its reads: a

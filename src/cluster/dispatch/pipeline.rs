@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, errors};
 use chickadee_base::runtime::tasks;
+use chickadee_command::deletion::Deletes;
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse::keys;
 use chickadee_command::{OwnedCommand, Runs};
@@ -145,6 +146,7 @@ impl Dispatcher {
         context: &OperationContext,
     ) -> StartResult<OperationReply> {
         let guard = self.join_backlog(call.order, class_of(call));
+        call.order.backlog.note_deletion(guard.number, Deletes::of(call.row, call.args, call.now));
         let span = span_of(call);
         let owned = OwnedCall::of(call, context);
         let dispatcher = Arc::clone(self);

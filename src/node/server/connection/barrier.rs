@@ -8,7 +8,14 @@
 //! or an index, in one pipeline. The two keys may have different primaries, so another client could
 //! find the id before the value exists. A write to a list, set, sorted set or stream therefore
 //! waits for the writes in flight if one of its arguments ends in the same id as a key of theirs.
+//!
+//! A deletion may release a lock, so it follows all earlier writes. It is held for a later wave
+//! (see `waves`), and the requests behind it go on. A program counts as a deletion.
 
+use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::resp::Args;
+use chickadee_base::types::WallMillis;
+use chickadee_command::deletion::{Deletes, is_rewritten};
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse::{keys, only_key};
 use chickadee_command::table::spec::Group;
@@ -16,6 +23,8 @@ use chickadee_command::{CommandSpec, Id, Runs};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::server::backend::RequestClass;
+use crate::server::connection::requests::ParsedRequest;
+use crate::server::connection::waves::{WavePosition, Waves};
 use crate::server::session::Session;
 use crate::server::stats::Route;
 
@@ -57,12 +66,14 @@ pub(super) struct Barrier {
     /// again if it conflicts with a transaction, and the second run must not see a later write of
     /// the same connection.
     has_spread_read: bool,
-    /// Whether a local write to a leased slot has started. References and messages wait for it.
+    /// Whether a local write to a leased slot has started. References, deletions and messages
+    /// wait for it.
     has_leased_write: bool,
     /// The hashed ids (see `hashed_id`) of the keys that writes in flight change.
     written_ids: Vec<u64>,
     /// The hash of the key with the last of those ids, if that key is an index.
     last_index: Option<u64>,
+    waves: Waves,
 }
 
 impl Barrier {
@@ -74,7 +85,11 @@ impl Barrier {
         class: RequestClass,
         args: &[&[u8]],
         route: Route,
+        position: WavePosition,
     ) {
+        if position.wave > 0 {
+            self.waves.record_held(row, args, position.wave);
+        }
         match (class, &mut self.in_flight) {
             (RequestClass::Global | RequestClass::Subscription, _) | (_, InFlight::Global) => {
                 self.in_flight = InFlight::Global;
@@ -94,6 +109,7 @@ impl Barrier {
             && matches!(route, Route::Proxied);
         if matches!(route, Route::Proxied) && row.is_write() {
             self.record_ids(row, args);
+            self.waves.record_write(row, args, position);
         }
     }
 
@@ -117,12 +133,18 @@ impl Barrier {
         }
     }
 
-    /// Records whether readers at a replica may miss a command's write until it is acknowledged.
+    /// Records that readers at a replica may miss a request's write until it is acknowledged.
     #[inline]
-    pub(super) fn record_lease(&mut self, row: &CommandSpec, args: &[&[u8]], is_leased: bool) {
-        if is_leased && row.is_write() {
+    pub(super) fn record_lease(
+        &mut self,
+        row: &CommandSpec,
+        args: &[&[u8]],
+        position: WavePosition,
+    ) {
+        if row.is_write() || row.runs == Runs::Script {
             self.has_leased_write = true;
             self.record_ids(row, args);
+            self.waves.record_write(row, args, position);
         }
     }
 
@@ -150,6 +172,64 @@ impl Barrier {
         !ids.is_empty() && (2..).zip(args).skip(usize::from(row.keys.last == 2)).any(refers)
     }
 
+    /// Returns the position of the first of `requests` among the waves.
+    #[inline]
+    pub(super) fn position(
+        &self,
+        requests: &[ParsedRequest],
+        class: RequestClass,
+        input: &[u8],
+        now: WallMillis,
+    ) -> WavePosition {
+        match requests[0].row {
+            Some(row) if class == RequestClass::Command && !self.waves.is_first(row) => {
+                self.position_by_keys(row, requests, input, now)
+            }
+            _ => WavePosition::FIRST,
+        }
+    }
+
+    #[inline(never)]
+    fn position_by_keys(
+        &self,
+        row: &CommandSpec,
+        requests: &[ParsedRequest],
+        input: &[u8],
+        now: WallMillis,
+    ) -> WavePosition {
+        let args: Args<'_> = requests[0].args(input).collect();
+        let position = self.waves.position(row, &args, Deletes::of(row, &args, now));
+        if position.wave > 0
+            && let Some(next) = requests.get(1)
+            && let Some(next_row) = next.row
+            && is_rewritten(row, &args, next_row, &next.args(input).take(2).collect::<Args<'_>>())
+        {
+            return self.waves.position(row, &args, Deletes::Nothing);
+        }
+        position
+    }
+
+    /// Returns whether a command of a later wave can be held. A large one is not worth its copy.
+    pub(super) fn can_hold(&self, request: &ParsedRequest) -> bool {
+        self.in_flight == InFlight::Commands && request.range.len() <= LANE_PAYLOAD_MAX
+    }
+
+    /// Returns whether a request could show another client that a leased write is unfinished.
+    fn may_reveal<'a, A: Iterator<Item = &'a [u8]>>(
+        &self,
+        row: &CommandSpec,
+        class: RequestClass,
+        args: impl FnOnce() -> A,
+    ) -> bool {
+        match class {
+            RequestClass::Command => self.is_reference(row, args),
+            RequestClass::Program if row.runs == Runs::Script => {
+                self.waves.position(row, &args().collect::<Args<'_>>(), Deletes::Keys).wave > 0
+            }
+            _ => true,
+        }
+    }
+
     /// Decides when a request may start. `is_waiting` says whether any reply is deferred.
     #[inline]
     pub(super) fn admit<'a, A: Iterator<Item = &'a [u8]>>(
@@ -163,8 +243,7 @@ impl Barrier {
         let commands_max = match class {
             RequestClass::Immediate | RequestClass::Subscription => return Admission::Now,
             _ if !is_waiting => {
-                let may_reveal = || row.runs == Runs::Nodes || self.is_reference(row, args);
-                return wait_if(self.has_leased_write && may_reveal());
+                return wait_if(self.has_leased_write && self.may_reveal(row, class, args));
             }
             RequestClass::Global => return Admission::AfterReplies,
             RequestClass::Command => {
@@ -220,7 +299,13 @@ mod tests {
         let [first, second] =
             [first, second].map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         let mut barrier = Barrier::default();
-        barrier.record(resolve(&first).unwrap(), RequestClass::Command, &first, route);
+        barrier.record(
+            resolve(&first).unwrap(),
+            RequestClass::Command,
+            &first,
+            route,
+            WavePosition::FIRST,
+        );
         barrier.is_reference(resolve(&second).unwrap(), || second.iter().copied())
     }
 
@@ -247,8 +332,19 @@ mod tests {
         let set: [&[u8]; 3] = [b"set", b"job:17", b"v"];
         let push: [&[u8]; 3] = [b"rpush", b"queue", b"17"];
         let mut barrier = Barrier::default();
-        barrier.record_lease(resolve(&set).unwrap(), &set, true);
+        barrier.record_lease(resolve(&set).unwrap(), &set, WavePosition::FIRST);
         assert!(barrier.is_reference(resolve(&push).unwrap(), || push.into_iter()));
+    }
+
+    #[test]
+    fn a_script_waits_for_a_leased_write_to_another_slot() {
+        let script = |key: &'static str| ["eval", "", "1", key].map(str::as_bytes);
+        let row = Id::Eval.row();
+        let mut barrier = Barrier::default();
+        barrier.record_lease(row, &script("value"), WavePosition::FIRST);
+        let admit =
+            |key| barrier.admit(row, RequestClass::Program, || script(key).into_iter(), false);
+        assert_eq!(["lock", "{value}lock"].map(admit), [Admission::AfterReplies, Admission::Now]);
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::server::commands::context::{AfterCommand, CommandContext};
 use crate::server::commands::{
     cluster_wide, connection as connection_commands, node as node_commands, other_clients,
 };
+use crate::server::connection::held::HeldCommands;
 use crate::server::connection::replies::Replies;
 use crate::server::connection::timing::Stopwatch;
 use crate::server::session::Session;
@@ -82,6 +83,9 @@ pub(super) struct RequestContext<'p, B> {
     pub(super) bundles: &'p Bundles,
     /// Whether this is the only request in the input buffer.
     pub(super) is_alone: bool,
+    /// The request's wave. After wave 0, it is added to `held` and does not start yet.
+    pub(super) wave: usize,
+    pub(super) held: &'p mut HeldCommands,
     /// Receives the pending reply of a blocking command.
     pub(super) blocked: &'p mut Option<BlockedCommand>,
 }

@@ -1,6 +1,7 @@
 //! Dispatches one request to its handler: the connection, this node, or the cluster.
 
 use std::mem;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::is_null;
@@ -174,6 +175,10 @@ impl<B: Backend> RequestContext<'_, B> {
         {
             tracking.record(row, args);
         }
+        if self.wave > 0 {
+            self.hold(&call, target.wanted);
+            return (Route::Proxied, AfterCommand::Continue);
+        }
         let wants_lookup = is_counted(row, args);
         let started = match self.writer_context(row) {
             Some(context) => {
@@ -194,6 +199,15 @@ impl<B: Backend> RequestContext<'_, B> {
         }
         let route = self.add_reply(started, row, args, target);
         (route, AfterCommand::Continue)
+    }
+
+    /// Keeps a command until its wave starts.
+    #[inline(never)]
+    fn hold(&mut self, call: &CommandCall<'_>, wanted: bool) {
+        let mut context = self.writer_context(call.row).unwrap_or_default();
+        context.wants_lookup = is_counted(call.row, call.args);
+        self.replies.push_held(wanted);
+        self.held.push(call, context, self.wave, self.replies);
     }
 
     /// Returns the copies that may answer this connection's next read. A cluster client reads at a

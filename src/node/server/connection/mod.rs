@@ -21,7 +21,8 @@
 //! In reading order:
 //!
 //! - `io` reads from the socket and writes to it, and `requests` parses the input.
-//! - `barrier` decides which requests wait for earlier replies.
+//! - `barrier` decides which requests wait for earlier replies. `waves` orders deletions after
+//!   earlier writes, and `held` keeps them until then.
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
@@ -34,6 +35,7 @@ mod barrier;
 pub(super) mod close_reason;
 mod context;
 mod dispatch;
+mod held;
 mod io;
 pub(super) mod linger;
 mod outbox;
@@ -44,6 +46,7 @@ mod review;
 mod signals;
 mod timing;
 mod transaction;
+mod waves;
 
 use std::mem;
 use std::sync::Arc;
@@ -76,6 +79,7 @@ use crate::server::connection::barrier::{Admission, Barrier, suits_backlog};
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
 use crate::server::connection::dispatch::ends_batch;
+use crate::server::connection::held::{HeldCommands, WaveStarter};
 use crate::server::connection::io::ConnectionIo;
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::{OutputLimitExceeded, Replies};
@@ -84,6 +88,7 @@ use crate::server::connection::requests::{
 };
 use crate::server::connection::signals::{messages_arrived, unblock_requested};
 use crate::server::connection::timing::ReplyTimer;
+use crate::server::connection::waves::WavePosition;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, ReplyAuthor, Route};
@@ -143,6 +148,7 @@ pub(super) struct Connection<'a, B, S> {
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
+    held: HeldCommands,
     /// The limit of replies in flight: at most as many as fit in a quarter of the client's output
     /// buffer, if each is as large as the largest reply that the last batch awaited.
     in_flight_max: usize,
@@ -181,6 +187,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             order: Arc::default(),
             batch_start: server.clock.now(),
             barrier: Barrier::default(),
+            held: HeldCommands::default(),
             in_flight_max: limits::IN_FLIGHT_INITIAL,
             stalls: stops,
             reloads: 0,
@@ -467,7 +474,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
             || self.replies.deferred_count() >= self.in_flight_max
-            || self.order.len() >= limits::BATCH_PARTS_MAX
+            || self.order.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX
     }
 
     /// Returns whether the batch has occupied the thread for too long.
@@ -512,7 +519,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 break;
             }
             let class = self.class_of(request);
-            if room.is_some() || pauses || self.needs_earlier_replies(request, class) {
+            let mut position = self.position_of(&ahead[at..], class);
+            if position.wave > 0 && at + 1 == READ_AHEAD_MAX {
+                // The wave depends on the next request, so this one begins the next group.
+                ran = GroupProgress::UpTo(request.range.start);
+                break;
+            }
+            if room.is_some() || pauses || self.needs_earlier_replies(request, class, position) {
+                position = position.in_first_wave();
                 if pauses && let Err(ended) = self.wait_while_paused(request).await {
                     return GroupProgress::End(ended);
                 }
@@ -530,7 +544,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     .error(errors::NODE_STALLED);
                 return GroupProgress::End(CloseReason::Stalled);
             }
-            let (row, after) = self.start_request(at, request, class);
+            let (row, after) = self.start_request(at, request, class, position);
             *last = row.or(*last);
             if row.is_some_and(|row| matches!(row.runs, Runs::Connection | Runs::Node)) {
                 // The command may have been `AUTH` or `ACL LOAD`, which change the connection's
@@ -592,6 +606,27 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.session.end_transaction(&self.client);
             return Ok(());
         }
+        loop {
+            self.await_wave(limit).await?;
+            if self.held.is_empty() {
+                return Ok(());
+            }
+            let starter = WaveStarter {
+                client: &self.client,
+                server: self.server,
+                backend: self.backend,
+                port: self.port,
+                order: &self.order,
+                bundles: &self.bundles,
+                replies: &mut self.replies,
+                stalls: self.stalls,
+            };
+            Box::pin(starter.start_next(&mut self.held)).await;
+        }
+    }
+
+    /// Waits for the replies of the commands that have started, up to `limit` bytes.
+    async fn await_wave(&mut self, limit: u64) -> Result<(), OutputLimitExceeded> {
         let Self { replies, io, session, backend, bundles, server, client, order, .. } = self;
         let mut timer = ReplyTimer::new(server, client, order);
         let queued = session.queued_bytes();
@@ -640,13 +675,29 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         row.map_or(RequestClass::Immediate, classify)
     }
 
+    /// Returns the position of the first of `requests`. A backlog orders its deletions itself.
+    #[inline]
+    fn position_of(&self, requests: &[ParsedRequest], class: RequestClass) -> WavePosition {
+        let position = self.barrier.position(requests, class, &self.io.input, self.readings.now);
+        if position.wave > 0 && self.order.has_backlog() {
+            position.in_first_wave()
+        } else {
+            position
+        }
+    }
+
     /// Returns whether the request must wait for the replies in flight, because it could otherwise
     /// observe, or reveal to other clients, that an earlier request has not finished.
-    fn needs_earlier_replies(&self, request: &ParsedRequest, class: RequestClass) -> bool {
+    fn needs_earlier_replies(
+        &self,
+        request: &ParsedRequest,
+        class: RequestClass,
+        position: WavePosition,
+    ) -> bool {
         let Some(row) = request.row else { return false };
         let is_waiting = !self.replies.are_all_immediate();
         match self.barrier.admit(row, class, || request.args(&self.io.input), is_waiting) {
-            Admission::Now => false,
+            Admission::Now => position.wave > 0 && !self.barrier.can_hold(request),
             Admission::ToBacklog => !(self.order.has_backlog() && suits_backlog(&self.session)),
             Admission::AfterReplies => true,
         }
@@ -756,6 +807,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         at: usize,
         request: &ParsedRequest,
         class: RequestClass,
+        position: WavePosition,
     ) -> (Option<&'static CommandSpec>, AfterCommand) {
         let answers = self.session.reply_mode;
         let mut wanted = self.session.sends_next_reply();
@@ -779,6 +831,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             Ok(row) => {
                 self.barrier.record_queued(row, &self.session);
+                let is_alone = request.range == (0..self.io.input.len());
                 let mut parts = RequestContext {
                     server: self.server,
                     backend: self.backend,
@@ -790,13 +843,19 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     readings: &mut self.readings,
                     key_position: self.requests.key_position(at),
                     bundles: &self.bundles,
-                    is_alone: request.range == (0..self.io.input.len()),
+                    is_alone,
+                    wave: position.wave,
+                    held: &mut self.held,
                     blocked: &mut self.blocked,
                 };
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
-                self.barrier.record(row, class, &args, route);
-                self.barrier.record_lease(row, &args, self.replies.is_last_write_leased());
+                if !is_alone {
+                    self.barrier.record(row, class, &args, route, position);
+                    if self.replies.is_last_write_leased() {
+                        self.barrier.record_lease(row, &args, position);
+                    }
+                }
                 self.counts.count(row, route);
                 if let Some(read) = Read::of(row, &args) {
                     self.replies.count_read(read, route, from, &mut self.counts.lookups);

@@ -24,7 +24,7 @@ use crate::server::connection::review::Review;
 use crate::server::connection::timing::Stopwatch;
 use crate::server::lookups::Read;
 use crate::server::stats::{ReplyAuthor, Route};
-use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink};
+use crate::server::{BundlePosition, BundleReply, PendingWrite, ReplySink, StartResult};
 
 /// The error that a client has more unsent replies or messages than its limit allows.
 #[derive(Debug, PartialEq, Eq)]
@@ -46,6 +46,8 @@ pub(super) struct Replies {
     writes: Vec<PendingWrite>,
     /// The ranges of those replies in `ready`.
     write_ranges: Vec<Range<usize>>,
+    /// The places of those replies in `waiting` instead, if the writes were held for a later wave.
+    write_places: Vec<usize>,
     /// The timer of the wait for those acknowledgements.
     ack_alarm: Alarm,
     parent: Arc<TaskWaker>,
@@ -70,6 +72,8 @@ enum ReplyState {
     Detailed(BoxFuture<'static, OperationReply>, Arc<ReplyWaker>),
     /// The reply arrives as part of a bundle.
     InBundle(BundlePosition),
+    /// The command has not started.
+    Held,
     Done(Bytes),
 }
 
@@ -135,6 +139,30 @@ impl Replies {
         self.defer(ReplyState::InBundle(position), wanted);
     }
 
+    /// Appends the place for the reply of a command that starts later.
+    pub(super) fn push_held(&mut self, wanted: bool) {
+        self.defer(ReplyState::Held, wanted);
+    }
+
+    /// Fills such a place when its command has started, with `out` as its buffer.
+    pub(super) fn fill_held(&mut self, place: usize, started: StartResult, out: Vec<u8>) {
+        let waiting = &mut self.waiting[place];
+        let done = ReplyState::Done(if waiting.wanted { out.into() } else { Bytes::new() });
+        waiting.state = match started {
+            StartResult::Done => done,
+            StartResult::Written(awaited) => {
+                debug_assert!(self.write_ranges.is_empty(), "the first wave is acknowledged");
+                self.writes.push(awaited);
+                self.write_places.push(place);
+                done
+            }
+            StartResult::Waiting(reply) => {
+                ReplyState::Pending(reply, ReplyWaker::new(&self.parent))
+            }
+            StartResult::Bundled(position) => ReplyState::InBundle(position),
+        };
+    }
+
     fn defer(&mut self, state: ReplyState, wanted: bool) {
         let at = self.ready.len();
         self.waiting.push(DeferredReply {
@@ -160,15 +188,17 @@ impl Replies {
     /// Returns whether there is a deferred reply at `index`, and it has a future of its own.
     #[inline]
     pub(super) fn has_future(&self, index: usize) -> bool {
-        self.waiting.get(index).is_some_and(|it| !matches!(it.state, ReplyState::InBundle(_)))
+        self.waiting
+            .get(index)
+            .is_some_and(|it| !matches!(it.state, ReplyState::InBundle(_) | ReplyState::Held))
     }
 
     /// Gives the deferred reply at `index` a stopwatch, unless it has one.
     pub(super) fn time(&mut self, index: usize, stopwatch: impl FnOnce() -> Stopwatch) {
         if self.stopwatches.len() <= index {
-            self.stopwatches.resize_with(index, || None);
-            self.stopwatches.push(Some(stopwatch()));
+            self.stopwatches.resize_with(index + 1, || None);
         }
+        self.stopwatches[index].get_or_insert_with(stopwatch);
     }
 
     /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
@@ -207,7 +237,10 @@ impl Replies {
     pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
         self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
             ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
-            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => None,
+            ReplyState::Pending(..)
+            | ReplyState::Detailed(..)
+            | ReplyState::InBundle(_)
+            | ReplyState::Held => None,
         })
     }
 
@@ -235,6 +268,13 @@ impl Replies {
     /// because its outcome is unknown, that error replaces the write's reply.
     pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&PendingWrite) -> Option<Bytes>) {
         PendingWrite::await_all(&self.writes, &mut self.ack_alarm).await;
+        while let Some(place) = self.write_places.pop() {
+            let waiting = &mut self.waiting[place];
+            let error = self.writes.pop().and_then(|awaited| of(&awaited));
+            if let Some(text) = error.filter(|_| waiting.wanted) {
+                waiting.state = ReplyState::Done(text);
+            }
+        }
         // Go backwards, so that a replacement does not shift the remaining ranges.
         for (awaited, range) in self.writes.drain(..).zip(self.write_ranges.drain(..)).rev() {
             let Some(text) = of(&awaited).filter(|_| !range.is_empty()) else { continue };
@@ -333,7 +373,7 @@ impl Replies {
                     }
                     reply.bytes
                 }),
-                ReplyState::InBundle(_) | ReplyState::Done(_) => continue,
+                ReplyState::InBundle(_) | ReplyState::Held | ReplyState::Done(_) => continue,
             };
             if let Some(stopwatch) = self.stopwatches.get_mut(index) {
                 note_poll(stopwatch, polled.is_ready());
@@ -351,7 +391,10 @@ impl Replies {
     pub(super) fn arrived(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             ReplyState::Done(reply) => Some(reply),
-            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => None,
+            ReplyState::Pending(..)
+            | ReplyState::Detailed(..)
+            | ReplyState::InBundle(_)
+            | ReplyState::Held => None,
         })
     }
 
@@ -405,6 +448,7 @@ impl Replies {
 
         self.writes.clear();
         self.write_ranges.clear();
+        self.write_places.clear();
     }
 }
 

@@ -1,0 +1,137 @@
+//! Keeps the commands of later waves, and starts them when their wave is due.
+
+use std::mem;
+use std::sync::Arc;
+
+use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_command::OwnedCommand;
+use chickadee_peer::limits::BATCH_TIME;
+
+use crate::limits::WAVES_MAX;
+use crate::server::backend::{OperationContext, ReadScope};
+use crate::server::clients::Client;
+use crate::server::connection::replies::Replies;
+use crate::server::connection::timing::{ShownRequest, Stopwatch};
+use crate::server::slow_log::ShownArgs;
+use crate::server::{Backend, Bundles, CommandCall, CommandOrder, Port, Server, StartResult};
+
+/// A command that has not started, with the state that its connection had when it arrived.
+struct HeldCommand {
+    command: OwnedCommand,
+    context: OperationContext,
+    proto: Proto,
+    wave: usize,
+    /// The index of its place among the deferred replies.
+    reply: usize,
+}
+
+/// The held commands of a batch, in request order.
+#[derive(Default)]
+pub(super) struct HeldCommands {
+    commands: Vec<HeldCommand>,
+    /// The number of their arguments, which bounds the parts that a wave has in flight.
+    args: usize,
+}
+
+/// The parts of a connection that start its held commands.
+pub(super) struct WaveStarter<'p, B> {
+    pub(super) server: &'p Server,
+    pub(super) backend: &'p B,
+    pub(super) client: &'p Client,
+    pub(super) port: Port,
+    pub(super) order: &'p Arc<CommandOrder>,
+    pub(super) bundles: &'p Bundles,
+    pub(super) replies: &'p mut Replies,
+    /// The number of times that the node had stalled before the connection was made.
+    pub(super) stalls: u64,
+}
+
+impl HeldCommands {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    pub(super) const fn arg_count(&self) -> usize {
+        self.args
+    }
+
+    /// Holds a command until `wave`. Its place is the last of the deferred `replies`.
+    pub(super) fn push(
+        &mut self,
+        call: &CommandCall<'_>,
+        context: OperationContext,
+        wave: usize,
+        replies: &Replies,
+    ) {
+        let command = OwnedCommand::copy(call.row, call.db, call.args);
+        let reply = replies.deferred_count() - 1;
+        self.args += call.args.len();
+        self.commands.push(HeldCommand { command, context, proto: call.proto, wave, reply });
+    }
+}
+
+impl<B: Backend> WaveStarter<'_, B> {
+    /// Starts the next wave. If there are too many, it passes them all to the backlog, which keeps
+    /// the same order. All commands that have started must have finished.
+    pub(super) async fn start_next(mut self, held: &mut HeldCommands) {
+        let mut commands = mem::take(held).commands;
+        let mut room = self.server.reply_limit(self.replies.len());
+        let order = self.order;
+        order.set_read_scope(ReadScope::Primary);
+        // Only the client port forms groups, and their writes do not keep a tracking client's tag.
+        if self.port == Port::Client
+            && commands.iter().any(|it| it.wave > WAVES_MAX)
+            && commands.iter().all(|it| it.context.writer.is_none())
+        {
+            return order.with_backlog(|| {
+                for command in &commands {
+                    self.start_command(command, &mut room);
+                }
+            });
+        }
+        let wave = commands.iter().map(|it| it.wave).min();
+        held.commands = commands.extract_if(.., |it| Some(it.wave) != wave).collect();
+        let mut began = self.server.clock.roughly();
+        for command in commands {
+            self.start_command(&command, &mut room);
+            if self.server.clock.roughly() >= began + BATCH_TIME {
+                tokio::task::yield_now().await;
+                began = self.server.clock.roughly();
+            }
+        }
+    }
+
+    /// Starts a command, and measures it for the slow log. `room` limits all further replies.
+    fn start_command(&mut self, held: &HeldCommand, room: &mut usize) {
+        let call = CommandCall {
+            row: held.command.row,
+            args: &held.command.borrowed_args(),
+            db: held.command.db,
+            proto: held.proto,
+            port: self.port,
+            reply_limit: *room,
+            now: self.server.clock.wall(),
+            order: self.order,
+            place: None,
+            bundles: Some(self.bundles),
+            may_redirect: false,
+        };
+        let began = self.server.clock.roughly();
+        let mut out = Vec::new();
+        let started = if self.backend.stall_count(self.server.clock.now()) == self.stalls {
+            self.backend.start_with(&call, &held.context, &mut out)
+        } else {
+            Encoder::new(&mut out, held.proto).error(errors::NODE_STALLED);
+            StartResult::Done
+        };
+        let took = self.server.clock.roughly().saturating_sub(began);
+        if matches!(started, StartResult::Waiting(_)) {
+            let shown = ShownRequest::Command(ShownArgs::of(call.args));
+            self.replies.time(held.reply, || Stopwatch::new(shown, began));
+        } else if self.server.slow.is_slow(took) {
+            self.server.log_slow(&ShownArgs::of(call.args), took, self.client);
+        }
+        *room = room.saturating_sub(out.len());
+        self.replies.fill_held(held.reply, started, out);
+    }
+}
