@@ -64,7 +64,8 @@ impl Publisher {
     }
 
     fn crowded(&self, kind: ChannelKind, channel: &[u8], bytes: usize) -> Vec<Arc<Mailbox>> {
-        self.observers.channels.crowded(kind, channel, bytes, self.context.clock.now())
+        self.observers.channels.measure_lags(kind, channel, self.context.clock.now());
+        self.observers.channels.crowded(kind, channel, bytes)
     }
 
     /// Waits until a mailbox has drained, or its client lags by more than the budget allows.

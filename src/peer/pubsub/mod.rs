@@ -147,21 +147,23 @@ impl Channels {
         lock(&self.names).receivers(kind, channel).map(|(_, to)| to.len()).sum()
     }
 
+    /// Measures the lag of a channel's subscribers, so that it is known before a message waits.
+    #[doc(hidden)]
+    pub fn measure_lags(&self, kind: ChannelKind, channel: &[u8], now: Instant) {
+        let channels = lock(&self.names);
+        for mailbox in channels.receivers(kind, channel).flat_map(|(_, to)| to.values()) {
+            mailbox.measure_lag(now);
+        }
+    }
+
     /// Returns the mailboxes that should drain before a message of `bytes` bytes is delivered.
     #[doc(hidden)]
-    pub fn crowded(
-        &self,
-        kind: ChannelKind,
-        channel: &[u8],
-        bytes: usize,
-        now: Instant,
-    ) -> Vec<Arc<Mailbox>> {
+    pub fn crowded(&self, kind: ChannelKind, channel: &[u8], bytes: usize) -> Vec<Arc<Mailbox>> {
         let channels = lock(&self.names);
         let mailboxes: Vec<_> =
             channels.receivers(kind, channel).flat_map(|(_, to)| to.values()).collect();
         for mailbox in &mailboxes {
             mailbox.share_with(mailboxes.len());
-            mailbox.measure_lag(now);
         }
         mailboxes.into_iter().filter(|mailbox| mailbox.is_crowded(bytes)).cloned().collect()
     }
