@@ -1,6 +1,6 @@
 //! Tests of a sync between two nodes, and of its steps.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use chickadee_base::runtime::clock::within;
 use chickadee_base::types::{Phase, Version};
@@ -20,15 +20,16 @@ const TARGET: NodeId = NodeId(1);
 const SLOT: Slot = Slot::from_hash(0);
 const TERM: Term = Term { counter: 3, node: 0 };
 
-struct SyncPeer(ClusterHandle);
+struct SyncPeer(OnceLock<ClusterHandle>);
 
 impl Serve for SyncPeer {
     fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
-        PeerService::new(self.0.clone(), Arc::new(FixedMembers)).serve(from, request, budget)
+        PeerService::new(self.0.get().unwrap().clone(), Arc::new(FixedMembers))
+            .serve(from, request, budget)
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
-        self.0.services.transfer.serve_sync(from, stream);
+        self.0.get().unwrap().services.transfer.serve_sync(from, stream);
     }
 }
 
@@ -49,10 +50,12 @@ fn source_and_target_at(level: u16) -> (Arc<ClusterState>, ClusterHandle) {
     source.context.store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::PRIMARY.under(TERM);
     put(&source, SLOT, b"\0key", Version { term: 3, clock: 9, origin: 0 });
     let network = MemoryNetwork::new();
-    let serve = Arc::new(SyncPeer(cache_beside(Arc::clone(&source), &network)));
-    network.join(SOURCE, serve);
-    let serve = Arc::new(SyncPeer(cache_beside(Arc::clone(&target), &MemoryNetwork::new())));
-    (source, ClusterHandle::new(target, network.join(TARGET, serve)))
+    let join = |id, state| {
+        let peer = Arc::new(SyncPeer(OnceLock::new()));
+        let handle = ClusterHandle::new(state, network.join(id, peer.clone()));
+        peer.0.get_or_init(|| handle).clone()
+    };
+    (join(SOURCE, source).shared, join(TARGET, target))
 }
 
 fn copy(at: &ClusterState) -> SlotCopy {
