@@ -31,7 +31,6 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         log: _,
     } = &loaded.config;
     let files = [&security.cert_file, &security.key_file, &security.ca_file];
-    let named = files.iter().filter(|file| file.is_some()).count();
     let fault = |key: &'static str, message: String| {
         let value = find(key).map(|row| row.show(&loaded.config)).unwrap_or_default();
         Err(ConfigError::Relation { origin: loaded.origin(key), key, value, message })
@@ -45,7 +44,7 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
         let message = format!("list at most {METRIC_PREFIXES_MAX} prefixes");
         return fault("admin.metric_prefixes", message);
     }
-    if named > 0 && named < files.len() {
+    if files.iter().any(|file| file.is_some()) && files.contains(&&None) {
         return fault("security.cert_file", NEEDS_ALL_THREE.to_owned());
     }
     let untrusted = trust_of_clients(client).map(|(key, message)| (key, message.to_owned()));
