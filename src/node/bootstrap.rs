@@ -100,6 +100,11 @@ impl Bootstrap {
         })
     }
 
+    /// Returns the history in the node file, or an empty one.
+    fn history(&self) -> node_file::History {
+        self.owner.as_ref().and_then(|owner| owner.history.0.clone()).unwrap_or_default()
+    }
+
     /// Returns the identity that this node presents to peers.
     fn me(&self) -> Caller {
         Caller { node: self.file.node, generation: self.file.generation }

@@ -11,7 +11,9 @@ use chickadee_base::metrics::Metrics;
 use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::tls::{FileSeal, Secret};
-use chickadee_base::types::{ClusterFacts, ClusterId, ClusterName, Generation, NodeId, WallMillis};
+use chickadee_base::types::{
+    ClusterFacts, ClusterId, ClusterName, Generation, NodeId, Trailer, WallMillis,
+};
 use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
 
 use super::key_file::KeyFile;
@@ -64,7 +66,11 @@ fn the_node_file_keeps_its_bytes() {
     let level_2 = NodeFile { level: 2, ..member.clone() };
     let level_3 = NodeFile { level: 3, ..member.clone() };
     let level_4 = NodeFile { level: 4, ..member.clone() };
-    let owner = Owner { name: "ada".parse().unwrap(), cluster: Some(ClusterId(311)) };
+    let owner = Owner {
+        name: "ada".parse().unwrap(),
+        cluster: Some(ClusterId(311)),
+        history: Trailer(None),
+    };
     let written = MemoryStorage::default();
     level_4.write_with_owner(&written, Some(&owner)).unwrap();
     let pinned = check_file(&mut golden, "level-4", "node", &written);

@@ -118,7 +118,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::admin::status::{Addresses, Member, Status};
 use crate::admin::{AdminSource, OverviewSnapshot};
-use crate::persist::{DirectoryStorage, Owner, Storage};
+use crate::persist::{DirectoryStorage, Storage};
 use crate::server::Server;
 pub use crate::server::UsersError;
 use crate::server::stats::BUCKETS;
@@ -380,11 +380,11 @@ impl Drop for Node {
 impl NodeState {
     /// Writes the node file if it is out of date.
     async fn update_node_file(&self) {
-        self.node_file.remember(self.shared.members_to_remember());
+        self.node_file.remember(self.shared.members_to_remember(), 0);
         let table = self.members.table();
-        let owner = Owner { name: self.config.node.name.clone(), cluster: self.members.ids().own };
+        let ids = self.members.ids();
         let newest = self.shared.newest_stamp().max(self.serving_clock());
-        self.node_file.note(&table, owner, newest).await;
+        self.node_file.note(&table, &self.config.node.name, &ids, newest).await;
     }
 
     /// Returns the clock up to which the node has served, even without writes; 0 unless a client

@@ -16,9 +16,10 @@ use std::sync::{Arc, Mutex};
 use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::{Latch, lock};
-use chickadee_base::types::{Generation, NodeId};
-use chickadee_peer::membership::service::MemberTable;
+use chickadee_base::types::{Generation, MemberState, NodeId, NodeName, Phase, Trailer};
+use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable};
 
+use crate::persist::node_file::History;
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 
 /// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
@@ -49,8 +50,9 @@ struct State {
     stored: Content,
     /// The content that should be on disk.
     wanted: Content,
-    /// Members that stay in the file even if the member table lacks them.
+    /// The voters, which stay in the file even if they are dead or the member table lacks them.
     remembered: BTreeSet<NodeId>,
+    voters_revision: u64,
     /// Failed writes since the file was last up to date.
     failures: u64,
 }
@@ -62,14 +64,27 @@ fn reserved(mark: u64, newest: u64) -> u64 {
     if mark < at(CLOCK_RESERVE_MILLIS / 2) { at(CLOCK_RESERVE_MILLIS) } else { mark }
 }
 
+/// Returns whether the next start expects a member. It never expects one that has stopped in order
+/// and left the ring.
+fn is_expected(member: &MemberInfo, is_voter: bool) -> bool {
+    let has_retired = member.state == MemberState::Left
+        || (member.identity.phase == Phase::Paused && member.removed);
+    !has_retired && (is_voter || !member.is_gone() || member.is_placed())
+}
+
 impl NodeFileWriter {
     /// Creates the writer of a folder on hold. The first member table of a cluster changes the
     /// level, and the hold ends once that is on disk.
     pub(super) fn on_hold(file: NodeFile, owner: Option<Owner>, files: Files) -> Self {
         let floor = file.clock_high;
         let wanted = Content { file, owner };
-        let state =
-            State { stored: wanted.clone(), wanted, remembered: BTreeSet::new(), failures: 0 };
+        let state = State {
+            stored: wanted.clone(),
+            wanted,
+            remembered: BTreeSet::new(),
+            voters_revision: 0,
+            failures: 0,
+        };
         Self { state: Arc::new(Mutex::new(state)), files, floor, writable: Latch::new() }
     }
 
@@ -93,34 +108,51 @@ impl NodeFileWriter {
         self.update(|Content { file, .. }| file.generation = file.generation.max(generation)).await;
     }
 
-    /// Sets the members that stay in the file even if the member table lacks them.
-    pub(super) fn remember(&self, members: BTreeSet<NodeId>) {
-        lock(&self.state).remembered = members;
+    /// Sets the voters and their revision, for the next [`Self::note`].
+    pub(super) fn remember(&self, members: BTreeSet<NodeId>, revision: u64) {
+        let mut state = lock(&self.state);
+        state.remembered = members;
+        state.voters_revision = revision;
     }
 
     /// Records the cluster facts, the members, and the clock's high-water mark. `newest` is the
     /// node's latest timestamp. The mark stays several seconds ahead of it, so that the clock
     /// normally does not pass the mark before the next call.
-    /// `current` is this node's name and cluster id.
-    pub(super) async fn note(&self, table: &MemberTable, current: Owner, newest: u64) {
-        let mut absent = lock(&self.state).remembered.clone();
-        absent.retain(|node| table.last_known().all(|(known, _)| known != *node));
+    pub(super) async fn note(
+        &self,
+        table: &MemberTable,
+        name: &NodeName,
+        ids: &ClusterIds,
+        newest: u64,
+    ) {
+        let (voters, voters_revision) = {
+            let state = lock(&self.state);
+            (state.remembered.clone(), state.voters_revision)
+        };
+        let stays = |node: NodeId| {
+            let is_voter = voters.contains(&node);
+            table.get(node).map_or(is_voter, |member| is_expected(member, is_voter))
+        };
+        let lacks_address = |node| table.get(node).is_none_or(|member| member.meta.is_none());
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
             }
-            if table.formed {
+            // Without an id, the node has abandoned the cluster of `table` meanwhile.
+            if table.formed && ids.own.is_some() {
                 file.facts = Some(table.facts.clone());
-                file.members.retain(|seed| absent.contains(&seed.node));
+                file.members.retain(|seed| lacks_address(seed.node) && stays(seed.node));
                 // Absent members know the earlier name. Under another one they are not asked.
                 let earlier = owner.as_ref().filter(|_| !file.members.is_empty());
-                let name = earlier.map_or(current.name, |earlier| earlier.name.clone());
-                file.members.extend(table.last_known().map(|(node, peer)| Seed { node, peer }));
+                let name = earlier.map_or(name, |earlier| &earlier.name).clone();
+                let known = table.last_known().filter(|(node, _)| stays(*node));
+                file.members.extend(known.map(|(node, peer)| Seed { node, peer }));
                 file.level = table.level.current;
                 // A node that has always been alone is free to join the cluster of its seeds.
-                if owner.is_some() || !file.members.is_empty() {
-                    *owner = Some(Owner { name, cluster: current.cluster });
-                }
+                let had_id = owner.as_ref().is_some_and(|owner| owner.cluster.is_some());
+                let cluster = ids.own.filter(|_| had_id || !file.members.is_empty());
+                let history = History { voters_revision };
+                *owner = Some(Owner { name, cluster, history: Trailer(Some(history)) });
             }
         })
         .await;
@@ -176,7 +208,8 @@ mod tests {
 
     use chickadee_base::metrics::Metrics;
     use chickadee_base::runtime::tasks::Executor;
-    use chickadee_base::types::{ClusterFacts, LevelReport, NodeId, WallMillis};
+    use chickadee_base::types::{ClusterFacts, ClusterId, LevelReport, NodeId, WallMillis};
+    use chickadee_peer::membership::service::sample::table_of;
 
     use super::*;
     use crate::persist::{MemoryStorage, Storage};
@@ -188,8 +221,12 @@ mod tests {
         (file.clone(), NodeFileWriter::on_hold(file, None, files))
     }
 
-    fn owner() -> Owner {
-        Owner { name: "n7".parse().unwrap(), cluster: None }
+    fn name() -> NodeName {
+        "n7".parse().unwrap()
+    }
+
+    fn ids() -> ClusterIds {
+        ClusterIds { own: Some(ClusterId(3)), ..ClusterIds::default() }
     }
 
     fn table() -> MemberTable {
@@ -220,7 +257,7 @@ mod tests {
         let storage = MemoryStorage::default();
         let (first, node_file) = new_writer(&storage);
         let stamp = hlc::reading_at(WallMillis(1_795_000_000_000));
-        node_file.note(&table(), owner(), stamp).await;
+        node_file.note(&table(), &name(), &ids(), stamp).await;
         node_file.clone().note_generation(Generation(first.generation.0 + 5)).await;
         let stored = NodeFile::read(&storage).unwrap().unwrap();
         assert_eq!(stored.generation, Generation(first.generation.0 + 5));
@@ -233,12 +270,28 @@ mod tests {
         let storage = MemoryStorage::default();
         let (first, node_file) = new_writer(&storage);
         node_file.clone().note_generation(Generation(9)).await;
-        node_file.note(&MemberTable { formed: false, ..table() }, owner(), 77).await;
+        node_file.note(&MemberTable { formed: false, ..table() }, &name(), &ids(), 77).await;
         assert_eq!(NodeFile::read(&storage).unwrap(), Some(first));
-        node_file.note(&table(), owner(), 0).await;
+        node_file.note(&table(), &name(), &ids(), 0).await;
         let stored = NodeFile::read(&storage).unwrap().unwrap();
         assert!(!node_file.is_on_hold());
         assert_eq!((stored.generation, stored.level), (Generation(9), 4));
+    }
+
+    #[test]
+    fn a_member_off_the_ring_is_expected_only_as_a_voter_that_has_crashed() {
+        for (phase, state, removed, expected) in [
+            (Phase::Joining, MemberState::Alive, false, [true, true]),
+            (Phase::Paused, MemberState::Dead, false, [true, true]),
+            (Phase::Active, MemberState::Dead, true, [false, true]),
+            (Phase::Paused, MemberState::Dead, true, [false, false]),
+            (Phase::Leaving, MemberState::Left, false, [false, false]),
+        ] {
+            let alive = table_of(NodeId(1), &[(1, phase)]).members.remove(0);
+            let member = MemberInfo { state, removed, ..alive };
+            let actual = [false, true].map(|is_voter| is_expected(&member, is_voter));
+            assert_eq!(actual, expected, "{member:?}");
+        }
     }
 
     /// The periodic update must not write and sync an unchanged file.
@@ -247,12 +300,12 @@ mod tests {
         let storage = MemoryStorage::default();
         let (_, node_file) = new_writer(&storage);
         let second = |second: u64| hlc::reading_at(WallMillis(1_795_000_000_000 + second * 1_000));
-        node_file.note(&table(), owner(), 0).await;
+        node_file.note(&table(), &name(), &ids(), 0).await;
         let mut writes = Vec::new();
         // The node issues timestamps for twenty seconds, then goes idle.
         for now in 0..60 {
             storage.remove("node").unwrap();
-            node_file.note(&table(), owner(), second(now.min(20))).await;
+            node_file.note(&table(), &name(), &ids(), second(now.min(20))).await;
             if storage.read("node").unwrap().is_some() {
                 writes.push(now);
             }

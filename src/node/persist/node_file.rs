@@ -7,8 +7,9 @@
 //! Version `2` has the cluster level after the fields of version `1`. A file of version `1` is at
 //! level 1, or has no level if its node has never been in a cluster.
 //!
-//! Either version may end in a trailer with the node's name and the cluster id. Older releases skip
-//! it, and drop it when they write the file.
+//! Either version may end in a trailer with the node's name and the cluster id, and a second one
+//! with the cluster's history. A release skips a trailer that it does not know, and drops it when
+//! it writes the file.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -55,20 +56,29 @@ pub struct NodeFile {
     pub clock_high: u64,
     /// The last known cluster facts; `None` before the first join.
     pub facts: Option<ClusterFacts>,
-    /// The last known members.
+    /// The other voters: the members that the next start expects.
     pub members: Vec<Seed>,
     /// The cluster's level; 0 before the first join.
     #[serde(skip)]
     pub level: u16,
 }
 
-/// The node and the cluster that a node file belongs to. It is stored from the first peer on.
+/// The node and the cluster that a node file belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
     /// The name under which the members in the file know the node.
     pub name: NodeName,
-    /// The cluster's id; `None` in a file below level 4.
+    /// The cluster's id; `None` until the first peer, and in a file below level 4.
     pub cluster: Option<ClusterId>,
+    /// The second trailer. Releases without level 5 omit it.
+    pub history: Trailer<History>,
+}
+
+/// A node's knowledge of its cluster's past.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// The revision of the voters in [`NodeFile::members`].
+    pub voters_revision: u64,
 }
 
 /// The reason why the node file cannot be used. The file is unchanged.
@@ -319,7 +329,11 @@ mod tests {
 
     #[test]
     fn the_owner_follows_the_released_fields_and_survives_a_start() {
-        let owner = Owner { name: "n".parse().unwrap(), cluster: Some(ClusterId(7)) };
+        let owner = Owner {
+            name: "n".parse().unwrap(),
+            cluster: Some(ClusterId(7)),
+            history: Trailer(None),
+        };
         for level in [1, 4] {
             let file = NodeFile { level, ..sample() };
             let body = |bytes: Vec<u8>| hex(&bytes[..bytes.len() - CHECKSUM_BYTES]);

@@ -275,6 +275,11 @@ impl ClusterSearch {
             .map(|(at, rejection)| rejection.describe(*at))
     }
 
+    /// Returns whether the node was started with the command to form a cluster.
+    pub(super) const fn is_forced(&self) -> bool {
+        self.form_when_asked
+    }
+
     /// Returns the duration of the search so far.
     pub(super) fn waited(&self, now: Instant) -> Duration {
         now.saturating_since(self.since)

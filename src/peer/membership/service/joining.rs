@@ -40,7 +40,9 @@ impl MembershipTask {
         }
         self.expire_mismatch(now);
         match self.forming.as_mut().map(|forming| forming.decide(now)) {
-            Some(Decision::Form) => self.form(now),
+            Some(Decision::Form) => {
+                self.form(now, self.forming.as_ref().is_some_and(ClusterSearch::is_forced));
+            }
             Some(Decision::Wait(why)) => {
                 if why != self.waiting_for {
                     self.waiting_for = why;
@@ -276,11 +278,12 @@ impl MembershipTask {
         if let Some(by) = forming.refused_by(now) {
             return Err(FormError::Refused(by));
         }
-        self.form(now);
+        self.form(now, true);
         Ok(())
     }
 
-    pub(super) fn form(&mut self, now: Instant) {
+    fn form(&mut self, now: Instant, is_forced: bool) {
+        self.ids.send_modify(|ids| ids.is_forced = is_forced);
         self.lineage.form(now, self.facts.revision == 0);
         self.facts = founding(&self.facts, self.own.node);
         self.level.form(now);

@@ -24,6 +24,13 @@ pub struct ClusterIds {
     pub own: Option<ClusterId>,
     /// The ids of the other clusters.
     pub foreign: BTreeSet<ClusterId>,
+    /// How often this process has abandoned its cluster for another. Each time voids all its data.
+    pub start_overs: u64,
+    /// The other voters of the stopped cluster that this node has formed again without having been
+    /// its member.
+    pub inherited_voters: BTreeSet<NodeId>,
+    /// Whether this node has formed its cluster on the operator's command.
+    pub is_forced: bool,
 }
 
 /// The reason why the operator's command did not merge two clusters.
@@ -135,7 +142,8 @@ impl MembershipTask {
             }
         }
         let before = self.ids.borrow().clone();
-        let mut ids = ClusterIds { own: self.lineage.id(), foreign: BTreeSet::new() };
+        let mut ids =
+            ClusterIds { own: self.lineage.id(), foreign: BTreeSet::new(), ..before.clone() };
         for ForeignNode { node, peer, cluster, .. } in self.lineage.strangers() {
             if ids.foreign.insert(cluster) && !before.foreign.contains(&cluster) {
                 log::warn!(id = %cluster, %peer, %node, "another cluster of this name was kept out");
