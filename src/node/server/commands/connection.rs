@@ -72,10 +72,6 @@ fn execute(
         (Id::WaitAof, [_, local, count, timeout]) => wait_aof([local, count, timeout], &mut reply)?,
         (Id::Select, [_, number]) => select(number, context, &mut reply)?,
         (Id::Auth, _) => auth(args, context, &mut reply)?,
-        // The command line asks this before it sends a password.
-        (Id::Hello, [_, b"2", option]) if option.eq_ignore_ascii_case(b"NODEID") => {
-            reply.bulk(context.backend.node_id().to_string());
-        }
         (Id::Hello, _) => hello(args, context, out)?,
         (Id::Quit, _) => {
             reply.ok();
@@ -178,6 +174,11 @@ fn hello(
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorReply> {
     let mut proto = context.session.proto;
+    // The command line asks this before it sends a password.
+    if matches!(args, [_, b"2", option] if option.eq_ignore_ascii_case(b"NODEID")) {
+        Encoder::new(out, proto).bulk(context.backend.node_id().to_string());
+        return Ok(());
+    }
     let mut options: &[&[u8]] = &[];
     if let [_, version, rest @ ..] = args {
         let number = parse_integer(version).map_err(|_| {
