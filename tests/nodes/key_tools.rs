@@ -1,7 +1,5 @@
 //! The commands with which tools describe a server and its keys agree with the data.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
-
 use std::collections::BTreeSet;
 
 use crate::support::resp::{Client, Reply, commands, ok};

@@ -55,6 +55,15 @@ impl BlocksMut for SpliceRecorder<'_> {
 }
 
 impl SlotKeyspace<'_> {
+    /// Returns the live entry of a key, and counts a use.
+    fn find_for_write(&mut self, place: &KeyPlace) -> Option<EntryRef<'_>> {
+        self.uses.settle_other(self.shard, place);
+        let entry = self.shard.look(place).filter(|entry| is_visible(*entry, self.now))?;
+        self.uses.note(place, entry.uses());
+        self.primary.usage.use_times.note(place.hash(), self.now);
+        Some(entry)
+    }
+
     /// Edits the live collection under a key.
     pub(super) fn edit_collection(
         &mut self,
@@ -62,11 +71,7 @@ impl SlotKeyspace<'_> {
         kind: Kind,
         change: &mut dyn FnMut(&mut dyn BlocksMut),
     ) -> Result<ChangeOutcome, CommandError> {
-        self.uses.settle_other(self.shard, place);
-        let live = self.shard.look(place).filter(|entry| is_visible(*entry, self.now));
-        let Some(entry) = live else { return Ok(ChangeOutcome::Absent) };
-        self.uses.note(place, entry.uses());
-        self.primary.usage.use_times.note(place.hash(), self.now);
+        let Some(entry) = self.find_for_write(place) else { return Ok(ChangeOutcome::Absent) };
         if entry.kind() != Some(kind) {
             return Err(CommandError::WrongType);
         }

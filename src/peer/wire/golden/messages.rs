@@ -96,8 +96,6 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         }))),
         Request::Keys(keys(None)),
         Request::DeleteKeys(keys(None)),
-        Request::CountKeys(db(3)),
-        Request::RandomKey(db(3)),
         Request::Flush { db: Some(db(7)), slots: slots(20) },
         Request::Flush { db: None, slots: SlotSet::full() },
         Request::Explain { slot: slot(304), key: Raw(b"\x02key") },
@@ -257,6 +255,7 @@ fn requests_keep_their_bytes() {
         requests_of_the_cluster(),
         requests_about_masters(),
         split_requests(),
+        vec![Request::CountKeys(db(3)), Request::RandomKey(db(3))],
     ]
     .concat()
     {
