@@ -89,7 +89,7 @@ impl ClusterState {
         let observers = Observers::new(&context);
         observers.channels.set_notices(context.options.notices);
         let roles = Roles::new(&context, &links, &observers);
-        let replication = Replication::new(&context, &links, &observers, &roles);
+        let replication = Replication::new(&context, &links, &roles);
         let usage = Usage::new(&context);
         let summaries = Arc::new(Summaries::new(context.clock.now()));
         let snapshot_requests = Arc::new(SnapshotRequests::default());

@@ -39,7 +39,6 @@ use leases::GrantedLeases;
 use crate::context::NodeContext;
 use crate::link::ToDrive;
 use crate::links::Links;
-use crate::observers::Observers;
 use crate::peer_calls::PeerCalls;
 use crate::roles::Roles;
 
@@ -47,7 +46,6 @@ use crate::roles::Roles;
 pub(super) struct Replication {
     context: Arc<NodeContext>,
     links: Arc<Links>,
-    observers: Arc<Observers>,
     roles: Arc<Roles>,
 
     /// Whether a replica may have missed a write. It is updated about once a second.
@@ -64,13 +62,11 @@ impl Replication {
     pub(super) fn new(
         context: &Arc<NodeContext>,
         links: &Arc<Links>,
-        observers: &Arc<Observers>,
         roles: &Arc<Roles>,
     ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             links: Arc::clone(links),
-            observers: Arc::clone(observers),
             roles: Arc::clone(roles),
             incomplete: AtomicBool::new(true),
             gaps: AtomicUsize::default(),
