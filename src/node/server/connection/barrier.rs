@@ -133,15 +133,16 @@ impl Barrier {
         }
     }
 
-    /// Records that readers at a replica may miss a request's write until it is acknowledged.
+    /// Records whether readers at a replica may miss a request's write until it is acknowledged.
     #[inline]
     pub(super) fn record_lease(
         &mut self,
         row: &CommandSpec,
         args: &[&[u8]],
         position: WavePosition,
+        is_leased: bool,
     ) {
-        if row.is_write() || row.runs == Runs::Script {
+        if is_leased && (row.is_write() || row.runs == Runs::Script) {
             self.has_leased_write = true;
             self.record_ids(row, args);
             self.waves.record_write(row, args, position);
@@ -332,7 +333,7 @@ mod tests {
         let set: [&[u8]; 3] = [b"set", b"job:17", b"v"];
         let push: [&[u8]; 3] = [b"rpush", b"queue", b"17"];
         let mut barrier = Barrier::default();
-        barrier.record_lease(resolve(&set).unwrap(), &set, WavePosition::FIRST);
+        barrier.record_lease(resolve(&set).unwrap(), &set, WavePosition::FIRST, true);
         assert!(barrier.is_reference(resolve(&push).unwrap(), || push.into_iter()));
     }
 
@@ -341,7 +342,7 @@ mod tests {
         let script = |key: &'static str| ["eval", "", "1", key].map(str::as_bytes);
         let row = Id::Eval.row();
         let mut barrier = Barrier::default();
-        barrier.record_lease(row, &script("value"), WavePosition::FIRST);
+        barrier.record_lease(row, &script("value"), WavePosition::FIRST, true);
         let admit =
             |key| barrier.admit(row, RequestClass::Program, || script(key).into_iter(), false);
         assert_eq!(["lock", "{value}lock"].map(admit), [Admission::AfterReplies, Admission::Now]);

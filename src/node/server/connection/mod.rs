@@ -290,7 +290,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut unblocked = None;
         let mut ended = None;
         let mut has_gone = false;
-        let proto = self.session.proto;
         let reply = loop {
             if self.send_messages().is_err() {
                 return Err(CloseReason::Output);
@@ -335,7 +334,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 tracking.renew_tag();
             }
         }
-        let reply = ended.map_or(reply, |how| how.reply(proto));
+        let reply = ended.map_or(reply, |how| how.reply(self.session.proto));
         if reply.starts_with(b"-") {
             self.server.stats.count_error(&reply);
             self.server.stats.command_failed(Some(row), false);
@@ -527,16 +526,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             if room.is_some() || pauses || self.needs_earlier_replies(request, class, position) {
                 position = position.in_first_wave();
-                if pauses && let Err(ended) = self.wait_while_paused(request).await {
+                if let Err(ended) = self.wait_to_start(request, pauses, room).await {
                     return GroupProgress::End(ended);
                 }
-                if let Some(room) = room {
-                    room.await;
-                }
-                if self.await_replies().await.is_err() {
-                    return GroupProgress::End(CloseReason::Output);
-                }
-                self.readings = Readings::of(self.server);
                 has_stalled = self.has_stalled(self.server.clock.now());
             }
             if has_stalled {
@@ -569,6 +561,24 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         ahead.clear();
         self.requests.group = ahead;
         ran
+    }
+
+    /// Waits for the end of a pause, for a request's prerequisite, and for all earlier replies.
+    async fn wait_to_start(
+        &mut self,
+        request: &ParsedRequest,
+        is_paused: bool,
+        prerequisite: Option<BoxFuture<'static, ()>>,
+    ) -> Result<(), CloseReason> {
+        if is_paused {
+            self.wait_while_paused(request).await?;
+        }
+        if let Some(prerequisite) = prerequisite {
+            prerequisite.await;
+        }
+        self.await_replies().await.map_err(|OutputLimitExceeded| CloseReason::Output)?;
+        self.readings = Readings::of(self.server);
+        Ok(())
     }
 
     /// Updates the connection's rights and request limits to the current settings.
@@ -773,15 +783,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.backend.is_refusing() { admit_in_minority(row) } else { Ok(row) }
     }
 
-    /// Adds a refused request to the ACL log, if the user's rights were the reason.
-    fn log_denial(&self, refused: &Rejection, args: &[&[u8]]) {
+    /// Adds a refused request to the ACL log, if the user's rights were the reason. Returns whether
+    /// the connection continues or closes.
+    fn note_rejection(&self, refused: &Rejection, args: &[&[u8]]) -> AfterCommand {
         if let Some(denial) = self.session.denial(refused, args) {
             self.server.log_denial(denial, &self.client);
         }
-    }
-
-    /// Returns whether the connection continues or closes after a request that was not admitted.
-    fn after_rejection(&self, refused: &Rejection) -> AfterCommand {
         let closes = matches!(refused, Rejection::Loading { closes: true })
             || matches!(refused, Rejection::Minority(_))
                 && self.server.sentinel.closes_after_refusal(self.port);
@@ -851,10 +858,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 let (route, followed) = parts.run(row, &args, wanted);
                 after = followed;
                 if !is_alone {
+                    let is_leased = self.replies.is_last_write_leased();
                     self.barrier.record(row, class, &args, route, position);
-                    if self.replies.is_last_write_leased() {
-                        self.barrier.record_lease(row, &args, position);
-                    }
+                    self.barrier.record_lease(row, &args, position, is_leased);
                 }
                 self.counts.count(row, route);
                 if let Some(read) = Read::of(row, &args) {
@@ -864,18 +870,32 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             Err(ref refused) => {
                 self.readings.end_lap(self.server);
-                self.log_denial(refused, &args);
+                after = self.note_rejection(refused, &args);
                 self.session.refuse(refused, &mut self.replies.ready);
-                after = self.after_rejection(refused);
             }
         }
-        self.session.end_request(admitted.as_ref().ok().copied());
-        self.count_failure(request, from, admitted.is_err());
+        drop(args);
+        self.end_request(request, admitted.as_ref().ok().copied(), from, wanted, after);
+        (admitted.ok(), after)
+    }
+
+    /// Counts a request whose immediate reply begins at `from`, and hides that reply if it must not
+    /// be sent. `admitted` is `None` if the request was refused.
+    #[inline]
+    fn end_request(
+        &mut self,
+        request: &ParsedRequest,
+        admitted: Option<&'static CommandSpec>,
+        from: usize,
+        wanted: bool,
+        after: AfterCommand,
+    ) {
+        self.session.end_request(admitted);
+        self.count_failure(request, from, admitted.is_none());
         // Subscription confirmations count as messages, so `CLIENT REPLY` does not suppress them.
-        let is_message = admitted.as_ref().is_ok_and(|row| row.flags.has(Flags::MESSAGES));
+        let is_message = admitted.is_some_and(|row| row.flags.has(Flags::MESSAGES));
         if !wanted && !is_message || after == AfterCommand::Silent {
             self.replies.hide(from);
         }
-        (admitted.ok(), after)
     }
 }
