@@ -172,6 +172,8 @@ impl Bootstrap {
             profile: config.gossip.profile,
             probe_interval: config.gossip.probe_interval,
             keys: self.keys.clone(),
+            first_keys: key_file.first_keys(&self.secret),
+            ancestry: self.history().ancestry,
             id: self.owner.as_ref().and_then(|owner| owner.cluster),
             asks_last_known: self.owner.as_ref().is_none_or(|owner| owner.name == config.node.name),
             needs_majority: kept.is_some() && cluster.minority == MinorityPolicy::Refuse,

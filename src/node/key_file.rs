@@ -56,8 +56,13 @@ impl KeyFile {
                  derived from the current secret"
             );
         }
+        Ok(self.first_keys(secret))
+    }
+
+    /// Returns the ring that is derived from the secret.
+    pub(super) fn first_keys(&self, secret: &Secret) -> VersionedKeys {
         let key = GossipKey::new(*secret.gossip_key(&self.cluster));
-        Ok(VersionedKeys::first(KeyRing::new(self.cluster.clone(), 0, key)))
+        VersionedKeys::first(KeyRing::new(self.cluster.clone(), 0, key))
     }
 
     /// Stores a ring. The future completes when it is on disk. If the write fails, the node gets

@@ -151,7 +151,7 @@ impl NodeFileWriter {
                 // A node that has always been alone is free to join the cluster of its seeds.
                 let had_id = owner.as_ref().is_some_and(|owner| owner.cluster.is_some());
                 let cluster = ids.own.filter(|_| had_id || !file.members.is_empty());
-                let history = History { voters_revision };
+                let history = History { voters_revision, ancestry: (*ids.ancestry).clone() };
                 *owner = Some(Owner { name, cluster, history: Trailer(Some(history)) });
             }
         })

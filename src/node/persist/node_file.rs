@@ -21,6 +21,7 @@ use chickadee_base::types::{
     ClusterFacts, ClusterId, Generation, NodeId, NodeName, Trailer, WallMillis,
 };
 use chickadee_peer::wire::hello::Protocols;
+use chickadee_peer::wire::member::Ancestry;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
@@ -79,6 +80,8 @@ pub(crate) struct Owner {
 pub(crate) struct History {
     /// The revision of the voters in [`NodeFile::members`].
     pub voters_revision: u64,
+    /// The founding, the names of the members, and the abandoned clusters.
+    pub ancestry: Ancestry,
 }
 
 /// The reason why the node file cannot be used. The file is unchanged.
@@ -344,6 +347,19 @@ mod tests {
             let stored = NodeFile::read_with_owner(&storage).unwrap();
             assert_eq!(stored, Some((begun, Some(owner.clone()))));
         }
+    }
+
+    #[test]
+    fn the_history_follows_the_owner() {
+        let abandoned = [(ClusterId(5), WallMillis(6))].into();
+        let ancestry = Ancestry { abandoned, ..Ancestry::default() };
+        let history = Trailer(Some(History { voters_revision: 9, ancestry }));
+        let owner = Owner { name: "n".parse().unwrap(), cluster: Some(ClusterId(7)), history };
+        let file = NodeFile { level: 4, ..sample() };
+        let bytes = file.encode(Some(&owner));
+        let body = hex(&bytes[..bytes.len() - CHECKSUM_BYTES]);
+        assert!(body.ends_with("04e1016e0107e1090000010506"), "{body}");
+        assert_eq!(decode(&bytes).ok(), Some((file, Some(owner))));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! | `Join` | starter or member | any node at a seed's address | `Joined`, `Starter`, `Refused` |
 //! | `PushPull` | member | member | `Same` or `State` |
 //! | `Push` | member that knows more than a `State` or `Joined` told it | the responder | `Done` |
-//! | `Ping` | member whose UDP probe was not answered | the probed member | `Pong` |
+//! | `Ping` | member whose UDP probe was not answered | the probed member | `Pong` or `State` |
 //! | `Keys` | member | member | `Keys`: the newer of their two key rings |
 //! | `Renew` | member that disagrees with another on whether a node is dead | that node | `Done` |
 //!
@@ -15,11 +15,12 @@
 //! message, add a new variant at the end of its enum, or append a [`Trailer`]. The tests pin the
 //! bytes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use chickadee_base::types::{
     ClusterFacts, ClusterId, ClusterName, Generation, HostNameTable, HostNames, Identity,
-    MemberRecord, NodeId, NodeMeta, NodeName, OptionalPorts, Trailer, Zone,
+    MemberRecord, NodeId, NodeMeta, NodeName, OptionalPorts, Trailer, WallMillis, Zone,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -73,6 +74,49 @@ pub struct Affiliation {
     pub is_to_seed: bool,
 }
 
+/// The first forming of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Founding {
+    /// The node that formed it.
+    pub founder: NodeName,
+    /// The time on that node's clock.
+    pub at: WallMillis,
+}
+
+/// The latest member that has had a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NameHolder {
+    /// The member.
+    pub node: NodeId,
+    /// Whether it is alive or suspect.
+    pub is_live: bool,
+    /// The latest time at which it is known to have run.
+    pub last_seen: WallMillis,
+}
+
+/// The knowledge by which a cluster recognises another that its own nodes have formed after losing
+/// their data folders. The node file stores it in the same encoding.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestry {
+    /// The cluster's founding; `None` if it is unknown, and then the cluster never yields.
+    pub founding: Option<Founding>,
+    /// The names of the members that have not left, including absent ones.
+    pub holders: BTreeMap<NodeName, NameHolder>,
+    /// The clusters that members have abandoned, and when.
+    pub abandoned: BTreeMap<ClusterId, WallMillis>,
+}
+
+/// The past of the cluster that sends a [`Join`]. Releases without level 5 omit it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heritage {
+    /// The cluster's ancestry.
+    pub ancestry: Ancestry,
+    /// The cluster-wide settings.
+    pub facts: ClusterFacts,
+    /// The other voters in the sender's node file; empty unless the sender is a starter.
+    pub voters: BTreeSet<NodeId>,
+}
+
 /// A node's request to join the cluster of a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
@@ -95,7 +139,9 @@ pub struct Join {
     pub levels: Trailer<Levels>,
     /// The sender's cluster. It is present only if `levels` is.
     pub affiliation: Trailer<Affiliation>,
-    /// The sender's host names, if it has any. They are present only if `affiliation` is.
+    /// That cluster's past. It is present only if `affiliation` is.
+    pub heritage: Trailer<Heritage>,
+    /// The sender's host names, if it has any. They are present only if `heritage` is.
     pub names: Trailer<HostNames>,
 }
 
@@ -110,7 +156,9 @@ pub struct MembershipState {
     pub levels: Trailer<Levels>,
     /// The cluster's id, from level 4 on.
     pub id: Trailer<ClusterId>,
-    /// The host names that belong to the metadata in `records`. They are present only if `id` is.
+    /// The cluster's ancestry, without the holders of names. It is present only if `id` is.
+    pub ancestry: Trailer<Ancestry>,
+    /// The host names of the metadata in `records`. They are present only if `ancestry` is.
     pub names: Trailer<HostNameTable>,
 }
 
@@ -345,6 +393,7 @@ mod tests {
             facts,
             levels: Trailer(None),
             id: Trailer(None),
+            ancestry: Trailer(None),
             names: Trailer(None),
         }
     }
@@ -364,6 +413,7 @@ mod tests {
             first: false,
             levels: Trailer(None),
             affiliation: Trailer(None),
+            heritage: Trailer(None),
             names: Trailer(None),
         }
     }
@@ -387,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_ids_and_host_names_follow_the_levels() {
+    fn cluster_ids_ancestry_and_host_names_follow_the_levels() {
         let levels = Trailer(Some(Levels { level: 4, supports: Vec::new() }));
         let id = Some(ClusterId(7));
         let attachment = Attachment::Established;
@@ -397,12 +447,35 @@ mod tests {
         let state = MembershipState { levels, id: Trailer(id), ..state() };
         let names = HostNames { client: "a:9".parse().ok(), cluster: None };
         let table = HostNameTable([(NodeId(5), names.clone())].into());
-        let named_join = Box::new(Join { names: Trailer(Some(names)), ..join.clone() });
-        let named_state =
-            Box::new(MembershipState { names: Trailer(Some(table)), ..state.clone() });
+        let founding = Some(Founding { founder: "f".parse().unwrap(), at: WallMillis(2) });
+        let holder = NameHolder { node: NodeId(3), is_live: true, last_seen: WallMillis(4) };
+        let holders = [("h".parse().unwrap(), holder)].into();
+        let ancestry =
+            Ancestry { founding, holders, abandoned: [(ClusterId(5), WallMillis(6))].into() };
+        let heritage = Heritage {
+            ancestry: ancestry.clone(),
+            facts: state.facts.clone(),
+            voters: [NodeId(8)].into(),
+        };
+        let named_join = Box::new(Join {
+            heritage: Trailer(Some(heritage)),
+            names: Trailer(Some(names)),
+            ..join.clone()
+        });
+        let named_state = Box::new(MembershipState {
+            ancestry: Trailer(Some(ancestry)),
+            names: Trailer(Some(table)),
+            ..state.clone()
+        });
         for (request, golden) in [
-            (MemberRequest::Join(named_join), format!("{JOIN}e10400e1010702010901e10101610900")),
-            (MemberRequest::Push(named_state), format!("{PUSH}e10400e107e101050101610900")),
+            (
+                MemberRequest::Join(named_join),
+                format!("{JOIN}e10400e1010702010901e1{ANCESTRY}{FACTS}0108e10101610900"),
+            ),
+            (
+                MemberRequest::Push(named_state),
+                format!("{PUSH}e10400e107e1{ANCESTRY}e101050101610900"),
+            ),
             (MemberRequest::Join(Box::new(join)), format!("{JOIN}e10400e1010702010901")),
             (MemberRequest::Push(Box::new(state)), format!("{PUSH}e10400e107")),
         ] {
@@ -450,6 +523,8 @@ mod tests {
         }
     }
 
+    const ANCESTRY: &str = "01016602010168030104010506";
+    const FACTS: &str = "01630280021e00901c000109";
     const JOIN: &str = "0001016305000a000005e839e807020201070305e80701026e3501017a05302e312e30\
         000a000005e939000a000005eb31000a000005fb7f01000a000005b84901000a000005fc7f0100";
     const PUSH: &str = "020105000a000005e839e807020201070301000105e80701026e3501017a05302e312e30\

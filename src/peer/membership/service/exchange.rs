@@ -23,7 +23,14 @@ const FETCH_LAST: Duration = Duration::from_secs(5);
 
 impl MembershipTask {
     pub(super) fn state(&self) -> MembershipState {
-        state_of(&self.core, &self.metas, &self.facts, self.levels(), self.lineage.id())
+        state_of(
+            &self.core,
+            &self.metas,
+            &self.facts,
+            self.levels(),
+            self.lineage.id(),
+            &self.ancestry,
+        )
     }
 
     pub(super) fn merge(&mut self, now: Instant, state: MembershipState) {
@@ -44,7 +51,13 @@ impl MembershipTask {
         if state.facts.supersedes(&self.facts) {
             self.adopt_facts(now, state.facts);
         }
-        if self.lineage.merge(state.id.0) {
+        let theirs = state.ancestry.0.unwrap_or_default();
+        let has_new_id = self.lineage.merge(state.id.0);
+        if has_new_id {
+            self.ancestry.founding = theirs.founding;
+        }
+        if self.ancestry.note_abandoned(&theirs.abandoned) || has_new_id {
+            self.changed = true;
             self.push_pull_with_some();
         }
         if let Some(levels) = state.levels.0 {
@@ -108,6 +121,9 @@ impl MembershipTask {
                     Ok(MemberAnswer::Pong { generation, incarnation }) => {
                         Some(Pong { generation, incarnation })
                     }
+                    answer @ Ok(MemberAnswer::State(_)) => {
+                        return Outcome::PushPull { with: node, answer };
+                    }
                     Ok(_) | Err(_) => None,
                 };
                 Outcome::Pinged { token, pong }
@@ -151,7 +167,10 @@ impl MembershipTask {
         let rounds = &self.rounds;
         let round = if self.is_formed() {
             let soonest = rounds.push_pull.min(rounds.dead_retry).min(rounds.seed_retry);
-            [rounds.fetch, rounds.level].into_iter().flatten().fold(soonest, Instant::min)
+            [rounds.fetch, rounds.level, rounds.seed_watch]
+                .into_iter()
+                .flatten()
+                .fold(soonest, Instant::min)
         } else {
             rounds.search
         };
@@ -174,6 +193,7 @@ impl MembershipTask {
             self.rounds.seed_retry = now + SEED_RETRY_INTERVAL;
             self.rounds.fetch = None;
             self.rounds.level = None;
+            self.rounds.seed_watch = None;
         } else if self.is_formed() {
             self.member_rounds(now);
         } else {
@@ -197,6 +217,9 @@ impl MembershipTask {
         if self.rounds.seed_retry <= now {
             self.rounds.seed_retry = now + SEED_RETRY_INTERVAL;
             self.ask_seeds();
+        }
+        if self.rounds.seed_watch.take_if(|at| *at <= now).is_some() {
+            self.ask_first_seeds(self.configured_seeds);
         }
         if self.rounds.fetch.is_some_and(|at| at <= now) {
             self.fetch_missing(now);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chickadee_base::audit;
 use chickadee_base::log;
 use chickadee_base::types::{
-    HostNames, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer,
+    ClusterId, HostNames, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer,
 };
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
@@ -16,12 +16,14 @@ use crate::membership::service::FormError;
 use crate::membership::service::admission::{admit, same_cluster};
 use crate::membership::service::facts::founding;
 use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, SeedState};
+use crate::membership::service::lineage::StoppedCluster;
 use crate::membership::service::peer_calls::{JoinRoute, Outcome, PING_BUDGET, SeedReport, Target};
 use crate::membership::service::task::MembershipTask;
 use crate::membership::service::upgrade::levels_of_join;
+use crate::membership::swim::Member;
 use crate::wire::hello::is_answer_of_older_release;
 use crate::wire::member::{
-    Affiliation, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState,
+    Affiliation, Founding, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState,
 };
 use crate::{CallError, Caller};
 
@@ -32,14 +34,27 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// answered by then.
 const WAITING_LOG_DELAY: Duration = Duration::from_secs(2);
 
+/// The pause between a member's requests to a vacant seed. With the timeout of a request, it is
+/// well below the time after which a new node at that address forms a cluster.
+const SEED_WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest random delay that each member adds to those requests, so that a large cluster sends
+/// no more of them than a small one.
+const SEED_WATCH_SPREAD_MILLIS: u64 = 200;
+
 impl MembershipTask {
     pub(super) fn search_for_cluster(&mut self, now: Instant) {
         if self.rounds.search <= now {
             self.rounds.search = now + SEARCH_INTERVAL;
+            self.refresh_ancestry(now);
             self.ask_seeds();
         }
         self.expire_mismatch(now);
-        match self.forming.as_mut().map(|forming| forming.decide(now)) {
+        let mut decision = self.forming.as_mut().map(|forming| forming.decide(now));
+        if decision == Some(Decision::Form) && self.lineage.awaits_admission(now) {
+            decision = Some(Decision::Wait("looking for the cluster that it yields to".to_owned()));
+        }
+        match decision {
             Some(Decision::Form) => {
                 self.form(now, self.forming.as_ref().is_some_and(ClusterSearch::is_forced));
             }
@@ -78,6 +93,7 @@ impl MembershipTask {
             first: self.forming.as_ref().is_some_and(ClusterSearch::claims_priority),
             levels: Trailer(Some(self.levels())),
             affiliation: Trailer(Some(affiliation)),
+            heritage: Trailer(Some(self.heritage())),
             names: Trailer(self.metas.names().0.get(&self.own.node).cloned()),
         };
         (self.client.codec.encode)(MemberRequest::Join(Box::new(join)))
@@ -92,15 +108,15 @@ impl MembershipTask {
         }
         let request = self.join_request(self.lineage.affiliation(route.seed_rank.is_some()));
         // A seed's name may resolve to several addresses. If this node is a member, it skips those
-        // of known live members. As a starter, it asks them all.
-        let alive = if self.is_formed() { self.alive_addresses() } else { Arc::default() };
-        let asking = self.client.clone().ask_seed(address, request, alive);
+        // of steady members. As a starter, it asks them all.
+        let steady = if self.is_formed() { self.steady_addresses() } else { Arc::default() };
+        let asking = self.client.clone().ask_seed(address, request, steady);
         self.spawn(async move { Outcome::Join { route, report: asking.await } });
     }
 
-    pub(super) fn alive_addresses(&self) -> Arc<[SocketAddr]> {
-        let alive = self.core.members().filter(|member| !member.is_gone());
-        alive.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
+    fn steady_addresses(&self) -> Arc<[SocketAddr]> {
+        let steady = self.core.members().filter(|member| member.is_steady());
+        steady.filter_map(|m| self.metas.get(m.identity.node).map(|meta| meta.peer)).collect()
     }
 
     pub(super) fn handle_seed_report(
@@ -109,6 +125,11 @@ impl MembershipTask {
         route: JoinRoute,
         report: SeedReport,
     ) {
+        let is_steady = |node| self.core.member(node).is_some_and(Member::is_steady);
+        let is_configured = route.seed.is_some_and(|index| index < self.configured_seeds);
+        if is_configured && report.has_vacancy(is_steady) {
+            self.watch_seeds(now + SEED_WATCH_PAUSE);
+        }
         let SeedReport { myself, others, answers, strangers, incompatible, unresolved, failure } =
             report;
         let failed = || SeedState::Failed(failure.unwrap_or_else(|| "no answer".to_owned()));
@@ -151,6 +172,9 @@ impl MembershipTask {
         answer: MemberAnswer,
     ) -> SeedState {
         let (kind, why) = match answer {
+            MemberAnswer::Joined(cluster) if !self.screen_state(now, node, &cluster) => {
+                (RefuserKind::Unclear, "one of the two clusters is abandoned".to_owned())
+            }
             MemberAnswer::Joined(cluster) => match self.handle_joined(now, node, *cluster) {
                 Ok(()) => return SeedState::Starter,
                 Err(why) => (RefuserKind::Member, why.to_owned()),
@@ -244,6 +268,7 @@ impl MembershipTask {
         let phase = if stays_on_ring { Phase::Returning } else { Phase::Joining };
         let members = cluster.records.len();
         self.facts = cluster.facts.clone();
+        self.ancestry.founding = cluster.ancestry.0.as_ref().and_then(|it| it.founding.clone());
         self.core.set_ring_grace(now, self.facts.ring_grace);
         let announced = cluster.records.first().map(|record| record.identity.clone());
         self.merge(now, cluster);
@@ -265,6 +290,8 @@ impl MembershipTask {
         self.forming = None;
         self.changed = true;
         self.mismatch = None;
+        self.rounds.seed_watch = None;
+        self.watch_seeds(now + SEED_WATCH_PAUSE);
         // A cluster that was stopped as a whole starts node by node. So the members that this node
         // knew before its restart, and has not seen since, block an upgrade of the cluster level
         // for the duration of `ring_grace`: they may return with an older release.
@@ -284,8 +311,19 @@ impl MembershipTask {
 
     fn form(&mut self, now: Instant, is_forced: bool) {
         self.ids.send_modify(|ids| ids.is_forced = is_forced);
-        self.lineage.form(now, self.facts.revision == 0);
+        let stopped = self.lineage.form(now, self.facts.revision == 0);
+        if let Some(stopped) = stopped.filter(|_| self.last_known.is_empty()) {
+            self.inherit(stopped);
+        }
         self.facts = founding(&self.facts, self.own.node);
+        if self.lineage.is_new_and_alone() {
+            let founder = self.own.name.clone();
+            self.ancestry.founding = Some(Founding { founder, at: self.wall_at(now) });
+            // A node that has started over would derive the id of its first cluster again.
+            while self.ancestry.has_abandoned(Some(ClusterId::derive(&self.facts))) {
+                self.facts.revision += 1;
+            }
+        }
         self.level.form(now);
         self.enter_cluster(now);
         self.core.set_ring_grace(now, self.facts.ring_grace);
@@ -294,15 +332,52 @@ impl MembershipTask {
         log::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
 
+    /// Takes over the past of a stopped cluster, which this node forms without stored members.
+    fn inherit(&mut self, stopped: StoppedCluster) {
+        let StoppedCluster { mut voters, heritage, .. } = stopped;
+        voters.remove(&self.own.node);
+        if let Some(mut heritage) = heritage {
+            if let Some(predecessor) = heritage.ancestry.holders.get(&self.own.name) {
+                voters.remove(&predecessor.node);
+            }
+            heritage.ancestry.note_abandoned(&self.ancestry.abandoned);
+            self.ancestry = heritage.ancestry;
+            if heritage.facts.supersedes(&self.facts) {
+                self.facts = heritage.facts;
+            }
+        }
+        self.former.nodes.clone_from(&voters);
+        self.ids.send_modify(|ids| ids.inherited_voters = voters);
+    }
+
+    /// Schedules a request to the configured seeds, soon after `earliest`. A node that replaces a
+    /// seed may know no other member, so the members must find it before it forms a cluster.
+    pub(super) fn watch_seeds(&mut self, earliest: Instant) {
+        if self.rounds.seed_watch.is_none() {
+            let others = self.core.members().filter(|member| !member.is_gone()).count() as u64;
+            let delay = self.parts.randomness.below((others + 1) * SEED_WATCH_SPREAD_MILLIS);
+            self.rounds.seed_watch = Some(earliest + Duration::from_millis(delay));
+        }
+    }
+
     /// Asks every seed that has no request in flight. Even a node that is already a member resolves
     /// the seeds' host names again, because a name may now include the address of another cluster,
     /// or of a node behind a healed partition.
     pub(super) fn ask_seeds(&mut self) {
-        for index in 0..self.seeds.len() {
+        self.ask_first_seeds(self.seeds.len());
+    }
+
+    pub(super) fn ask_first_seeds(&mut self, count: usize) {
+        // A starter that a member has asked waits for that member.
+        if self.is_formed() && self.is_stopping() {
+            return;
+        }
+        for index in 0..count {
             if let Some(seed) = self.seeds.get(index).filter(|seed| !seed.asking && !seed.is_reused)
             {
                 let address = seed.address.clone();
-                let seed_rank = seed.is_configured.then_some(index);
+                let is_trusted = index < self.configured_seeds || self.lineage.is_starting_over();
+                let seed_rank = is_trusted.then_some(index);
                 self.send_join(JoinRoute { seed: Some(index), seed_rank }, address);
             }
         }
@@ -316,6 +391,9 @@ impl MembershipTask {
                 let text = "join under another node id refused";
                 log::warn!(target: audit::TARGET, %caller, %node, others, text);
             }
+            return MemberAnswer::Busy;
+        }
+        if self.settle_yielding(now, &join) {
             return MemberAnswer::Busy;
         }
         self.yield_to_older_cluster(now, &join);
@@ -340,14 +418,10 @@ impl MembershipTask {
                 // join request at once.
                 let why = "a member that is looking for this node".to_owned();
                 forming.note_rejection(now, join.meta.peer, Some(node), RefuserKind::Member, why);
-                let route = JoinRoute { seed: None, seed_rank: Some(self.seeds.len()) };
-                self.send_join(route, join.meta.peer.to_string());
+                self.ask_back(&join);
             } else if !join.formed {
                 forming.note_starter(now, join.meta.peer, node, join.first);
-                self.level.note_starter(&levels_of_join(&join), join.identity.phase);
-                if let Some(theirs) = join.affiliation.0 {
-                    self.lineage.note_starter(now, theirs);
-                }
+                self.meet_starter(now, &join);
             }
             if self.forming.as_ref().is_some_and(ClusterSearch::meets_older_cluster) {
                 // This keeps a starter that does not know the older cluster from forming another.
@@ -362,6 +436,17 @@ impl MembershipTask {
             return MemberAnswer::Busy;
         }
         self.admit_or_refuse(now, join)
+    }
+
+    /// Lets two starters learn of each other's cluster, because either of them may form it.
+    fn meet_starter(&mut self, now: Instant, join: &Join) {
+        self.level.note_starter(&levels_of_join(join), join.identity.phase);
+        self.lineage.note_starter(now, join);
+        let is_new = join.identity.phase == Phase::Joining
+            && join.affiliation.0.is_some_and(|it| it.id.is_none());
+        if is_new && self.lineage.id().is_some() {
+            self.ask_back(join);
+        }
     }
 
     fn admit_or_refuse(&mut self, now: Instant, join: Join) -> MemberAnswer {

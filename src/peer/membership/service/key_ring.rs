@@ -165,6 +165,13 @@ impl MembershipTask {
         }
     }
 
+    /// Returns to the ring of a new node, so that the ring of its next cluster prevails.
+    pub(super) fn reset_keys(&mut self) {
+        if self.keys.revision > 0 {
+            self.adopt_keys(self.first_keys.clone());
+        }
+    }
+
     fn adopt_keys(&mut self, keys: VersionedKeys) {
         let count = keys.ring.keys().count();
         log::info!(

@@ -63,6 +63,12 @@ impl LevelState {
         }
     }
 
+    /// Forgets the level of a cluster that this node abandons.
+    pub(super) fn start_over(&mut self) {
+        let supports = std::mem::take(&mut self.supports);
+        *self = Self { own_ports: self.own_ports, supports, ..Self::new(0, self.own, self.grace) };
+    }
+
     /// Sets the optional ports that this node announces. Call it before [`Self::note_own`].
     pub(super) const fn set_own_ports(&mut self, ports: OptionalPorts) {
         self.own_ports = ports;

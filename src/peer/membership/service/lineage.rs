@@ -6,27 +6,48 @@
 //!
 //! - It knows the responder as a member. One of them has missed a change of the id.
 //! - It is unattached, and the responder is a configured seed. It chooses one cluster, because it
-//!   would connect two clusters that both admitted it.
+//!   would connect two clusters that both admitted it. If it has formed a cluster, it first
+//!   [starts over](super::yielding).
 //! - Both nodes have just formed a cluster, and each is a configured seed of the other.
 //!
 //! When two clusters merge, the lower id wins.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee_base::types::{ClusterFacts, ClusterId, Instant, NodeId};
 
-use crate::limits::STARTERS_MAX;
+use crate::limits::{MEMBERS_MAX, STARTERS_MAX};
 use crate::membership::service::forming::{NEW_CLUSTER_PERIOD, STARTER_TIMEOUT};
-use crate::wire::member::{Affiliation, Attachment};
+use crate::wire::member::{Affiliation, Attachment, Heritage, Join};
 
 /// The time for which a contact is kept. A member asks its seeds three times within it.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The time for which a choice waits for the answers of further seeds.
 const CHOICE_DELAY: Duration = Duration::from_millis(250);
+
+/// The time for which a node that has started over joins no cluster, so that the other members of
+/// the abandoned one stop sending it their writes.
+const START_OVER_PAUSE: Duration = Duration::from_millis(500);
+
+/// The time for which a node that has started over forms no new cluster. It is limited, because the
+/// other cluster may be gone for good.
+const START_OVER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A stopped cluster, as its starters describe it.
+#[derive(Debug)]
+pub(super) struct StoppedCluster {
+    id: ClusterId,
+    /// The time at which one of them last asked.
+    asked_at: Instant,
+    /// The starters and their stored voters.
+    pub(super) voters: BTreeSet<NodeId>,
+    /// The heritage with the newest facts.
+    pub(super) heritage: Option<Heritage>,
+}
 
 /// A node with another cluster id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +83,9 @@ pub(super) struct Lineage {
     new_until: Option<Instant>,
     /// The cluster that this node asks to enter.
     choice: Option<ClusterId>,
-    /// The stored id of another starter, and the time at which that starter last asked.
-    starter_id: Option<(ClusterId, Instant)>,
+    stopped: Option<StoppedCluster>,
+    /// The time at which this node abandoned its cluster, until it has another.
+    started_over: Option<Instant>,
     contacts: BTreeMap<SocketAddr, Contact>,
 }
 
@@ -72,7 +94,38 @@ impl Lineage {
         let attachment =
             if stored.is_some() { Attachment::Established } else { Attachment::Unattached };
         let contacts = BTreeMap::new();
-        Self { id: stored, attachment, new_until: None, choice: None, starter_id: None, contacts }
+        Self {
+            id: stored,
+            attachment,
+            new_until: None,
+            choice: None,
+            stopped: None,
+            started_over: None,
+            contacts,
+        }
+    }
+
+    pub(super) fn starting_over(now: Instant) -> Self {
+        Self { started_over: Some(now), ..Self::new(None) }
+    }
+
+    pub(super) const fn is_starting_over(&self) -> bool {
+        self.started_over.is_some()
+    }
+
+    /// Returns whether this node has yielded to a cluster that it can only join, not form again.
+    pub(super) fn awaits_admission(&self, now: Instant) -> bool {
+        self.stopped.is_none() && self.started_over.is_some_and(|at| now < at + START_OVER_TIMEOUT)
+    }
+
+    /// Returns whether this node has just formed a new cluster, and is its only member.
+    pub(super) fn is_new_and_alone(&self) -> bool {
+        self.attachment == Attachment::Unattached && self.new_until.is_some()
+    }
+
+    /// Returns whether this node is new and alone, and the sender of a `Join` has more to lose.
+    pub(super) fn is_found_alone(&self, theirs: Affiliation) -> bool {
+        self.is_new_and_alone() && theirs.attachment != Attachment::Unattached
     }
 
     pub(super) const fn id(&self) -> Option<ClusterId> {
@@ -84,22 +137,35 @@ impl Lineage {
         Affiliation { id: self.id, attachment: self.attachment, choice: self.choice, is_to_seed }
     }
 
-    /// Records the id of another starter. A cluster that this node forms must admit that starter.
-    pub(super) fn note_starter(&mut self, now: Instant, theirs: Affiliation) {
-        if let Some(id) = theirs.id.filter(|_| theirs.is_to_seed) {
-            self.starter_id = Some((id, now));
+    /// Records the cluster of another starter. One that this node forms must admit that starter.
+    pub(super) fn note_starter(&mut self, now: Instant, join: &Join) {
+        let Some(Affiliation { id: Some(id), is_to_seed: true, .. }) = join.affiliation.0 else {
+            return;
+        };
+        let earlier = self.stopped.take().filter(|it| it.id == id);
+        let (mut voters, mut heritage) =
+            earlier.map(|it| (it.voters, it.heritage)).unwrap_or_default();
+        voters.insert(join.identity.node);
+        if let Some(theirs) = &join.heritage.0 {
+            voters.extend(theirs.voters.iter().take(MEMBERS_MAX.saturating_sub(voters.len())));
+            if heritage.as_ref().is_none_or(|it| theirs.facts.supersedes(&it.facts)) {
+                heritage = Some(theirs.clone());
+            }
         }
+        self.stopped = Some(StoppedCluster { id, asked_at: now, voters, heritage });
     }
 
     /// Records that this node forms a cluster. `is_new` is false if it was in one before its start.
-    pub(super) fn form(&mut self, now: Instant, is_new: bool) {
-        let starter = self.starter_id.filter(|(_, at)| now.saturating_since(*at) < STARTER_TIMEOUT);
-        self.id = self.id.or(self.choice).or_else(|| starter.map(|(id, _)| id));
+    /// Returns the stopped cluster that it continues, if starters of that cluster are asking.
+    pub(super) fn form(&mut self, now: Instant, is_new: bool) -> Option<StoppedCluster> {
+        self.started_over = None;
+        self.id = self.id.or(self.choice).or_else(|| self.stopped.as_ref().map(|it| it.id));
         if is_new && self.id.is_none() {
             self.new_until = Some(now + NEW_CLUSTER_PERIOD);
         } else {
             self.attachment = Attachment::Established;
         }
+        self.stopped.take().filter(|it| Some(it.id) == self.id)
     }
 
     /// Gives the cluster an id if it has none.
@@ -114,12 +180,12 @@ impl Lineage {
         // A member without an id runs the previous release, and has missed the raise to level 4.
         let was_away =
             theirs.attachment != Attachment::Unattached && (is_known || theirs.id.is_none());
-        is_ours || was_away || self.yields_to(theirs)
+        is_ours || was_away || self.adopts_id_of(theirs)
     }
 
-    /// Returns whether this node gives up the cluster that it has just formed alone. It is then a
-    /// seed with an empty data folder, which its cluster has found.
-    fn yields_to(&self, theirs: Affiliation) -> bool {
+    /// Returns whether this node takes the id of the sender of a `Join`. Both are then new and
+    /// alone, because this node starts over for any other sender.
+    fn adopts_id_of(&self, theirs: Affiliation) -> bool {
         self.attachment == Attachment::Unattached
             && self.choice.is_none()
             && theirs.is_to_seed
@@ -128,7 +194,7 @@ impl Lineage {
 
     /// Records that this node has admitted another one.
     pub(super) fn note_admission(&mut self, theirs: Option<Affiliation>) {
-        if let Some(theirs) = theirs.filter(|it| self.id.is_none() || self.yields_to(*it)) {
+        if let Some(theirs) = theirs.filter(|it| self.id.is_none() || self.adopts_id_of(*it)) {
             self.id = theirs.id;
         }
         self.attach();
@@ -138,6 +204,7 @@ impl Lineage {
     pub(super) fn note_joined(&mut self, theirs: Option<ClusterId>, was_starter: bool) {
         if was_starter {
             self.id = theirs.or(self.id);
+            self.started_over = None;
         }
         let choice = self.choice.take();
         self.contacts.retain(|_, contact| ![choice, theirs].contains(&Some(contact.with.cluster)));
@@ -203,6 +270,7 @@ impl Lineage {
 
     /// Drops the contacts that are old or no longer foreign, and a choice that has no contact left.
     pub(super) fn expire(&mut self, now: Instant, is_live_member: impl Fn(NodeId) -> bool) {
+        self.stopped.take_if(|it| now.saturating_since(it.asked_at) >= STARTER_TIMEOUT);
         if self.new_until.take_if(|until| *until <= now).is_some() {
             self.attach();
         }
@@ -218,7 +286,9 @@ impl Lineage {
     pub(super) fn choose(&mut self, now: Instant, have_seeds_answered: bool) -> Option<ClusterId> {
         let candidates = || self.contacts.values().filter(|contact| self.may_choose(contact));
         let is_due = |contact: &Contact| now.saturating_since(contact.since) >= CHOICE_DELAY;
-        if self.choice.is_some() || !(have_seeds_answered || candidates().any(is_due)) {
+        let is_pausing = self.started_over.is_some_and(|at| now < at + START_OVER_PAUSE);
+        if is_pausing || self.choice.is_some() || !(have_seeds_answered || candidates().any(is_due))
+        {
             return None;
         }
         let best = candidates().max_by_key(|Contact { with, seed_rank, .. }| {
@@ -226,10 +296,6 @@ impl Lineage {
             (with.is_known, seeds.count(), Reverse(*seed_rank))
         })?;
         self.choice = Some(best.with.cluster);
-        if self.attachment == Attachment::Unattached && self.id.is_some() {
-            // The id of a single new node must not replace that of the cluster which admits it.
-            self.id = self.choice;
-        }
         self.choice
     }
 

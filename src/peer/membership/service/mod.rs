@@ -28,8 +28,10 @@
 //! - `facts`, `key_ring`: the cluster-wide settings, and the gossip keys.
 //! - `level`, `upgrade`: the rules of the cluster level, and their use in the task.
 //! - `lineage`, `strangers`: the rules of the cluster id, and their use in the task.
+//! - `ancestry`, `yielding`: when a cluster yields to another, and how its nodes start over.
 
 mod admission;
+mod ancestry;
 mod exchange;
 mod facts;
 mod forming;
@@ -48,6 +50,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod yielding;
 
 use std::io;
 use std::net::SocketAddr;
@@ -76,7 +79,7 @@ use crate::limits::MEMBER_COMMANDS_MAX;
 use crate::vitals::Vitals;
 use crate::wire::hello::Protocols;
 use crate::wire::keys::KeyRingRecord;
-use crate::wire::member::{MemberAnswer, MemberRequest};
+use crate::wire::member::{Ancestry, MemberAnswer, MemberRequest};
 use crate::{Caller, Directory, Peers};
 
 /// An abstract gossip socket. Datagrams may be lost, duplicated and reordered, and their senders
@@ -131,10 +134,14 @@ pub struct MembersOptions {
     pub probe_interval: Option<Duration>,
     /// The gossip keys, stored or derived from the secret.
     pub keys: VersionedKeys,
+    /// The gossip keys that are derived from the secret.
+    pub first_keys: VersionedKeys,
     /// The stored facts, or the configured ones with revision 0.
     pub facts: ClusterFacts,
     /// The stored cluster id.
     pub id: Option<ClusterId>,
+    /// The stored ancestry.
+    pub ancestry: Ancestry,
     /// The stored cluster level; 0 if there is none. It may be below `levels`.
     pub level: u16,
     /// The cluster levels that this node supports.

@@ -72,6 +72,20 @@ pub(super) struct SeedReport {
     pub(super) failure: Option<String>,
 }
 
+impl SeedReport {
+    /// Returns whether a node may start at this seed unnoticed: an address is missing, is silent,
+    /// or belongs to a node that is neither `is_steady` nor refuses this one.
+    pub(super) fn has_vacancy(&self, is_steady: impl Fn(NodeId) -> bool) -> bool {
+        let is_rejected = !self.strangers.is_empty() || !self.incompatible.is_empty();
+        let is_transient = |(_, node, answer): &(SocketAddr, NodeId, MemberAnswer)| {
+            !is_steady(*node) && !matches!(answer, MemberAnswer::Refused(_))
+        };
+        self.unresolved.is_some()
+            || (self.failure.is_some() && !is_rejected)
+            || self.answers.iter().any(is_transient)
+    }
+}
+
 /// The destination of a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::limits::MEMBERS_MAX;
 use crate::membership::swim::Membership;
-use crate::wire::member::{Levels, MembershipState};
+use crate::wire::member::{Ancestry, Levels, MembershipState};
 
 /// The metadata of nodes, last writer wins.
 #[derive(Debug, Default)]
@@ -71,6 +71,7 @@ pub(super) fn state_of(
     facts: &ClusterFacts,
     levels: Levels,
     id: Option<ClusterId>,
+    ancestry: &Ancestry,
 ) -> MembershipState {
     let mut records = core.records();
     for record in &mut records {
@@ -81,6 +82,7 @@ pub(super) fn state_of(
         facts: facts.clone(),
         levels: Trailer(Some(levels)),
         id: Trailer(id),
+        ancestry: Trailer(id.map(|_| ancestry.shared())),
         names: Trailer((id.is_some() && !metas.names.0.is_empty()).then(|| metas.names.clone())),
     }
 }
@@ -119,6 +121,9 @@ pub(super) fn fingerprint(state: &MembershipState) -> u64 {
         }
     }
     if let Some(id) = state.id.0 {
+        hash.update(&id.0.to_le_bytes());
+    }
+    for id in state.ancestry.0.iter().flat_map(|it| it.abandoned.keys()) {
         hash.update(&id.0.to_le_bytes());
     }
     hash.digest()

@@ -15,9 +15,9 @@ use crate::membership::service::forming::RefuserKind;
 use crate::membership::service::lineage::{Contact, ForeignNode};
 use crate::membership::service::peer_calls::{JoinRoute, Outcome, SeedReport};
 use crate::membership::service::task::MembershipTask;
-use crate::wire::member::{Affiliation, Attachment, Join, JoinRefusal, MemberAnswer};
+use crate::wire::member::{Affiliation, Ancestry, Attachment, Join, JoinRefusal, MemberAnswer};
 
-/// The id of this node's cluster, and those of the clusters that it keeps out.
+/// The id and origin of this node's cluster, and the ids of the clusters that it keeps out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterIds {
     /// The id of this node's cluster, once it has one.
@@ -31,6 +31,8 @@ pub struct ClusterIds {
     pub inherited_voters: BTreeSet<NodeId>,
     /// Whether this node has formed its cluster on the operator's command.
     pub is_forced: bool,
+    /// The ancestry, for the node file.
+    pub ancestry: Arc<Ancestry>,
 }
 
 /// The reason why the operator's command did not merge two clusters.
@@ -52,7 +54,7 @@ pub(super) type MergeReply = oneshot::Sender<Result<(), MergeError>>;
 
 impl MembershipTask {
     /// Returns whether `node` is a member that has not left, or was one before this node's start.
-    fn knows(&self, node: NodeId) -> bool {
+    pub(super) fn knows(&self, node: NodeId) -> bool {
         match self.core.member(node) {
             Some(member) => member.state != MemberState::Left,
             None => self.last_known.contains(&node),
@@ -108,6 +110,11 @@ impl MembershipTask {
         node: NodeId,
         cluster: ClusterId,
     ) -> Option<RefuserKind> {
+        if self.ancestry.has_abandoned(Some(cluster)) {
+            return None;
+        }
+        // While a stranger is near, keep the evidence fresh that the members run beside it.
+        self.refresh_ancestry(now);
         let responder = ForeignNode { node, peer, cluster, is_known: self.knows(node) };
         self.lineage.note_responder(now, responder, route.seed_rank);
         if !self.lineage.strangers().any(|stranger| stranger == responder) {
@@ -137,8 +144,12 @@ impl MembershipTask {
             && let Some(choice) = self.lineage.choose(now, have_seeds_answered)
         {
             let contacts: Vec<Contact> = self.lineage.contacts_with(choice).copied().collect();
-            for Contact { with, seed_rank, .. } in contacts {
-                self.send_join(JoinRoute { seed: None, seed_rank }, with.peer.to_string());
+            if self.lineage.is_new_and_alone() {
+                self.start_over(now, contacts.first().map(|contact| contact.with.peer));
+            } else {
+                for Contact { with, seed_rank, .. } in contacts {
+                    self.send_join(JoinRoute { seed: None, seed_rank }, with.peer.to_string());
+                }
             }
         }
         let before = self.ids.borrow().clone();
@@ -178,7 +189,9 @@ impl MembershipTask {
         mut report: SeedReport,
     ) -> Result<(), MergeError> {
         let merged = match report.answers.pop() {
-            Some((_, node, MemberAnswer::Joined(cluster))) => {
+            Some((_, node, MemberAnswer::Joined(cluster)))
+                if self.screen_state(now, node, &cluster) =>
+            {
                 self.handle_joined(now, node, *cluster).map_err(str::to_owned)
             }
             Some((_, _, MemberAnswer::Refused(refusal))) => Err(refusal.to_string()),

@@ -31,7 +31,7 @@ use crate::membership::service::{
 };
 use crate::membership::swim::{Event, Membership, MembershipOptions, Pong};
 use crate::wire::keys::KeyRingRecord;
-use crate::wire::member::{MemberAnswer, MemberRequest};
+use crate::wire::member::{Ancestry, MemberAnswer, MemberRequest};
 use crate::{CallError, Caller};
 
 /// The interval of push-pulls with a random live member.
@@ -41,7 +41,7 @@ pub(super) const PUSH_PULL_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const DEAD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval at which a member resolves its seeds again, and asks those addresses that belong to
-/// no live member.
+/// no steady member.
 pub(super) const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The pause in receiving after an error of the gossip socket.
@@ -76,8 +76,6 @@ pub(super) struct Seed {
     pub(super) address: String,
     /// Whether a call to the seed is in flight.
     pub(super) asking: bool,
-    /// Whether it comes from the settings, rather than from the node file.
-    pub(super) is_configured: bool,
     /// Whether it is the address of a former member at which a stranger has answered.
     pub(super) is_reused: bool,
 }
@@ -88,6 +86,7 @@ pub(super) struct Rounds {
     pub(super) push_pull: Instant,
     pub(super) dead_retry: Instant,
     pub(super) seed_retry: Instant,
+    pub(super) seed_watch: Option<Instant>,
     pub(super) fetch: Option<Instant>,
     pub(super) fetch_pause: Duration,
     pub(super) level: Option<Instant>,
@@ -103,6 +102,7 @@ impl Rounds {
             push_pull: now + jitter(PUSH_PULL_INTERVAL / 2),
             dead_retry: now + jitter(DEAD_RETRY_INTERVAL / 2),
             seed_retry: now + jitter(SEED_RETRY_INTERVAL / 2),
+            seed_watch: None,
             fetch: None,
             fetch_pause: FETCH_FIRST,
             level: Some(now),
@@ -131,6 +131,7 @@ pub(super) struct MembershipTask {
     pub(super) facts: ClusterFacts,
     pub(super) level: LevelState,
     pub(super) lineage: Lineage,
+    pub(super) ancestry: Ancestry,
     pub(super) ids: watch::Sender<ClusterIds>,
     names: watch::Sender<HostNameTable>,
     /// The other members of the cluster that this node was in before its start.
@@ -138,11 +139,14 @@ pub(super) struct MembershipTask {
     pub(super) former: FormerMembers,
     pub(super) mismatch: Option<Mismatch>,
     pub(super) keys: VersionedKeys,
+    pub(super) first_keys: VersionedKeys,
     /// `None` once this node is in a cluster.
     pub(super) forming: Option<ClusterSearch>,
     pub(super) waiting_for: String,
     pub(super) throttles: LogThrottles,
     pub(super) seeds: Vec<Seed>,
+    /// The number of `seeds` that come from the settings. They are listed first.
+    pub(super) configured_seeds: usize,
     pub(super) rounds: Rounds,
     pub(super) client: MemberClient,
     pub(super) in_flight: usize,
@@ -179,13 +183,7 @@ fn all_seeds(options: &MembersOptions) -> Vec<Seed> {
             addresses.push(known);
         }
     }
-    let seed = |(index, address)| Seed {
-        address,
-        asking: false,
-        is_configured: index < options.seeds.len(),
-        is_reused: false,
-    };
-    addresses.into_iter().enumerate().map(seed).collect()
+    addresses.into_iter().map(|address| Seed { address, asking: false, is_reused: false }).collect()
 }
 
 fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> ClusterSearch {
@@ -193,6 +191,17 @@ fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> Clu
     ClusterSearch::new(options.identity.node, addresses, options.form, now)
         .with_last_known(options.last_known.iter().map(|(node, _)| *node))
         .needing_majority(options.needs_majority)
+}
+
+fn member_client(options: &MembersOptions, parts: &MembersParts) -> MemberClient {
+    MemberClient {
+        peers: Arc::clone(&parts.peers),
+        resolver: Arc::clone(&parts.resolver),
+        randomness: parts.randomness.clone(),
+        codec: options.codec,
+        own: options.identity.node,
+        own_peer: options.meta.peer,
+    }
 }
 
 fn membership(options: &MembersOptions, parts: &MembersParts, now: Instant) -> Membership {
@@ -229,14 +238,7 @@ impl MembershipTask {
         level.note_own(me, core.identity().generation);
         let nodes: BTreeSet<NodeId> = options.last_known.iter().map(|(node, _)| *node).collect();
         let forming = cluster_search(&options, &seeds, now);
-        let client = MemberClient {
-            peers: Arc::clone(&parts.peers),
-            resolver: Arc::clone(&parts.resolver),
-            randomness: parts.randomness.clone(),
-            codec: options.codec,
-            own: me,
-            own_peer: options.meta.peer,
-        };
+        let client = member_client(&options, &parts);
         let own = NodeMeta { generation: core.identity().generation, ..options.meta };
         let mut metas = MetadataTable::default();
         metas.merge(own.clone(), &options.host_names);
@@ -250,16 +252,19 @@ impl MembershipTask {
             facts: options.facts,
             level,
             lineage: Lineage::new(options.id),
+            ancestry: options.ancestry,
             ids,
             names,
             last_known: nodes.clone(),
             former: FormerMembers { nodes, until: now },
             mismatch: None,
             keys: options.keys,
+            first_keys: options.first_keys,
             forming: Some(forming),
             waiting_for: String::new(),
             throttles: LogThrottles::default(),
             seeds,
+            configured_seeds: options.seeds.len(),
             rounds: Rounds::first(&parts, now),
             client,
             in_flight: 0,
@@ -368,7 +373,9 @@ impl MembershipTask {
             }
             Outcome::PushPull { with, answer } => match answer {
                 Ok(MemberAnswer::Same) => self.parts.metrics.push_pulls.increment(1),
-                Ok(MemberAnswer::State(state)) => {
+                Ok(MemberAnswer::State(state))
+                    if self.screen_state(now, with, &state) && self.is_formed() =>
+                {
                     self.parts.metrics.push_pulls.increment(1);
                     let theirs = fingerprint(&state);
                     self.merge(now, *state);
@@ -392,7 +399,9 @@ impl MembershipTask {
             }
             Outcome::Successor { at, node } => self.handle_successor(now, at, node),
             Outcome::Stopped(identity) => self.handle_stopped(now, &identity),
-            Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) => self.merge_keys(&theirs),
+            Outcome::Keys(Ok(MemberAnswer::Keys(theirs))) if !self.lineage.is_starting_over() => {
+                self.merge_keys(&theirs);
+            }
             // A failed exchange of key rings is ignored. The next push-pull tries again.
             Outcome::Keys(Ok(_) | Err(_)) | Outcome::Done => {}
         }
@@ -409,6 +418,8 @@ impl MembershipTask {
                     let _caller_may_have_gone = answer.send(answered);
                 }
             }
+            // This was decided in the abandoned cluster.
+            Command::SetPhase(Phase::Active) if self.lineage.is_starting_over() => {}
             Command::SetPhase(phase) => self.core.set_phase(now, phase),
             Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),
             Command::SetFacts(change, answer) => {
@@ -469,9 +480,14 @@ impl MembershipTask {
                     MemberAnswer::State(Box::new(state))
                 }
             }
-            MemberRequest::Push(state) if self.is_formed() => {
+            MemberRequest::Push(state)
+                if self.screen_state(now, from.node, &state) && self.is_formed() =>
+            {
                 self.merge(now, *state);
                 MemberAnswer::Done
+            }
+            _ if self.may_be_left_behind(from.node) => {
+                MemberAnswer::State(self.abandonment_notice())
             }
             MemberRequest::PushPull { .. } | MemberRequest::Push(_) => MemberAnswer::Busy,
             MemberRequest::Ping { suspected } => {
@@ -570,9 +586,13 @@ impl MembershipTask {
                 log::info!(%node, %state, %phase, generation, incarnation, "member changed state");
             }
         }
+        let is_steady = member.is_steady();
         if self.lacks_meta(member) && self.rounds.fetch.is_none() {
             self.rounds.fetch_pause = FETCH_FIRST;
             self.rounds.fetch = Some(self.now() + FETCH_FIRST);
+        }
+        if !is_steady {
+            self.watch_seeds(self.now());
         }
     }
 
@@ -585,6 +605,7 @@ impl MembershipTask {
         let me = self.own.node;
         self.metas.keep_only(|node| node == me || self.core.member(node).is_some());
         self.level.keep_only(|node| node == me || self.core.member(node).is_some());
+        self.refresh_ancestry(self.now());
         let own = MemberInfo {
             identity: self.core.identity().clone(),
             state: if self.has_left { MemberState::Left } else { MemberState::Alive },

@@ -159,6 +159,12 @@ pub(super) fn header_bytes(header: &Header<Identity>) -> Vec<u8> {
     bytes.to_vec()
 }
 
+/// Returns the sender of a packet, if that is an announcement.
+pub(super) fn announcer(mut packet: &[u8], own: &Identity) -> Option<NodeId> {
+    let header = get_header(&mut packet, own, ShortName::of(own)).ok()?;
+    matches!(header.message, Message::Announce).then_some(header.src.node)
+}
+
 fn put_all(mut buf: impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
     if buf.remaining_mut() < bytes.len() {
         return Err(CodecError::Full);

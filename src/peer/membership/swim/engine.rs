@@ -9,7 +9,7 @@ use std::time::Duration;
 use chickadee_base::config::GossipProfile;
 use chickadee_base::log;
 use chickadee_base::metrics::{GossipMetrics, level};
-use chickadee_base::types::{Generation, Identity, Instant, MemberState, NodeId, Quorum};
+use chickadee_base::types::{Generation, Identity, Instant, MemberState, NodeId, Phase, Quorum};
 use foca::{Foca, Notification, Timer};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -18,9 +18,9 @@ use super::heartbeat::Heartbeat;
 use super::quarantine::QuarantineNotice;
 use crate::limits::{ANNOUNCE_FANOUT, GOSSIP_DATAGRAM_MAX};
 use crate::membership::swim::backchannel::{ProbeAnswer, SharedBackchannel};
-use crate::membership::swim::codec::PacketCodec;
+use crate::membership::swim::codec::{PacketCodec, announcer};
 use crate::membership::swim::health::{Health, LATE};
-use crate::membership::swim::identity::order;
+use crate::membership::swim::identity::{order, with_phase};
 use crate::membership::swim::member::{Change, Member, Table};
 use crate::membership::swim::notice::{NoticeHandler, removed_bytes};
 use crate::membership::swim::profile::config_for;
@@ -206,6 +206,8 @@ pub struct Membership {
     heartbeat: Option<(SocketAddr, Heartbeat)>,
     /// The last packet, if it was a notice of a quarantine.
     quarantine: Option<QuarantineNotice>,
+    /// Whether the announcements of unknown nodes are dropped.
+    is_closed: bool,
     health: Health,
     incarnation: u16,
     pub(super) refutations: u64,
@@ -267,6 +269,7 @@ impl Membership {
             transmits: VecDeque::new(),
             heartbeat: None,
             quarantine: None,
+            is_closed: false,
             health: Health::default(),
             incarnation: 0,
             refutations: 0,
@@ -280,6 +283,30 @@ impl Membership {
             rng,
             metrics,
         }
+    }
+
+    /// Forgets all members, and continues as a closed, joining node. Their packets no longer reach
+    /// it, because all but announcements name its earlier identity.
+    pub(crate) fn start_over(&mut self, now: Instant, key_ring: KeyRing) {
+        let identity = with_phase(self.swim.identity(), Phase::Joining);
+        let options = MembershipOptions {
+            identity: identity.clone(),
+            profile: self.profile,
+            probe_interval: self.probe_interval,
+            ring_grace: self.ring_grace,
+        };
+        *self = Self {
+            events: [Event::Identity(identity)].into(),
+            quorum: self.quorum,
+            refutations: self.refutations,
+            is_closed: true,
+            ..Self::new(options, key_ring, self.rng.next_u64(), self.metrics.clone(), now)
+        };
+    }
+
+    /// Sets whether the announcements of unknown nodes are dropped.
+    pub(crate) const fn set_closed(&mut self, is_closed: bool) {
+        self.is_closed = is_closed;
     }
 
     /// Handles a datagram. One that cannot be opened or decoded is counted and dropped.
@@ -307,6 +334,10 @@ impl Membership {
         }
         if let Some(heartbeat) = Heartbeat::decode(packet) {
             self.heartbeat = Some((from, heartbeat));
+            return;
+        }
+        let is_unknown = |node| self.table.get(node).is_none();
+        if self.is_closed && announcer(packet, self.swim.identity()).is_some_and(is_unknown) {
             return;
         }
         let mut outbox = Outbox::default();

@@ -22,6 +22,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns whether it is alive, and has announced no restart.
+    pub(crate) fn is_steady(&self) -> bool {
+        self.state == MemberState::Alive && self.identity.phase != Phase::Paused
+    }
+
     /// Returns whether it is dead or has left.
     pub const fn is_gone(&self) -> bool {
         matches!(self.state, MemberState::Dead | MemberState::Left)

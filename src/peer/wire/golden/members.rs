@@ -78,6 +78,7 @@ fn state() -> MembershipState {
         facts,
         levels: Trailer(None),
         id: Trailer(None),
+        ancestry: Trailer(None),
         names: Trailer(None),
     }
 }

@@ -148,6 +148,7 @@ struct Setup {
     levels: Protocols,
     names: Arc<Names>,
     cluster_id: Option<ClusterId>,
+    ancestry: Ancestry,
     facts: Option<ClusterFacts>,
     last_known: Vec<(NodeId, SocketAddr)>,
     needs_majority: bool,
@@ -167,6 +168,7 @@ impl Setup {
             levels: Protocols::OWN,
             names: Arc::default(),
             cluster_id: None,
+            ancestry: Ancestry::default(),
             facts: None,
             last_known: Vec::new(),
             needs_majority: false,
@@ -245,7 +247,9 @@ impl World {
             },
             profile: setup.profile,
             probe_interval: None,
-            keys: VersionedKeys::first(key_ring),
+            keys: VersionedKeys::first(key_ring.clone()),
+            first_keys: VersionedKeys::first(key_ring),
+            ancestry: setup.ancestry,
             facts: setup.facts.unwrap_or_else(|| facts(setup.cluster)),
             id: setup.cluster_id,
             ports: OptionalPorts::NONE,
@@ -478,6 +482,7 @@ async fn a_starter_refuses_a_copy_of_itself() {
         first: false,
         levels: Trailer(Some(Levels::default())),
         affiliation: Trailer(None),
+        heritage: Trailer(None),
         names: Trailer(None),
     };
     let caller = Caller { node: node.id, generation: own.identity.generation };
@@ -510,6 +515,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
         first: false,
         levels: Trailer(Some(Levels::default())),
         affiliation: Trailer(None),
+        heritage: Trailer(None),
         names: Trailer(None),
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };

@@ -7,7 +7,12 @@ const RETIRED: u16 = OLDEST - 1;
 impl World {
     /// Crashes a node, and returns the options for a restart from a folder at a retired level.
     pub(super) fn stop_at_retired_level(&self, node: &Node, seeds: &[&str]) -> Setup {
-        Setup { level: RETIRED, cluster_id: None, ..self.stop(node, seeds) }
+        Setup {
+            level: RETIRED,
+            cluster_id: None,
+            ancestry: Ancestry::default(),
+            ..self.stop(node, seeds)
+        }
     }
 
     /// Starts three nodes of the previous release that have not raised their level yet.

@@ -24,7 +24,9 @@ impl World {
         let table = node.members.table();
         self.crash(node);
         Setup {
+            name: table.get(node.id).unwrap().name(),
             cluster_id: id(node),
+            ancestry: (*node.members.ids().ancestry).clone(),
             facts: Some(table.facts.clone()),
             level: table.level.current,
             last_known: table.last_known().collect(),
@@ -42,6 +44,24 @@ impl World {
                 change(&self.peers, one.id, other.id);
             }
         }
+    }
+
+    /// Crashes a node, and starts an empty one with its name and address.
+    fn replace(&self, old: &Node, seeds: &[&str]) -> Node {
+        let name = self.stop(old, seeds).name;
+        let new = old.id.0 + 10;
+        self.peers.pass_address(old.id, NodeId(new));
+        self.start(Setup { name, ..Setup::new(new, seeds) })
+    }
+
+    /// Starts three nodes, and replaces the first two behind a split. They form a second cluster.
+    async fn with_second_cluster(&self) -> [Node; 3] {
+        let [a, b, c] = self.three().await;
+        let nodes = [self.replace(&a, &SEEDS[..2]), self.replace(&b, &SEEDS[..2]), c];
+        self.set_split(&nodes[..2], &nodes[2..], true);
+        tokio::time::sleep(LONG).await;
+        assert_apart(&nodes[..2], &nodes[2..]);
+        nodes
     }
 
     /// Starts two clusters. The last node of the second has the address of the first seed of the
@@ -213,4 +233,141 @@ async fn a_starter_whose_admission_is_lost_is_admitted_again() {
     assert_eq!(id(&starter), None);
     world.loses_admissions.store(false, Ordering::Relaxed);
     world.until_one(&[a, b, c, starter]).await;
+}
+
+fn start_overs(node: &Node) -> u64 {
+    node.members.ids().start_overs
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_seeds_are_found_before_they_form_a_cluster() {
+    for seconds_down in 0..20 {
+        let world = World::new();
+        let [a, b, c] = world.three().await;
+        world.crash(&a);
+        world.crash(&b);
+        tokio::time::sleep(Duration::from_secs(seconds_down)).await;
+        let nodes = [world.replace(&a, &SEEDS[..2]), world.replace(&b, &SEEDS[..2]), c];
+        world.until_one(&nodes).await;
+        assert_eq!(nodes.each_ref().map(start_overs), [0; 3], "after {seconds_down} s");
+        for node in &nodes {
+            world.crash(node);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_of_replaced_members_yields_with_its_facts_and_keys() {
+    for restarted in [0..0, 0..2, 2..3, 0..3] {
+        let world = World::new();
+        let mut nodes = world.with_second_cluster().await;
+        let before = (id(&nodes[2]), nodes[2].members.table().facts.clone());
+        let more_copies = FactsChange { replicas: Some(3), ..FactsChange::default() };
+        nodes[0].members.set_facts(more_copies).await.unwrap();
+        change(&nodes[0], KeyChange::Add(GossipKey::new([9; 32]))).await.unwrap();
+        for node in &mut nodes[restarted.clone()] {
+            *node = world.start(world.stop(node, &SEEDS[..2]));
+        }
+        world.set_split(&nodes[..2], &nodes[2..], false);
+        world.until_one(&nodes).await;
+        assert_eq!((id(&nodes[0]), nodes[0].members.table().facts.clone()), before);
+        assert_eq!(nodes.each_ref().map(start_overs), [1, 1, 0], "{restarted:?}");
+        assert_eq!(keys(&nodes[0]).await, (vec![1], 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_missed_the_yielding_starts_over_before_it_enters() {
+    for is_restarted in [false, true] {
+        let world = World::new();
+        let [a, b, c] = world.with_second_cluster().await;
+        let mut nodes = [world.start(Setup::new(4, &SEEDS[..1])), a, b, c];
+        world.set_split(&nodes[..3], &nodes[3..], true);
+        world.until_one(&nodes[..3]).await;
+        nodes[0].members.set_phase(Phase::Active).await;
+        world.set_split(&nodes[..3], &nodes[3..], false);
+        world.set_split(&nodes[..1], &nodes[1..], true);
+        tokio::time::sleep(LONG).await;
+        // Gossip returns first.
+        world.ether.partition(&[]);
+        tokio::time::sleep(LONG).await;
+        assert!(converged(&nodes[1..]) && state(&nodes[3], &nodes[0]).is_none());
+        if is_restarted {
+            nodes[0] = world.start(world.stop(&nodes[0], &SEEDS[..1]));
+        }
+        world.set_split(&nodes[..1], &nodes[1..], false);
+        world.until_one(&nodes).await;
+        assert_eq!(nodes.each_ref().map(start_overs), [1, 1, 1, 0]);
+        assert_eq!(phase(&nodes[0]), Phase::Joining);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_at_a_new_address_yields_through_its_own_seeds_and_takes_the_level() {
+    for is_restarted in [false, true] {
+        let world = World::new();
+        let mut nodes = at_oldest_level(&world, PREVIOUS_RELEASE).await;
+        world.crash(&nodes[0]);
+        let seeds = [OTHER_SEEDS[0], SEEDS[1]];
+        nodes[0] = world.start(Setup { name: "n1".to_owned(), ..Setup::new(9, &seeds) });
+        world.set_split(&nodes[..1], &nodes[1..], true);
+        tokio::time::sleep(LONG).await;
+        assert_eq!(level(&nodes[0]), NEWEST);
+        if is_restarted {
+            // A node that has always been alone stores no id.
+            nodes[0] = world.start(Setup { cluster_id: None, ..world.stop(&nodes[0], &seeds) });
+        }
+        world.set_split(&nodes[..1], &nodes[1..], false);
+        world.until_one(&nodes).await;
+        assert_eq!(nodes.each_ref().map(start_overs), [1, 0, 0]);
+        assert_eq!(nodes.each_ref().map(level), [OLDEST; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stranger_with_the_same_node_names_does_not_yield_to_a_wrong_seed() {
+    let world = World::new();
+    let [a, b, c] = world.three().await;
+    let others = [(4, "n1"), (5, "n2")].map(|(node, name)| {
+        world.start(Setup { name: name.to_owned(), ..Setup::new(node, &OTHER_SEEDS[..2]) })
+    });
+    world.until_one(&others).await;
+    let ours = [world.start(world.stop(&c, &OTHER_SEEDS[..2]))];
+    tokio::time::sleep(LONG * 2).await;
+    world.crash(&a);
+    world.crash(&b);
+    tokio::time::sleep(LONG).await;
+    assert_apart(&ours, &others);
+    assert_eq!(others.each_ref().map(start_overs), [0; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_first_seed_inherits_the_voters_and_facts_of_its_stopped_cluster() {
+    for seeds in [&SEEDS[..], &[]] {
+        let world = World::new();
+        let [a, b, c] = world.three().await;
+        let before = (id(&b), b.members.table().facts.clone());
+        world.crash(&c);
+        let folder = world.stop(&b, &SEEDS);
+        let nodes = [world.replace(&a, seeds), world.start(folder)];
+        world.until_one(&nodes).await;
+        assert_eq!((id(&nodes[0]), nodes[0].members.table().facts.clone()), before);
+        assert_eq!(nodes[0].members.ids().inherited_voters, [b.id, c.id].into());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_forms_a_new_cluster_if_the_one_that_it_yields_to_is_gone() {
+    let world = World::new();
+    let [a, b, c] = world.three().await;
+    world.crash(&c);
+    let folder = world.stop(&b, &SEEDS);
+    let first = world.replace(&a, &[]);
+    world.until(1, "it forms", || id(&first).is_some()).await;
+    let abandoned = id(&first);
+    let starter = world.start(folder);
+    world.until(5, "it yields", || start_overs(&first) == 1).await;
+    world.crash(&starter);
+    world.until(60, "it forms again", || id(&first).is_some()).await;
+    assert_ne!(id(&first), abandoned);
 }
