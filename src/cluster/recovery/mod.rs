@@ -23,7 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use admission::SyncAdmission;
-use chickadee_base::types::ByteSize;
+use chickadee_base::types::{ByteSize, NodeId};
+use chickadee_peer::CallError;
+use chickadee_peer::wire::message::Request;
 
 use crate::context::NodeContext;
 use crate::links::Links;
@@ -76,4 +78,10 @@ pub(super) struct CopyTransfer {
     pub(super) replicator: Arc<Replicator>,
     pub(super) evictor: Arc<Evictor>,
     pub(super) recovery: Arc<Recovery>,
+}
+
+impl CopyTransfer {
+    async fn ask(&self, node: NodeId, request: &Request<'_>) -> Result<bytes::Bytes, CallError> {
+        self.calls.peers.call(node, request.encode(), self.context.options.op_timeout).await
+    }
 }

@@ -290,14 +290,6 @@ impl CopyTransfer {
         Some(shard.header(slot).digest())
     }
 
-    pub(super) async fn ask(
-        &self,
-        node: NodeId,
-        request: &Request<'_>,
-    ) -> Result<bytes::Bytes, CallError> {
-        self.calls.peers.call(node, request.encode(), self.context.options.op_timeout).await
-    }
-
     /// Returns what a comparison leaves to repair, and this node's entries in its ranges.
     async fn find_difference(
         &self,

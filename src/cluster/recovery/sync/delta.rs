@@ -1,4 +1,4 @@
-//! Sends only the entries that the target's existing copy lacks.
+//! Selects the entries that the target's existing copy lacks.
 //!
 //! The source compares the copies after it has registered the target as a follower. So each entry
 //! was equal in the comparison, is sent by the scan, or is written later and replicated. If the
@@ -6,20 +6,14 @@
 //! transfer of a whole slot.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use chickadee_base::log;
-use chickadee_base::types::{Slot, WallMillis};
-use chickadee_peer::CallError;
+use chickadee_base::types::{Db, Version, WallMillis};
 use chickadee_peer::wire::comparison::EntrySummary;
 
-use super::{OpenSlot, SyncRequest, SyncScope, SyncSender};
-use crate::recovery::CopyTransfer;
 use crate::recovery::comparison::{Comparison, exceeds};
-use crate::recovery::repair::floors;
 
 /// The selection of a slot's entries for the target. Offer each entry to `selects`.
-struct Delta {
+pub(super) struct Delta {
     comparison: Comparison,
     /// The earlier of the two nodes' times.
     now: WallMillis,
@@ -30,7 +24,7 @@ struct Delta {
 }
 
 impl Delta {
-    fn new(comparison: Comparison, now: WallMillis, since: u64) -> Self {
+    pub(super) fn new(comparison: Comparison, now: WallMillis, since: u64) -> Self {
         let now = now.min(comparison.their_time);
         let live = comparison.theirs.entries.iter().filter(|entry| entry.is_live(now));
         let unmatched = live.map(|entry| entry.hash).collect();
@@ -38,7 +32,7 @@ impl Delta {
     }
 
     /// Returns whether the target needs an entry of the source.
-    fn selects(&mut self, own: &EntrySummary) -> bool {
+    pub(super) fn selects(&mut self, own: &EntrySummary) -> bool {
         match self.comparison.their_entry(own.hash) {
             Some(theirs) => {
                 if theirs.version > own.version {
@@ -53,62 +47,9 @@ impl Delta {
             None => !own.is_live(self.now) && own.version.clock >= self.since,
         }
     }
-}
 
-impl CopyTransfer {
-    /// Sends a batch of slots of which the target has comparable copies.
-    pub(super) async fn send_deltas(
-        self: &Arc<Self>,
-        batch: &[Slot],
-        request: &SyncRequest,
-        sender: &mut SyncSender<'_>,
-    ) -> Result<(), CallError> {
-        let mut differing = Vec::new();
-        for &slot in batch {
-            let had = request.existing[&slot];
-            match self.open_slot(slot, Some(&had), sender) {
-                Some(open @ OpenSlot { part: SyncScope::AllThenRepair(_), .. }) => {
-                    differing.push((open, had.as_of()));
-                }
-                Some(open) => self.send_slot(open, sender).await?,
-                None => {}
-            }
-            sender.end_step().await?;
-        }
-        let slots: Vec<Slot> = differing.iter().map(|(open, _)| open.slot).collect();
-        let comparisons = match self.compare(sender.target, &slots).await {
-            // The stream has no timeout, so it still makes progress on a link that is this slow.
-            Err(CallError::TimedOut) => {
-                let node = self.context.name(sender.target);
-                log::info!(%node, slots = slots.len(), "comparison timed out; slots are sent whole");
-                Vec::new()
-            }
-            result => result?,
-        };
-        let mut comparisons = comparisons.into_iter();
-        for (open, since) in differing {
-            if let Some(comparison) = comparisons.next() {
-                let delta = Delta::new(comparison, self.context.clock.wall(), since);
-                self.send_delta(open, delta, sender).await?;
-            } else {
-                self.send_slot(open, sender).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn send_delta(
-        self: &Arc<Self>,
-        mut open: OpenSlot,
-        mut delta: Delta,
-        sender: &mut SyncSender<'_>,
-    ) -> Result<(), CallError> {
-        let has_arrived = sender.walk(&open, &mut |entry| delta.selects(entry)).await?;
-        let own_floors = floors(&self.context.store, open.slot);
-        if delta.unmatched.is_empty() && !exceeds(&delta.comparison.theirs.floors, &own_floors) {
-            open.part = SyncScope::All;
-        }
-        self.end_slot(open, has_arrived, sender);
-        Ok(())
+    /// Returns, after the scan, whether the target has an entry or a floor that the source lacks.
+    pub(super) fn needs_repair(&self, own_floors: &[(Option<Db>, Version)]) -> bool {
+        !self.unmatched.is_empty() || exceeds(&self.comparison.theirs.floors, own_floors)
     }
 }

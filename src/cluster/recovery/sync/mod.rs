@@ -28,6 +28,7 @@ mod delta;
 #[cfg(test)]
 mod golden;
 mod prune;
+mod serve;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -38,23 +39,22 @@ use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::metrics::GaugeGuard;
-use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{Instant, NodeId, Slot, SlotSet, Term};
 use chickadee_peer::wire::comparison::EntrySummary;
 use chickadee_peer::wire::message::{ApplyOutcome, PrimaryHint};
 use chickadee_peer::wire::replication::{self, Item, ReplicationOp, put_item};
-use chickadee_peer::{BulkMessage, BulkStream, CallError, Caller};
+use chickadee_peer::{BulkMessage, BulkStream, CallError};
 use chickadee_store::SlotHeader;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use verify::Verifier;
 
 use super::chunked::TransferPurpose;
-use super::comparison::{batches, summarize};
+use super::comparison::summarize;
 use super::{CopyTransfer, Recovery};
 use crate::fault_injection::Rule;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -252,54 +252,6 @@ impl CopyTransfer {
         on.outgoing.send(message).await.map_err(|_| CallError::Lost)
     }
 
-    /// Serves a sync that a peer asked for.
-    pub(crate) fn serve_sync(self: &Arc<Self>, from: Caller, stream: BulkStream) {
-        let transfer = Arc::clone(self);
-        tasks::spawn("sync source", async move {
-            let metrics = &transfer.context.metrics.cluster;
-            let _in_flight = GaugeGuard::new(&metrics.sync_sending);
-            match transfer.send_slots(from.node, stream).await {
-                Ok(()) => metrics.sync_sent.increment(1),
-                Err(error) => {
-                    metrics.sync_sent_failed.increment(1);
-                    log::warn!(node = %transfer.context.name(from.node), %error, "sync to a peer was interrupted");
-                }
-            }
-        });
-    }
-
-    async fn send_slots(
-        self: &Arc<Self>,
-        target: NodeId,
-        stream: BulkStream,
-    ) -> Result<(), CallError> {
-        let BulkStream { outgoing, mut incoming } = stream;
-        let Some(first) = incoming.recv().await else { return Ok(()) };
-        let request: SyncRequest = decode(&first?)?;
-        let turn = self.recovery.admission.send().await;
-        let mut sender = SyncSender::new(self, target, outgoing);
-        let mut comparable = SlotSet::new();
-        for slot in request.slots.iter() {
-            let had = request.existing.get(&slot);
-            if matches!(had, Some(ExistingCopy::Comparable { .. })) {
-                comparable.insert(slot);
-            } else if let Some(open) = self.open_slot(slot, had, &mut sender) {
-                self.send_slot(open, &mut sender).await?;
-            }
-            sender.end_step().await?;
-        }
-        for batch in batches(&self.context.store, &comparable) {
-            self.send_deltas(&batch, &request, &mut sender).await?;
-        }
-        sender.send_all_ends().await?;
-        drop((turn, sender));
-        let Some(last) = incoming.recv().await else { return Ok(()) };
-        for (slot, (term, primary)) in decode::<Refusals>(&last?)? {
-            self.roles.deposed(slot, term, primary);
-        }
-        Ok(())
-    }
-
     /// Registers the target as a follower, and sends the floors. Declines the slot instead if this
     /// node is not its primary.
     fn open_slot(
@@ -392,10 +344,6 @@ impl CopyTransfer {
             if is_synced { synced } else { declined(slot, term) }
         }))
     }
-}
-
-fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, CallError> {
-    postcard::from_bytes(message).map_err(|_| CallError::not_understood())
 }
 
 fn declined(slot: Slot, term: Term) -> Group {

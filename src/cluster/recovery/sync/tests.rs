@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use chickadee_base::runtime::clock::within;
 use chickadee_base::types::{Phase, Version};
 use chickadee_peer::memory::MemoryNetwork;
-use chickadee_peer::{Serve, ServerAnswer};
+use chickadee_peer::{Caller, Serve, ServerAnswer};
 use chickadee_store::SlotCopy;
 
 use super::*;
