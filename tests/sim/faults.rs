@@ -48,6 +48,11 @@ pub(crate) enum Kind {
     Cut,
     /// The node and the last of five are partitioned from the other three.
     Split,
+    /// An even number of nodes is partitioned into halves.
+    Halves {
+        /// Whether the halves are the zones, rather than the older and the younger nodes.
+        by_zone: bool,
+    },
     /// The node is partitioned and reconnected in alternate seconds.
     Flap,
     /// The node is partitioned from the others in one direction.
@@ -222,7 +227,24 @@ impl Script {
                 self.short_grace &= self.copies > 2;
             }
         }
+        if self.faults().any(|fault| fault.kind == Kind::Split) && rng.random_bool(0.5) {
+            self.split_evenly(rng);
+        }
         self
+    }
+
+    /// Gives the world an even size, and turns its splits into ties.
+    fn split_evenly(&mut self, rng: &mut StdRng) {
+        self.nodes = if rng.random_bool(0.75) { 4 } else { 6 };
+        let by_zone = rng.random_bool(0.5);
+        self.lopsided |= by_zone;
+        // Three nodes can have all copies of a slot.
+        self.short_grace &= self.nodes == 4;
+        for fault in self.troubles.iter_mut().flat_map(|episode| &mut episode.faults) {
+            if fault.kind == Kind::Split {
+                fault.kind = Kind::Halves { by_zone };
+            }
+        }
     }
 
     /// Returns whether a node reaches a majority whenever it runs, and knows who is outside of it.
@@ -315,12 +337,19 @@ impl Fault {
         others.map(|(_, name)| name.as_str())
     }
 
-    /// Returns the pairs of hosts that a [`Kind::Split`] separates.
+    /// Returns the pairs of hosts that a [`Kind::Split`] or [`Kind::Halves`] separates.
     fn split_links<'n>(&self, names: &'n HostNames) -> impl Iterator<Item = (&'n str, &'n str)> {
-        let minority = [self.node, SPLIT_NODES - 1].map(|node| names.nodes[node].as_str());
-        self.others(names)
-            .filter(move |other| !minority.contains(other))
-            .flat_map(move |other| minority.map(|own| (own, other)))
+        let count = names.nodes.len();
+        let Self { kind, node: own, .. } = *self;
+        let is_inside = move |node: usize| match kind {
+            Kind::Halves { by_zone: true } => node.is_multiple_of(2),
+            Kind::Halves { by_zone: false } => node < count / 2,
+            _ => node == own || node == SPLIT_NODES - 1,
+        };
+        (0..count)
+            .flat_map(move |one| (0..count).map(move |other| (one, other)))
+            .filter(move |(one, other)| is_inside(*one) && !is_inside(*other))
+            .map(move |(one, other)| (names.nodes[one].as_str(), names.nodes[other].as_str()))
     }
 
     /// Starts the fault's effect on the network and the simulated hosts.
@@ -348,7 +377,7 @@ impl Fault {
                 let clients = names.clients.iter().map(String::as_str);
                 self.others(names).chain(clients).for_each(|other| sim.hold(own, other));
             }
-            Kind::Split => {
+            Kind::Split | Kind::Halves { .. } => {
                 self.split_links(names).for_each(|(one, other)| sim.partition(one, other));
             }
             Kind::Noise => add_noise(self.lasts),
@@ -402,7 +431,9 @@ impl Fault {
                 let clients = names.clients.iter().map(String::as_str);
                 self.others(names).chain(clients).for_each(|other| sim.release(own, other));
             }
-            Kind::Split => self.split_links(names).for_each(|(one, other)| sim.repair(one, other)),
+            Kind::Split | Kind::Halves { .. } => {
+                self.split_links(names).for_each(|(one, other)| sim.repair(one, other));
+            }
             Kind::Noise => set_hook(None),
             Kind::Narrow | Kind::Join | Kind::Leave | Kind::Skew => {}
         }

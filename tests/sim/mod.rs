@@ -1,6 +1,6 @@
 //! Deterministic simulation: clusters of real nodes on a simulated network and clock.
 //!
-//! Each seed gives a *world* of three to five nodes (gossip, QUIC with mutual TLS, RESP over TCP).
+//! Each seed gives a *world* of three to six nodes (gossip, QUIC with mutual TLS, RESP over TCP).
 //! Most worlds have two copies of each slot. Some have one or three, and with three, a write may be
 //! acknowledged once two copies have it. Six clients write to a few slots and record the replies.
 //! The seed also draws episodes of faults (`faults`):
@@ -39,6 +39,7 @@
 //! With `acks_shortfall = "error"`, every acknowledgement stands for two copies. With `accept`, one
 //! copy is enough while a majority has excluded the replica. Such worlds have long partitions only
 //! if a minority refuses commands. `splits` covers a minority that serves, step by step (`stage`).
+//! `sides` covers ties and merges, `boots` restarts of most nodes, and `fleet` a random mix.
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -50,12 +51,14 @@
 #![expect(clippy::panic, reason = "a violated invariant fails the test")]
 
 mod bank;
+mod boots;
 mod client;
 mod clocks;
 mod deletions;
 mod entropy;
 mod expiry;
 mod faults;
+mod fleet;
 mod history;
 mod log;
 mod members;
@@ -63,6 +66,7 @@ mod members;
 mod pipeline;
 mod reads;
 mod scale;
+mod sides;
 mod sleepers;
 mod splits;
 mod stage;

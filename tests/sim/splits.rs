@@ -39,7 +39,7 @@ impl Stage {
 
     /// Checks that `read` returns `value` for each key whose write was acknowledged.
     #[track_caller]
-    fn expect_kept(&mut self, writes: &[String], read: &str, value: &str) {
+    pub(crate) fn expect_kept(&mut self, writes: &[String], read: &str, value: &str) {
         assert!(writes.iter().any(|reply| reply == "OK"), "no write was acknowledged: {writes:?}");
         for (written, found) in writes.iter().zip(self.each(0, read)) {
             assert!(written != "OK" || found == value, "{read} is {found}, not {value}");
@@ -52,7 +52,7 @@ impl Stage {
         assert!(verdicts.iter().all(|it| it.contains(part)), "{verdicts:?}");
     }
 
-    fn await_takeover(&mut self, side: &[usize]) {
+    pub(crate) fn await_takeover(&mut self, side: &[usize]) {
         self.run_until("a side has all slots", |stage| {
             side.iter().all(|node| stage.node(*node).view().placement.members().len() == side.len())
                 && side.iter().map(|node| stage.node(*node).primary_slots().len()).sum::<usize>()
@@ -144,7 +144,6 @@ fn serving_minority(seed: u64) {
     stage.run_until("n2 notices the split", |stage| stage.node(2).primary_slots().is_empty());
     stage.expect(0, "SET price# majority", "OK");
     stage.await_takeover(&[2]);
-    stage.expect(2, "FLUSHALL", "-CLUSTERDOWN");
     for command in [
         "EXPIRE session# 900",
         "SET session# minority XX",
@@ -217,12 +216,14 @@ fn minority_that_restarts_or_grows(seed: u64) {
     }
 }
 
-fn flush_after_a_restart(seed: u64) {
+fn flush_of_a_minority(seed: u64, restarts: bool) {
     let mut stage = Stage::start(seed, 3, short_grace);
     stage.expect(1, "MSET idle{#} old key{#} old", "OK");
     stage.cut_off(&[0]);
-    stage.crash(0);
-    stage.restart(0);
+    if restarts {
+        stage.crash(0);
+        stage.restart(0);
+    }
     stage.run_for(Duration::from_secs(15));
     stage.await_takeover(&[0]);
     stage.expect(1, "SET key{#} majority", "OK");
@@ -299,11 +300,12 @@ const fn small_list(config: &mut Config) {
 }
 
 impl Stage {
-    /// Deletes more keys than a `small_list` holds. Returns whether any deletion was refused.
-    fn refuses_beyond_list(&mut self, node: usize) -> bool {
+    /// Deletes more keys than a `small_list` holds.
+    fn overfill_list(&mut self, node: usize) {
         let long_key = "k".repeat(40_000);
-        let replies = [0, 1].map(|batch| self.each(node, &format!("DEL {long_key}{batch}#")));
-        replies[1].iter().any(|reply| reply.starts_with("-CLUSTERDOWN"))
+        for batch in 0..2 {
+            assert_eq!(self.each(node, &format!("DEL {long_key}{batch}#")), ["0"; KEYS]);
+        }
     }
 }
 
@@ -314,16 +316,19 @@ fn full_list_after_a_restart(seed: u64) {
     stage.restart(0);
     stage.run_for(Duration::from_secs(15));
     stage.await_takeover(&[0]);
-    assert!(stage.refuses_beyond_list(0));
+    stage.overfill_list(0);
+    stage.heal();
+    stage.settle();
+    stage.expect_verdict("writes were dropped");
 }
 
 fn full_list_in_a_half(seed: u64) {
     let mut stage = Stage::start(seed, 2, small_list);
-    stage.expect(0, "MSET page{#} old key{#} old", "OK");
+    stage.expect(0, "MSET page{#} old key{#} old idle{#} old", "OK");
     stage.cut_off(&[1]);
     stage.await_takeover(&[1]);
-    assert!(!stage.refuses_beyond_list(1), "one of two nodes survives");
     stage.expect(1, "DEL page{#}", "1");
+    stage.overfill_list(1);
     stage.add_node();
     stage.cut_off(&[1]);
     stage.run_for(Duration::from_secs(30));
@@ -332,6 +337,7 @@ fn full_list_in_a_half(seed: u64) {
     stage.settle();
     stage.run_for(Duration::from_secs(10));
     stage.expect(0, "GET page{#}", "nil");
+    stage.expect(0, "GET idle{#}", "old");
     stage.expect(0, "GET key{#}", "majority");
     stage.expect_verdict("writes were dropped");
 }
@@ -343,7 +349,8 @@ fn full_list_in_a_half_that_evicts_nothing(seed: u64) {
     });
     stage.crash(0);
     stage.await_takeover(&[1]);
-    assert!(stage.refuses_beyond_list(1));
+    stage.overfill_list(1);
+    stage.expect(1, "SET key# new", "OK");
 }
 
 /// With three copies, the replica that takes over may lack a write that the other one has
@@ -384,17 +391,14 @@ fn disaster(seed: u64) {
     stage.expect(2, "INCR counter#", "1");
     let long_key = "k".repeat(40_000);
     let replies = [0, 1].map(|batch| stage.each(2, &format!("SET {long_key}{batch}# value")));
-    assert!(
-        replies[1].iter().any(|reply| reply.starts_with("-CLUSTERDOWN")),
-        "the list is bounded"
-    );
+    assert!(replies.iter().flatten().all(|reply| reply == "OK"), "{replies:?}");
     (0..2).for_each(|node| stage.restart(node));
     stage.settle();
     stage.expect(0, "INCR counter#", "2");
     stage.expect_kept(&replies[1], &format!("GET {long_key}1#"), "value");
 }
 
-fn holds(scenario: fn(u64), seed: u64, broken: Option<Rule>) -> bool {
+pub(crate) fn holds(scenario: fn(u64), seed: u64, broken: Option<Rule>) -> bool {
     let run = move || {
         entropy::seed(seed);
         break_rule(broken);
@@ -457,7 +461,8 @@ fn a_minority_loses_after_a_restart_or_a_join_too() {
 
 #[test]
 fn a_flush_of_the_loser_removes_only_the_keys_from_before_the_split() {
-    check(flush_after_a_restart);
+    check(|seed| flush_of_a_minority(seed, false));
+    check(|seed| flush_of_a_minority(seed, true));
 }
 
 #[test]
@@ -476,7 +481,7 @@ fn a_snapshot_with_provisional_writes_undoes_nothing_later() {
 }
 
 #[test]
-fn a_write_beyond_the_full_list_is_refused_or_leaves_no_older_value() {
+fn a_write_beyond_the_full_list_is_accepted_and_reported_if_its_side_loses() {
     check(full_list_after_a_restart);
     check(full_list_in_a_half);
     check(full_list_in_a_half_that_evicts_nothing);

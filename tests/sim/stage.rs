@@ -12,6 +12,7 @@ use chickadee_base::resp::Reply;
 use chickadee_base::runtime::clock::SimulatedClock;
 use chickadee_base::runtime::net::Net;
 use chickadee_base::runtime::rng::Randomness;
+use chickadee_base::types::SLOTS;
 use chickadee_cluster::ClusterState;
 use chickadee_node::persist::MemoryStorage;
 use chickadee_node::{Node, Seams};
@@ -20,7 +21,8 @@ use futures_util::future::join_all;
 use turmoil::Sim;
 
 use super::client::Client;
-use super::world::{CLIENT_PORT, EPOCH, TICK, default_config, name, unsettled_roles};
+use super::faults::INITIAL_NODES;
+use super::world::{CLIENT_PORT, EPOCH, PEER_PORT, TICK, default_config, name, unsettled_roles};
 
 /// The longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -35,6 +37,9 @@ pub(crate) struct Stage {
     stopping: Rc<RefCell<BTreeSet<usize>>>,
     /// The clock offset of each host, in milliseconds.
     skews: Rc<RefCell<BTreeMap<usize, i64>>>,
+    /// The hosts that are gone for good.
+    retired: Rc<RefCell<BTreeSet<usize>>>,
+    disks: Rc<RefCell<BTreeMap<usize, MemoryStorage>>>,
     seed: u64,
     configure: fn(&mut Config),
     nodes: usize,
@@ -58,6 +63,8 @@ impl Stage {
             running: Rc::default(),
             stopping: Rc::default(),
             skews: Rc::default(),
+            retired: Rc::default(),
+            disks: Rc::default(),
             seed,
             configure,
             nodes: 0,
@@ -74,12 +81,18 @@ impl Stage {
         let running = Rc::clone(&self.running);
         let stopping = Rc::clone(&self.stopping);
         let skews = Rc::clone(&self.skews);
-        let storage = MemoryStorage::default();
+        let retired = Rc::clone(&self.retired);
+        let disks = Rc::clone(&self.disks);
         self.sim.host(name(index), move || {
             let running = Rc::clone(&running);
             let stopping = Rc::clone(&stopping);
             let skews = Rc::clone(&skews);
-            let storage = Arc::new(storage.clone());
+            let storage = Arc::new(disks.borrow_mut().entry(index).or_default().clone());
+            let oldest = (0..usize::MAX).filter(|node| !retired.borrow().contains(node));
+            let join = oldest
+                .take(INITIAL_NODES)
+                .map(|node| format!("{}:{PEER_PORT}", name(node)))
+                .collect();
             async move {
                 let elapsed =
                     u64::try_from(turmoil::sim_elapsed().unwrap_or_default().as_millis())?;
@@ -91,6 +104,7 @@ impl Stage {
                 let rng =
                     Randomness::from_seed((seed * 31 + index as u64) ^ elapsed.rotate_left(32));
                 let mut config = default_config(index);
+                config.cluster.join = join;
                 configure(&mut config);
                 let node = Node::start_in(
                     config,
@@ -102,7 +116,9 @@ impl Stage {
                     let verdict =
                         serde_json::to_value(node.status())?["verdict"]["said"].to_string();
                     running.borrow_mut().insert(index, (Arc::clone(node.cluster()), verdict));
-                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    for _ in (0..50).take_while(|_| !stopping.borrow().contains(&index)) {
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
                 }
                 node.shutdown().await;
                 running.borrow_mut().remove(&index);
@@ -157,9 +173,59 @@ impl Stage {
 
     /// Stops a node in order.
     pub(crate) fn stop(&mut self, node: usize) {
-        self.stopping.borrow_mut().insert(node);
-        self.run_until("the node stops", |stage| !stage.running.borrow().contains_key(&node));
+        self.stop_together(&[node]);
+    }
+
+    pub(crate) fn stop_together(&mut self, nodes: &[usize]) {
+        self.stopping.borrow_mut().extend(nodes);
+        self.run_until("the nodes stop", |stage| {
+            nodes.iter().all(|node| !stage.running.borrow().contains_key(node))
+        });
+        for node in nodes {
+            self.crash(*node);
+        }
+    }
+
+    /// Crashes a node, and empties its disk.
+    pub(crate) fn wipe(&mut self, node: usize) {
         self.crash(node);
+        self.disks.borrow_mut().remove(&node);
+    }
+
+    /// Ends a host for good. Nodes that start later do not have it as a seed.
+    pub(crate) fn retire(&mut self, node: usize) {
+        self.crash(node);
+        self.retired.borrow_mut().insert(node);
+    }
+
+    /// Returns the hosts that are not retired, oldest first.
+    pub(crate) fn hosts(&self) -> Vec<usize> {
+        (0..self.nodes).filter(|node| !self.retired.borrow().contains(node)).collect()
+    }
+
+    /// Returns whether the nodes of `side` run, and are the primaries of all slots.
+    pub(crate) fn serves_all(&self, side: &[usize]) -> bool {
+        let running = self.running.borrow();
+        let slots = side.iter().map(|node| running.get(node).map(|it| it.0.primary_slots().len()));
+        slots.sum::<Option<usize>>() == Some(usize::from(SLOTS))
+    }
+
+    pub(crate) fn cut_one_way(&self, from: usize, to: usize) {
+        self.sim.partition_oneway(name(from), name(to));
+    }
+
+    /// Holds the traffic between `nodes` and all nodes for `span`, and then delivers it.
+    pub(crate) fn hold(&mut self, nodes: &[usize], span: Duration) {
+        let pairs = (0..self.nodes).flat_map(|one| (0..one).map(move |other| (one, other)));
+        let links: Vec<_> =
+            pairs.filter(|(one, other)| nodes.contains(one) || nodes.contains(other)).collect();
+        for (one, other) in &links {
+            self.sim.hold(name(*one), name(*other));
+        }
+        self.run_for(span);
+        for (one, other) in links {
+            self.sim.release(name(one), name(other));
+        }
     }
 
     pub(crate) fn restart(&mut self, node: usize) {
@@ -190,7 +256,7 @@ impl Stage {
         self.run_until("the roles settle", |stage| {
             let running =
                 stage.running.borrow().keys().map(|node| (*node, stage.node(*node))).collect();
-            unsettled_roles(&(0..stage.nodes).collect(), &running).is_none()
+            unsettled_roles(&stage.hosts().into_iter().collect(), &running).is_none()
         });
         self.run_for(Duration::from_secs(8));
     }

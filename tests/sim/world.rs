@@ -44,7 +44,7 @@ const WORKERS_EVERY: u64 = 3;
 pub(crate) const BANK_EVERY: u64 = 3;
 pub(crate) const CLIENT_PORT: u16 = 6379;
 const CLUSTER_PORT: u16 = 16_379;
-const PEER_PORT: u16 = 7401;
+pub(crate) const PEER_PORT: u16 = 7401;
 pub(crate) const GOSSIP_PORT: u16 = 7400;
 /// 2026-11-21, when the simulated worlds begin.
 pub(crate) const EPOCH: WallMillis = WallMillis(1_795_219_200_000);
@@ -462,6 +462,7 @@ impl World {
             }
             Kind::Cut
             | Kind::Split
+            | Kind::Halves { .. }
             | Kind::Flap
             | Kind::OneWay { .. }
             | Kind::BrokenLink { .. }
@@ -487,6 +488,7 @@ impl World {
             | Kind::Burn
             | Kind::Cut
             | Kind::Split
+            | Kind::Halves { .. }
             | Kind::Flap
             | Kind::OneWay { .. }
             | Kind::BrokenLink { .. }

@@ -1,0 +1,140 @@
+//! Scenarios of ties between the sides of a split, and of the reports after it.
+
+use std::time::Duration;
+
+use chickadee_base::config::Config;
+
+use super::splits::{check, defaults, short_grace};
+use super::stage::Stage;
+use super::world::name;
+
+/// Puts the even nodes into one zone, and the odd ones into another.
+pub(crate) fn two_zones(config: &mut Config) {
+    let own = config.peer.advertise.expect("the stage sets it").ip();
+    let is_even = (0..16).step_by(2).any(|node| turmoil::lookup(name(node)) == own);
+    config.node.zone = if is_even { "east" } else { "west" }.parse().ok();
+}
+
+/// Splits four nodes by zone. Returns the half that continues, and then the other.
+fn split_zones(stage: &mut Stage) -> [[usize; 2]; 2] {
+    let mut halves = [[0, 2], [1, 3]];
+    stage.cut_off(&halves[0]);
+    stage.run_for(Duration::from_secs(3));
+    halves.sort_by_key(|half| !stage.serves_all(half));
+    assert!(stage.serves_all(&halves[0]), "no half continues");
+    assert!(halves[1].iter().all(|node| stage.node(*node).primary_slots().is_empty()));
+    halves
+}
+
+#[test]
+fn a_short_split_of_zones_grants_no_lock_twice_and_loses_no_job() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 4, two_zones);
+        stage.expect(0, "RPUSH jobs# before", "1");
+        let [[winner, _], [loser, _]] = split_zones(&mut stage);
+        stage.expect(winner, "SET lock# winner NX", "OK");
+        stage.expect(winner, "RPUSH jobs# during", "2");
+        stage.heal();
+        assert!(stage.each(loser, "SET lock# loser NX").iter().all(|reply| reply != "OK"));
+        stage.settle();
+        stage.expect(loser, "GET lock#", "winner");
+        stage.expect(loser, "LLEN jobs#", "2");
+        stage.expect_verdict("All well");
+    });
+}
+
+#[test]
+fn the_other_zone_serves_provisionally_and_then_yields() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 4, two_zones);
+        let [[winner, _], losers] = split_zones(&mut stage);
+        stage.expect(winner, "SET lock# winner NX", "OK");
+        stage.run_until("the other half serves", |stage| stage.serves_all(&losers));
+        stage.run_for(Duration::from_secs(2));
+        assert!(stage.verdicts()[losers[0]].contains("It serves provisionally."));
+        stage.expect(losers[0], "SET lock# loser NX", "OK");
+        stage.expect(losers[0], "SET own# loser", "OK");
+        stage.heal();
+        stage.settle();
+        stage.expect(0, "GET lock#", "winner");
+        stage.expect(0, "GET own#", "loser");
+        stage.expect_verdict("writes were dropped");
+    });
+}
+
+#[test]
+fn a_crash_after_an_idle_split_loses_no_key() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET idle# old", "OK");
+        stage.cut_off(&[2]);
+        stage.run_for(Duration::from_secs(22));
+        stage.heal();
+        stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
+        stage.wipe(1);
+        stage.run_for(Duration::from_secs(8));
+        stage.restart(1);
+        stage.settle();
+        stage.expect(0, "GET idle#", "old");
+    });
+}
+
+#[test]
+fn the_promotion_of_a_copy_that_missed_writes_is_reported() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, short_grace);
+        stage.expect(0, "SET session# old", "OK");
+        stage.cut_off(&[2]);
+        stage.run_for(Duration::from_secs(2));
+        stage.expect(0, "DEL session#", "1");
+        stage.retire(1);
+        stage.heal();
+        stage.settle();
+        stage.expect_verdict("were lost");
+    });
+}
+
+fn split_pair(seed: u64, writers: &[usize], verdict: &str) {
+    let mut stage = Stage::start(seed, 2, defaults);
+    stage.expect(0, "RPUSH jobs# before", "1");
+    stage.cut_off(&[1]);
+    stage.run_for(Duration::from_secs(3));
+    for node in writers {
+        stage.expect(*node, &format!("RPUSH jobs# n{node}"), "2");
+    }
+    stage.heal();
+    stage.settle();
+    stage.expect(0, "LLEN jobs#", "2");
+    stage.expect_verdict(verdict);
+}
+
+#[test]
+fn a_pair_with_writes_on_one_side_merges_without_a_report() {
+    check(|seed| split_pair(seed, &[1], "All well"));
+}
+
+#[test]
+fn a_pair_with_writes_on_both_sides_reports_the_merge() {
+    check(|seed| split_pair(seed, &[0, 1], "writes were dropped"));
+}
+
+#[test]
+fn a_minority_that_new_nodes_make_a_majority_still_yields() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, short_grace);
+        stage.expect(1, "SET idle# old", "OK");
+        stage.cut_off(&[0]);
+        stage.await_takeover(&[0]);
+        stage.expect(1, "SET key# majority", "OK");
+        stage.add_node();
+        stage.add_node();
+        stage.cut_off(&[1, 2]);
+        stage.run_for(Duration::from_secs(12));
+        stage.await_takeover(&[0, 3, 4]);
+        stage.expect(0, "SET key# minority", "OK");
+        stage.heal();
+        stage.settle();
+        stage.expect(0, "GET key#", "majority");
+        stage.expect(0, "GET idle#", "old");
+    });
+}
