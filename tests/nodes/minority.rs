@@ -25,10 +25,10 @@ fn error_code(client: &mut Client, command: &[&str]) -> String {
 #[test]
 fn a_minority_is_reported_and_serves_or_refuses_until_the_majority_is_back() {
     let mut cluster = Cluster::new(&["cluster.replicas=4", "cluster.ring_grace=10m"]);
-    for settings in [&[][..], &[REFUSE], &[], &[]] {
+    for settings in [&[][..], &[REFUSE], &[], &[], &[]] {
         cluster.add(settings);
     }
-    cluster.wait_settled(4);
+    cluster.wait_settled(5);
     let (serving, refusing) = (&cluster.nodes[0], &cluster.nodes[1]);
     wait_code(refusing, "/readyz?majority", 200);
     assert_eq!(code(serving, "/readyz?majority=perhaps"), Some(400));
@@ -42,10 +42,10 @@ fn a_minority_is_reported_and_serves_or_refuses_until_the_majority_is_back() {
     for node in [serving, refusing] {
         wait_for("the verdict names the missing majority", || {
             let said = node.status()?["verdict"]["said"].take();
-            said.as_str()?.contains("no majority: 2 of 4 nodes").then_some(())
+            said.as_str()?.contains("a minority of its cluster: 2 of 5 nodes").then_some(())
         });
         let (status, reasons) = node.http("/readyz?majority").expect("the node answers");
-        assert!(status == 503 && reasons.contains("but not n2 and n3"), "{reasons}");
+        assert!(status == 503 && reasons.contains("but not n2, n3 and n4"), "{reasons}");
         assert!(node.metric("chickadee_minority", "") > 0.5);
     }
     wait_code(serving, "/readyz", 200);

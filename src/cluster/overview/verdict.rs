@@ -652,13 +652,19 @@ mod tests {
         scene.minority = Some(Minority { seen: 1, silent, is_refusing: false });
         let (level, text) = said(&scene);
         assert_eq!(level, Level::Bad);
-        let start = "node1 sees only a minority of its cluster: 1 of 3 nodes. | No answer comes from \
-                     node2 and node3. If the network is split, reads here are stale";
+        let start = "node1 sees only a minority of its cluster: 1 of 3 nodes. It serves \
+                     provisionally. | No answer comes from node2 and node3. If the network is \
+                     split, reads here are stale";
         assert!(text.starts_with(start), "{text}");
         scene.slots.unserved = 4_784;
         let observations = Observations { unserved: true, ..Observations::default() };
         let said = verdict_on(&scene, observations).said;
-        assert!(said.ends_with("1 of 3 nodes. 29 % of the keys are not served."), "{said}");
+        assert!(
+            said.ends_with(
+                "1 of 3 nodes. It serves provisionally. 29 % of the keys are not served."
+            ),
+            "{said}"
+        );
     }
 
     #[test]
