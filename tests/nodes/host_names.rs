@@ -15,10 +15,12 @@ use crate::tls::{Authority, TlsClient};
 /// For each line of its input, a program writes ten keys in each mode. Its resolver maps all names
 /// to loopback.
 const PYTHON: &str = r#"
-import os, socket, sys, redis
+import logging, os, socket, sys, redis
+logging.disable()
 resolve = socket.getaddrinfo
 socket.getaddrinfo = lambda host, *rest: resolve("127.0.0.1", *rest)
-# Some versions drop this option in cluster mode.
+# In cluster mode, version 4.3 fails to copy itself when it reloads its map, and drops an option.
+redis.RedisCluster.__deepcopy__ = lambda self, _: self
 redis.cluster.REDIS_ALLOWED_KEYS += ("ssl_check_hostname",)
 tls = dict(ssl=True, ssl_ca_certs=os.environ["CA"], ssl_check_hostname=True, socket_timeout=5)
 nodes = lambda kind: [(f"n{i}.cache.test", int(it)) for i, it in enumerate(os.environ[kind].split())]
