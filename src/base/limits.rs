@@ -66,12 +66,6 @@ pub const CERTIFICATE_FILE_MAX: usize = 1024 * 1024;
 /// Maximum certificates in one file.
 pub(crate) const CERTIFICATES_MAX: usize = 256;
 
-/// The longest DNS name, in bytes.
-pub(crate) const HOST_NAME_MAX: usize = 253;
-
-/// The longest part of a DNS name between two dots, in bytes.
-pub(crate) const HOST_LABEL_MAX: usize = 63;
-
 /// The highest `client.max_value_size`, which is also the limit of Redis. An error names the
 /// setting only up to this size: beyond it, raising the setting would not help.
 pub const VALUE_SIZE_MAX: usize = 512 * 1024 * 1024;

@@ -11,7 +11,12 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::NodeId;
-use crate::limits::{HOST_LABEL_MAX, HOST_NAME_MAX};
+
+/// The longest DNS name, in bytes.
+const HOST_NAME_MAX: usize = 253;
+
+/// The longest part of a DNS name between two dots, in bytes.
+const HOST_LABEL_MAX: usize = 63;
 
 /// A host and a port, as clients are told them. Parsing and decoding accept only DNS names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
