@@ -32,7 +32,7 @@ pub struct ClusterOptions {
     pub me: NodeId,
     /// The generation of the current run.
     pub generation: Generation,
-    /// The other members at the time of the last shutdown; empty for a new node.
+    /// The other voters at the time of the last shutdown; empty for a new node.
     pub former: BTreeSet<NodeId>,
     /// How many copies must have applied a write before the client gets its reply.
     pub acks: Acks,

@@ -239,7 +239,7 @@ impl ClusterState {
     /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
     #[doc(hidden)]
     pub fn give_up_former_members(&self) -> bool {
-        self.roles.give_up_former_members()
+        self.roles.give_up_unseen_voters()
     }
 
     /// Returns a number that changes whenever [`Self::provisional_summary`] may.
@@ -271,10 +271,33 @@ impl ClusterState {
         self.roles.note_restart(last_write);
     }
 
-    /// Returns the former members while this node has unconfirmed copies, or has had no majority.
-    /// The node file must keep them, because the node has to expect them after another restart too.
+    /// Returns the other voters, which the node file must keep.
     pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        self.roles.members_to_remember()
+        self.voters().0
+    }
+
+    /// Returns the other voters, and the revision of the set.
+    #[doc(hidden)]
+    pub fn voters(&self) -> (BTreeSet<NodeId>, u64) {
+        self.roles.voters()
+    }
+
+    /// Sets the revision of the stored voters. Must be called before the node joins.
+    #[doc(hidden)]
+    pub fn restore_voters(&self, revision: u64) {
+        self.roles.restore_voters(revision);
+    }
+
+    /// Adds the voters that other nodes have stored, before this node forms their cluster.
+    #[doc(hidden)]
+    pub fn expect_voters(&self, voters: &BTreeSet<NodeId>) {
+        self.roles.expect_voters(voters);
+    }
+
+    /// Gives up all copies, because this node's cluster has formed in ignorance of another.
+    #[doc(hidden)]
+    pub fn start_over(&self) {
+        self.roles.start_over();
     }
 
     /// Returns whether this node has copies from a snapshot that are not in sync yet.

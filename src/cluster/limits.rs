@@ -139,6 +139,15 @@ pub(crate) const PROVISIONAL_BYTES_MIN: u64 = 4 << 20;
 /// The largest size of this list, which a round walks in one step after a split.
 pub(crate) const PROVISIONAL_BYTES_MAX: u64 = 128 << 20;
 
+/// How long an absent voter is expected. Dead members stay in the member table as long.
+pub(crate) const ABSENCE_MAX: Duration = Duration::from_hours(24);
+
+/// The most absent nodes that are remembered as a possible second majority. Each report names them.
+pub(crate) const RIVALS_MAX: usize = 64;
+
+/// The most groups of slots for which a node awaits the keys of absent voters.
+pub(crate) const GAPS_MAX: usize = 16;
+
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
 // --- commands in flight -------------------------------------------------------------------------

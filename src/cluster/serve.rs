@@ -165,6 +165,7 @@ const fn needs_standing(request: &Request<'_>) -> bool {
             | Request::HandoverWithEvents { .. }
             | Request::ReadLease(_)
             | Request::Nominate(_)
+            | Request::Restore(_)
     )
 }
 
@@ -181,10 +182,12 @@ impl Serve for PeerService {
         let ClusterHandle { shared, services } = &self.cache;
         let ClusterState { context, ownership, observers, .. } = &**shared;
         let executor = &services.executor;
-        if needs_standing(&decoded)
-            && let Some(notice) = shared.roles.refuse_excluded(from.node)
-        {
-            return respond_now(&Response::Excluded(notice));
+        if needs_standing(&decoded) {
+            if let Some(notice) = shared.roles.refuse_excluded(from.node) {
+                return respond_now(&Response::Excluded(notice));
+            } else if shared.roles.is_left_behind(from.node) {
+                return respond_now(&Response::Unsupported);
+            }
         }
         match decoded {
             Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
@@ -222,7 +225,7 @@ impl Serve for PeerService {
             Request::ReplicateCompressed(Raw(batch)) => self.replicate_compressed(from.node, batch),
             Request::SlotReport { known, heard, notice } => {
                 ownership.handle_notice(from.node, notice.0);
-                respond_now(&ownership.answer_report(known, heard))
+                respond_now(&ownership.answer_report(from.node, known, heard))
             }
             Request::Handover { .. } => respond_now(&Response::Unsupported),
             Request::HandoverWithEvents { slots, paused_at } => {
@@ -247,6 +250,7 @@ impl Serve for PeerService {
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
             Request::Digests { .. } if shared.roles.is_defeated() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),
+            Request::Restore(pieces) => services.transfer.serve_restore(pieces),
             Request::Compare(request) => services.transfer.serve_comparison(request),
             Request::List { slot, from } => respond_now(&answer_list(&context.store, slot, from)),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),

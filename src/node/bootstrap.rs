@@ -293,6 +293,7 @@ impl Bootstrap {
             (library_file::read(storage, name)?, provisional_file::read(storage, name)?)
         };
         shared.registry().restore(&libraries);
+        shared.restore_voters(self.history().voters_revision);
         shared.inherit_provisional_writes(provisional);
         Ok(shared)
     }

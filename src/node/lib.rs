@@ -380,7 +380,8 @@ impl Drop for Node {
 impl NodeState {
     /// Writes the node file if it is out of date.
     async fn update_node_file(&self) {
-        self.node_file.remember(self.shared.members_to_remember(), 0);
+        let (voters, revision) = self.shared.voters();
+        self.node_file.remember(voters, revision);
         let table = self.members.table();
         let ids = self.members.ids();
         let newest = self.shared.newest_stamp().max(self.serving_clock());

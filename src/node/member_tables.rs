@@ -7,11 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chickadee_base::config::MinorityPolicy;
 use chickadee_base::log;
 use chickadee_base::runtime::clock::within;
 use chickadee_base::types::{ClusterFacts, Identity, MemberState, Phase};
 use chickadee_cluster::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
-use chickadee_peer::membership::service::{MemberInfo, MemberTable};
+use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable};
 use tokio::sync::watch;
 
 use super::NodeState;
@@ -30,8 +31,20 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     let mut has_had_peer = inner.node_file.names_a_member();
     let mut compared_facts = None;
+    let mut applied_ids = ClusterIds::default();
     loop {
         let mut table = Arc::clone(&tables.borrow_and_update());
+        let ids = inner.members.ids();
+        if ids.start_overs != applied_ids.start_overs {
+            applied_ids = ClusterIds { start_overs: ids.start_overs, ..ClusterIds::default() };
+            stop.until(start_over(&inner, &table)).await;
+            // The ids may be newer than the table.
+            continue;
+        }
+        if table.formed {
+            apply_forming(&inner, &applied_ids, &ids);
+            applied_ids = ids;
+        }
         if table.formed && inner.node_file.is_on_hold() {
             stop.until(store_identity(&inner)).await;
         }
@@ -61,6 +74,25 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             () = inner.node_file.hold_ended(), if is_unstored => {}
             next = next => if next.is_none() { return },
         }
+    }
+}
+
+/// Gives up the data of a cluster that has formed in ignorance of another.
+async fn start_over(inner: &NodeState, table: &MemberTable) {
+    let members = table.get(table.me).into_iter().cloned().collect();
+    inner.shared.publish(Arc::new(MemberTable { formed: false, members, ..table.clone() }));
+    inner.shared.start_over();
+    let _one_at_a_time = inner.disk.snapshot_lock.acquire().await;
+    inner.disk.discard().await;
+}
+
+/// Tells the cluster layer which voters count, given how this node has formed its cluster.
+fn apply_forming(inner: &NodeState, last: &ClusterIds, ids: &ClusterIds) {
+    if ids.inherited_voters != last.inherited_voters {
+        inner.shared.expect_voters(&ids.inherited_voters);
+    }
+    if ids.is_forced && !last.is_forced && inner.config.cluster.minority == MinorityPolicy::Refuse {
+        inner.shared.give_up_former_members();
     }
 }
 

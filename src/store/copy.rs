@@ -403,6 +403,17 @@ impl SlotCopy {
         }
     }
 
+    /// Any state but *primary* → *stale*: the copy has lost a split to the primary of `winner`
+    /// without taking a write, and the terms of its side must depose nobody.
+    #[doc(hidden)]
+    pub fn yield_to(&mut self, winner: Term) {
+        if !self.is_primary() {
+            let Self { claimed, as_of, .. } = *self;
+            let state = CopyState::Stale;
+            *self = Self { state, highest_seen: winner, claimed, as_of, ..Self::default() };
+        }
+    }
+
     /// Any state but *primary* → *out of sync*: the node discards its copy. Returns whether it did.
     pub fn drop_copy(&mut self) -> bool {
         if !self.is_primary() {

@@ -346,12 +346,6 @@ impl Store {
         self.evicts_all.load(Ordering::Relaxed)
     }
 
-    /// Returns whether no key is exempt from eviction.
-    #[doc(hidden)]
-    pub fn may_evict_any_key(&self) -> bool {
-        self.evicts_all.load(Ordering::Relaxed) && !self.has_protected
-    }
-
     /// Changes the policy, also for the entries that are already stored.
     pub fn set_policy(&self, policy: Policy) {
         for index in 0..self.shards() {

@@ -64,8 +64,7 @@ pub const LOGIN_TIMEOUT: &str = "NOAUTH Authentication required: no login came i
 pub const LOADING: &str = "LOADING this node is not part of a cluster yet";
 /// The node sees no majority, and `cluster.minority` is `refuse`. Nothing was executed.
 pub const MINORITY: &str = "CLUSTERDOWN this node sees only a minority of its cluster";
-/// The node serves without a majority, and could not repeat the write after a split. Nothing was
-/// executed.
+/// The node has no quorum for a write to all slots. Nothing was executed.
 pub const NEEDS_MAJORITY: &str = "CLUSTERDOWN this write needs a majority: start the dead \
     nodes, or give them up with `chickadee forget` (`chickadee form` if no member is listed as dead)";
 /// Options that contradict each other, or are unknown.

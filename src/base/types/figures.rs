@@ -143,6 +143,15 @@ impl FigureId {
     pub const ROLLED_BACK_AT: Self = Self(25);
     /// 1 while the node recovers with a snapshot after which only other nodes had served.
     pub const SNAPSHOT_OUTLIVED: Self = Self(26);
+    /// The slots in which a copy that had missed writes took over on the node since its start.
+    #[doc(hidden)]
+    pub const STALE_SLOTS: Self = Self(27);
+    /// Those slots in the whole cluster recently, for nodes that have started since.
+    #[doc(hidden)]
+    pub const RECENT_STALE_SLOTS: Self = Self(28);
+    /// When the last of them was taken over, in milliseconds since 1970.
+    #[doc(hidden)]
+    pub const STALE_SLOTS_AT: Self = Self(29);
     /// 1 if commands have mostly had to wait for a shard thread in the last seconds.
     pub const OVERLOADED: Self = Self(30);
     /// One more than the tag of the first peer that the node reaches only through a relay.

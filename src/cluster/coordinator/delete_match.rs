@@ -76,9 +76,8 @@ impl Coordinator {
         let Some(start) = Cursor::from_number(call.db, cursor) else {
             return call.refuse("ERR invalid cursor", out);
         };
-        // The keys on the other side of a split would survive.
-        if self.roles.is_survivor() && !is_dry_run {
-            return call.refuse(errors::NEEDS_MAJORITY, out);
+        if !is_dry_run {
+            self.roles.note_pattern_deletion();
         }
         let CommandCall { db, proto, .. } = *call;
         let coordinator = Arc::clone(self);

@@ -29,7 +29,7 @@ impl KeyspaceCommands {
     /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
     /// slots of which this node is the primary. Then tells all tracking clients.
     pub(crate) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
-        if self.roles.quorum() == Quorum::Lost || self.roles.is_survivor() {
+        if self.roles.quorum() == Quorum::Lost {
             return Err(errors::NEEDS_MAJORITY.to_owned());
         }
         let result = self.flush_slots(db, port).await;
@@ -160,7 +160,6 @@ impl KeyspaceCommands {
         for slot in slots.iter().copied() {
             let header = shard.header(slot);
             if !header.copy.is_primary()
-                || self.roles.is_survivor()
                 || self.replication.refusal(slot).is_some()
                 || db.is_some_and(|db| has_move_from(&shard, slot, db))
             {

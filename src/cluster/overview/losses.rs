@@ -52,6 +52,11 @@ const ROLLED_BACK_SLOTS: LossKind = LossKind {
     total: FigureId::RECENT_ROLLED_BACK_SLOTS,
     time: FigureId::ROLLED_BACK_AT,
 };
+const STALE_SLOTS: LossKind = LossKind {
+    count: |it| it.get(FigureId::STALE_SLOTS).unwrap_or(0),
+    total: FigureId::RECENT_STALE_SLOTS,
+    time: FigureId::STALE_SLOTS_AT,
+};
 const DROPPED_WRITES: LossKind = LossKind {
     count: |it| it.get(FigureId::DROPPED_WRITES).unwrap_or(0),
     total: FigureId::RECENT_DROPPED_WRITES,
@@ -139,6 +144,7 @@ fn overlay(one: Series, other: Series) -> Series {
 pub(super) struct Losses {
     slots: LossLedger,
     rolled_back: LossLedger,
+    stale: LossLedger,
     writes: LossLedger,
 }
 
@@ -153,6 +159,11 @@ impl Losses {
         self.rolled_back.known()
     }
 
+    /// Returns the slots that went back to a copy that had missed writes.
+    pub(super) fn stale(&self) -> Series {
+        self.stale.known()
+    }
+
     /// Returns the provisional writes that were dropped.
     pub(super) fn writes(&self) -> Series {
         self.writes.known()
@@ -161,6 +172,7 @@ impl Losses {
     /// Records a scene, and returns the number of newly lost slots.
     pub(super) fn observe(&mut self, scene: &Scene) -> u64 {
         self.rolled_back.observe(scene, &ROLLED_BACK_SLOTS);
+        self.stale.observe(scene, &STALE_SLOTS);
         self.writes.observe(scene, &DROPPED_WRITES);
         self.slots.observe(scene, &LOST_SLOTS)
     }
@@ -170,6 +182,7 @@ impl Losses {
         for (ledger, kind) in [
             (&self.slots, LOST_SLOTS),
             (&self.rolled_back, ROLLED_BACK_SLOTS),
+            (&self.stale, STALE_SLOTS),
             (&self.writes, DROPPED_WRITES),
         ] {
             if let Some((at, total)) = ledger.passed_on {

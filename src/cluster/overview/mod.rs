@@ -270,7 +270,7 @@ impl Observer {
     /// Returns the number of slots that have recently gone back to a snapshot.
     #[doc(hidden)]
     pub fn rolled_back_slots(&self) -> u16 {
-        slot_count(self.losses.rolled_back())
+        slot_count(self.losses.rolled_back()).max(slot_count(self.losses.stale()))
     }
 
     /// Adds the recent losses to this node's figures, for the nodes that start later.
@@ -312,6 +312,7 @@ impl Observer {
             unserved,
             loss,
             rollback,
+            stale: self.losses.stale(),
             dropped_writes,
             recovery_eta,
             failures,

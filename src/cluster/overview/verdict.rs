@@ -52,6 +52,8 @@ pub(super) struct Observations {
     pub(super) loss: Option<(WallMillis, u64)>,
     /// The same for slots that went back to a snapshot.
     pub(super) rollback: Option<(WallMillis, u64)>,
+    /// The same for slots that went back to a copy that had missed writes.
+    pub(super) stale: Option<(WallMillis, u64)>,
     /// The same for provisional writes that were dropped.
     pub(super) dropped_writes: Option<(WallMillis, u64)>,
     /// The estimated time until all copies are restored.
@@ -75,6 +77,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         starvation,
         has_lost_data(scene, observations),
         has_rolled_back(observations),
+        has_stale_primaries(observations),
         has_dropped_writes(scene, observations),
         has_quarantined_commands(scene),
         has_failing_commands(scene),
@@ -224,6 +227,9 @@ fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     };
     let mut said =
         format!("{own} sees only {part}: {} of {} nodes.", minority.seen, minority.voters());
+    if !minority.is_refusing && scene.members.iter().any(|it| it.is_self && !it.is_fenced) {
+        said.push_str(" It serves provisionally.");
+    }
     let effect = if minority.is_refusing {
         "This node refuses commands until it sees a majority."
     } else {
@@ -356,6 +362,16 @@ fn has_rolled_back(observations: Observations) -> Option<Verdict> {
     Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
 }
 
+fn has_stale_primaries(observations: Observations) -> Option<Verdict> {
+    let (at, _) = observations.stale?;
+    let slots = super::slot_count(observations.stale).into();
+    let share = part(slots).to_lowercase();
+    let said = format!("Any recent writes to {share} of the keys were lost at {}.", time(at));
+    let cost =
+        format!("{} slots lost their current copy while the other was behind.", count(slots));
+    Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
+}
+
 fn has_dropped_writes(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let (at, writes) = observations.dropped_writes?;
     let writes = if writes == 1 {
@@ -366,7 +382,8 @@ fn has_dropped_writes(scene: &Scene, observations: Observations) -> Option<Verdi
     let nodes = of(scene, |it| it.figure(FigureId::DROPPED_WRITES) > 0);
     let subjects = if nodes.is_empty() { "A node".to_owned() } else { named(&nodes) };
     let said = format!("{writes} dropped after a network split, at {}.", time(at));
-    let cost = format!("{subjects} served without a majority, and the majority's data has won.");
+    let cost =
+        format!("{subjects} served apart from other nodes, and only one side's data is kept.");
     let advice = "With `cluster.minority = \"refuse\"`, such writes fail.";
     Some(verdict(Level::Care, said, cost, advice))
 }

@@ -5,20 +5,18 @@
 //! term, or has equally many and is higher, the cluster continued without this node: this node's
 //! copy is stale and must be synced. Slots without a primary are then claimed in the usual way.
 //!
-//! The terms of a node that has lost a split mean nothing. It drops each copy that the winners
-//! have.
+//! The terms of a node that has lost a split mean nothing. `after_split` gives up its copies.
 
 use std::collections::BTreeMap;
 
 use chickadee_base::log;
 use chickadee_base::types::{NodeId, Slot, SlotSet, Term};
 use chickadee_peer::wire::message::{CopyDescription, Terms};
-use chickadee_peer::wire::split::Severity;
 use chickadee_store::Store;
 
 use super::Ownership;
+use super::after_split::OtherCopies;
 use super::terms::overruling;
-use crate::roles::standing::Defeat;
 use crate::view::View;
 
 impl Ownership {
@@ -41,8 +39,12 @@ impl Ownership {
         if is_isolated || self.roles.fence().count() != count {
             return;
         }
-        if !self.roles.end_defeat(|defeat| forfeited_slots(defeat, slots, terms)) {
+        let copies = OtherCopies { slots, terms };
+        if !self.roles.end_defeat(|defeat| self.yield_copies(view, defeat, copies)) {
             return;
+        }
+        if self.roles.provisional.is_open() {
+            self.report_conflicts(copies);
         }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
@@ -55,28 +57,13 @@ impl Ownership {
                 self.roles.is_outvoted(),
             ));
         }
+        self.offer_overruled_gaps(copies);
         if self.roles.fence().lift(count) {
             self.roles.reports().changed();
             self.roles.request_round();
             log::info!(slots = slots.len(), lost, "fence lifted");
         }
     }
-}
-
-/// Returns all slots except those of `in_sync` of which no winner of the split has a copy.
-fn forfeited_slots(defeat: &Defeat, in_sync: &SlotSet, terms: &BTreeMap<NodeId, Terms>) -> SlotSet {
-    // A majority starts a slot empty only after it has removed the slot's nodes from the ring.
-    let prevails = |copy: CopyDescription| {
-        !copy.is_stale && (!copy.term.is_hollow() || defeat.severity == Severity::Removed)
-    };
-    let mut forfeited = SlotSet::full();
-    for (index, slot) in in_sync.iter().enumerate() {
-        let winners = terms.iter().filter(|(node, _)| !defeat.companions.contains(node));
-        if !winners.filter_map(|(_, answer)| *answer.held.get(index)?).any(prevails) {
-            forfeited.remove(slot);
-        }
-    }
-    forfeited
 }
 
 /// Ends the fence of one slot's copy, given the other copies. Returns whether the copy is stale.

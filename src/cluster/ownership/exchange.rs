@@ -2,12 +2,12 @@
 //! settled cluster runs quiet rounds instead, which ask only two members.)
 
 use chickadee_base::log;
-use chickadee_base::types::{Generation, NodeId, SlotSet, WallMillis};
+use chickadee_base::types::{Generation, NodeId, SlotSet, Trailer, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{ReportExtras, Response};
 
 use super::Ownership;
-use crate::roles::electorate::Attendance;
+use crate::roles::standing::voters::Attendance;
 use crate::view::View;
 
 impl Ownership {
@@ -46,6 +46,11 @@ impl Ownership {
         self.roles.figures.record(node, extras.figures, self.context.clock.now());
         let mut missing = view.missing_among(&extras.heard).peekable();
         self.roles.reports().record(node, report, missing.peek().is_some());
+        let standing = extras.standing.0.map(|standing| *standing);
+        let voters = standing.as_ref().map(|standing| standing.voters.clone());
+        let voters = voters.or_else(|| self.roles.infer_voters(view, node));
+        attendance.reports.extend(voters.map(|voters| (node, voters)));
+        self.roles.record_standing(node, standing);
         attendance.alive_elsewhere.extend(missing);
         attendance.present.extend(self.roles.reports().known(node).map(|(start, _)| (node, start)));
     }
@@ -56,6 +61,7 @@ impl Ownership {
     /// peer's list of live members. If this node's list differs, the answer includes it.
     pub(crate) fn answer_report(
         &self,
+        requester: NodeId,
         known: Option<(Generation, u64)>,
         heard: u64,
     ) -> Response<'static> {
@@ -72,6 +78,7 @@ impl Ownership {
             heard,
             lagging,
             figures: self.roles.figures.own_figures(&self.roles),
+            standing: Trailer(Some(Box::new(self.roles.standing_report(&view, requester)))),
         };
         if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);
@@ -94,9 +101,13 @@ mod tests {
         let shared = node(table(&[(0, Active), (1, Active)]));
         let before = shared.roles.own_report();
         let known = Some((before.generation, before.revision));
-        assert!(matches!(shared.ownership.answer_report(known, 0), Response::Unchanged(_)));
+        assert!(matches!(
+            shared.ownership.answer_report(NodeId(1), known, 0),
+            Response::Unchanged(_)
+        ));
         shared.publish(table(&[(0, Active), (1, Active), (2, Active)]));
-        let Response::SlotReport(now, _) = shared.ownership.answer_report(known, 0) else {
+        let Response::SlotReport(now, _) = shared.ownership.answer_report(NodeId(1), known, 0)
+        else {
             panic!("the peer keeps the old placement")
         };
         assert_ne!(now.placement, before.placement);

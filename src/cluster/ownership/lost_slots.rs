@@ -3,11 +3,17 @@
 //! An empty start is harmless in a new cluster, and after a restart from snapshots, which omit
 //! empty slots.
 
+use std::time::Duration;
+
+use chickadee_base::hlc;
 use chickadee_base::types::{FigureId, MemberState, NodeId, Phase, SlotSet};
+use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::SlotReport;
+use chickadee_peer::wire::split::GapBounds;
 
 use super::Ownership;
 use super::attempt::ClaimAttempt;
+use crate::roles::gaps::Gap;
 use crate::view::View;
 
 /// The slots that lose data if this node promotes them.
@@ -17,6 +23,8 @@ pub(super) struct Damage {
     pub(super) lost: SlotSet,
     /// The slots that go back to a snapshot after which the cluster had continued to serve.
     pub(super) rolled_back: SlotSet,
+    /// The slots of which only a copy is left that has missed writes.
+    pub(super) stale: SlotSet,
 }
 
 /// The nodes that are recovering from a restart, this one included.
@@ -43,23 +51,29 @@ impl Ownership {
         // A node without a record of an earlier run may still replace one in a running cluster.
         let is_newcomer = view.phase != Phase::Active
             && self.roles.reports().peers().values().any(|peer| !peer.report.in_sync.is_empty());
-        let is_founder = own.kept == 0 && own.in_sync.is_empty() && !is_newcomer;
+        let absent = self.roles.unseen_voters(view).len();
+        let has_copies = !own.in_sync.is_empty() || self.roles.slots_synced() > 0;
+        let is_founder = own.kept == 0 && !has_copies && !is_newcomer && absent == 0;
         if is_founder {
             return Damage::default();
         }
         let Restarts { restored, emptied, behind, is_own_behind } = self.restarts(view, &own);
-        let restart = self.roles.warm_restart();
-        let absent = restart.former_members().iter().filter(|it| view.table.get(**it).is_none());
-        let absent = absent.count();
         let replicas = usize::from(view.table.facts.replicas);
         let has_snapshots = !restored.is_empty() && absent < replicas;
         // This holds under any placement, even if the restored nodes are not on the ring yet.
         let has_all_slots = has_snapshots && absent + emptied.len() < replicas;
         let mut damage = Damage::default();
-        for slot in slots.iter().filter(|slot| !attempt.held_elsewhere.contains(*slot)) {
+        for slot in slots.iter() {
             let shard = self.context.store.lock(slot);
             let header = shard.header(slot);
-            if header.copy.is_in_sync() || header.copy.is_stale() {
+            let stale = usize::from(header.copy.is_stale())
+                + usize::from(attempt.held_elsewhere.contains(slot));
+            if header.copy.is_in_sync() || stale > 0 {
+                // A merge of all copies has every write, as has a current snapshot.
+                let is_restored = own.kept_slots.contains(slot) && !is_own_behind;
+                if !header.copy.is_in_sync() && stale < replicas && !is_restored {
+                    damage.stale.insert(slot);
+                }
                 continue;
             }
             let witnesses = || view.replica_set(slot).filter(|it| !emptied.contains(&it.node));
@@ -80,17 +94,51 @@ impl Ownership {
         damage
     }
 
-    fn restarts(&self, view: &View, own: &SlotReport) -> Restarts {
-        let restart = self.roles.warm_restart();
-        let own_figures = self.roles.figures.own_figures(&self.roles);
-        let has = |node: NodeId, id: FigureId| {
-            let figure = if node == view.me {
-                own_figures.get(id)
-            } else {
-                self.roles.figures.figure(node, id)
-            };
-            figure.is_some()
+    /// Returns an empty gap for the slots that this node is about to promote.
+    ///
+    /// A majority asks only for the keys of voters that are late after a restart. One that it has
+    /// seen die may have served since, and must undo nothing.
+    pub(super) fn begin_gap(&self, view: &View) -> Gap {
+        let Restarts { restored, emptied, .. } = self.restarts(view, &self.roles.own_report());
+        let mut absent = self.roles.unseen_voters(view);
+        if self.roles.provisional.is_open() {
+            absent.extend(self.roles.tally().0.silent);
+        }
+        let wall = self.context.wall();
+        let has_just_gone = |member: &&MemberInfo| {
+            let age = Duration::from_millis(wall.saturating_since(member.since));
+            member.is_gone()
+                && member.identity.phase != Phase::Paused
+                && !absent.contains(&member.identity.node)
+                && age <= view.table.facts.ring_grace * 2
         };
+        let gone = view.table.members.iter().filter(has_just_gone).count();
+        let count = |id| restored.iter().filter(|node| self.has_figure(**node, id)).count();
+        Gap {
+            slots: SlotSet::new(),
+            bounds: GapBounds {
+                complete_until: 0,
+                resumed_at: hlc::reading_at(wall).saturating_sub(1),
+            },
+            began: self.context.clock.now(),
+            lost: SlotSet::new(),
+            rolled_back: SlotSet::new(),
+            absent,
+            damaged: emptied.len() + count(FigureId::SNAPSHOT_BEHIND) + gone,
+            is_outlived: count(FigureId::SNAPSHOT_OUTLIVED) > 0,
+        }
+    }
+
+    fn has_figure(&self, node: NodeId, id: FigureId) -> bool {
+        if node == self.context.options.me {
+            self.roles.figures.own_figures(&self.roles).get(id).is_some()
+        } else {
+            self.roles.figures.figure(node, id).is_some()
+        }
+    }
+
+    fn restarts(&self, view: &View, own: &SlotReport) -> Restarts {
+        let has = |node, id| self.has_figure(node, id);
         let peers = self.roles.reports().peers();
         let reports = peers.iter().map(|(node, peer)| (*node, &peer.report));
         let restarted = reports.chain([(view.me, own)]).filter(|(_, report)| report.kept != 0);
@@ -102,9 +150,8 @@ impl Ownership {
         // The members that outlived a snapshot have newer ones, unless they have crashed.
         let is_gone =
             |node: &NodeId| view.table.get(*node).is_none_or(|it| it.state == MemberState::Dead);
-        let has_crashes = !emptied.is_empty()
-            || !behind.is_empty()
-            || restart.former_members().iter().any(is_gone);
+        let has_crashes =
+            !emptied.is_empty() || !behind.is_empty() || self.roles.voters().0.iter().any(is_gone);
         let outlived =
             if has_crashes { restored_with(FigureId::SNAPSHOT_OUTLIVED) } else { Vec::new() };
         let is_own_behind = behind.contains(&view.me) || outlived.contains(&view.me);

@@ -27,12 +27,13 @@
 //! - `use_counts`: the eviction state that moves with a handover.
 //! - `attempt`, `terms`, `take`, `lost_slots`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
-//! - `after_fence`: validating the copies after a fence.
+//! - `after_fence`, `after_split`: validating the copies after a fence.
 //! - `progress`, `agreement`: status.
 //!
 //! The lower layer `roles` holds the reports, the hints and the fence.
 
 mod after_fence;
+mod after_split;
 pub(super) mod agreement;
 mod alignment;
 mod attempt;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chickadee_base::log;
 use chickadee_base::types::{NodeId, Slot};
 use chickadee_peer::wire::message::RoundNotice;
+use chickadee_store::SlotHeader;
 
 use super::Ownership;
 use super::mass_join::{skip_strangers, spared_members};
@@ -99,8 +100,11 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
             round.handle_reports(peers, roles.fenced().is_some());
         }
         Effect::ListFencedSlots => {
-            let with_slots =
-                |count| (count, context.store.slots_where(|header| header.copy.is_fenced()));
+            // Provisional writes are compared with the other copies even if theirs is stale by now.
+            let is_due = |header: &SlotHeader| {
+                header.copy.is_fenced() || header.copy.is_stale() && roles.provisional.is_open()
+            };
+            let with_slots = |count| (count, context.store.slots_where(is_due));
             round.handle_fenced_slots(roles.fence().dropped().map(with_slots));
         }
         Effect::LiftFence { count, slots, terms } => {

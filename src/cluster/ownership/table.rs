@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, Phase, Slot};
-use chickadee_peer::membership::service::MemberTable;
+use chickadee_base::types::{MemberState, NodeId, Phase, Slot};
+use chickadee_peer::membership::service::{MemberInfo, MemberTable};
 use chickadee_store::Store;
 
 use super::Ownership;
 use crate::link::Link;
 use crate::link::peer_health::Liveness;
 use crate::replication::followers::{forget_followers, keep_former_replicas};
-use crate::roles::electorate::votes;
 use crate::roles::fence::FenceReason;
 use crate::view::{self, View};
 
@@ -75,7 +74,8 @@ impl Ownership {
             }
             if standing == Liveness::Gone {
                 // A member that has stopped, or has never served, takes over no slot.
-                if !votes(table, member) {
+                let was_serving = matches!(member.identity.phase, Phase::Active | Phase::Returning);
+                if !was_serving || member.state == MemberState::Left {
                     link.set_unreachable();
                 }
                 for slot in Slot::all() {
@@ -101,13 +101,11 @@ impl Ownership {
     }
 }
 
-/// Returns whether a dead member is back without a restart, and so may have served meanwhile.
+/// Returns whether a dead or unknown member is active, and so may have served meanwhile.
 fn has_revived_member(last: &MemberTable, next: &MemberTable) -> bool {
-    let mut gone = last.members.iter().filter(|member| member.is_gone());
-    gone.any(|member| {
-        next.get(member.identity.node)
-            .is_some_and(|it| !it.is_gone() && it.identity.phase == Phase::Active)
-    })
+    let mut active =
+        next.members.iter().filter(|it| !it.is_gone() && it.identity.phase == Phase::Active);
+    active.any(|member| last.get(member.identity.node).is_none_or(MemberInfo::is_gone))
 }
 
 /// Marks this primary's slots as dirty for members that are new in the replica set and were not

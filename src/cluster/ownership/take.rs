@@ -161,19 +161,37 @@ impl Ownership {
             return;
         }
         let damage = self.assess_damage(view, slots, attempt);
-        let mut lost = 0;
-        let mut rolled_back = 0;
+        let kept = self.roles.own_report().kept_slots;
+        let mut empty = self.begin_gap(view);
+        let mut restored = empty.clone();
+        restored.bounds.complete_until = self.roles.warm_restart().until();
+        let mut promoted = SlotSet::new();
+        let mut stale = 0;
         for slot in slots.iter() {
             let is_hollow = self.promote(view, slot, attempt);
-            let has_begun = || self.context.store.lock(slot).header(slot).copy.is_in_sync();
-            if is_hollow || damage.lost.contains(slot) && has_begun() {
-                lost += 1;
-            } else if damage.rolled_back.contains(slot) && has_begun() {
-                rolled_back += 1;
+            if !self.context.store.lock(slot).header(slot).copy.is_in_sync() {
+                continue;
+            }
+            promoted.insert(slot);
+            let gap = if kept.contains(slot) { &mut restored } else { &mut empty };
+            gap.slots.insert(slot);
+            if is_hollow || damage.lost.contains(slot) {
+                gap.lost.insert(slot);
+            } else if damage.rolled_back.contains(slot) {
+                gap.rolled_back.insert(slot);
+            } else {
+                stale += usize::from(damage.stale.contains(slot));
             }
         }
-        let promoted = slots.intersection(&self.roles.own_report().in_sync);
+        self.report_stale(stale);
         self.roles.provisional.keep_inherited(&self.context.store, &promoted);
+        if self.roles.has_provisional_snapshot() {
+            self.roles.provisional.taint(&restored.slots);
+        }
+        let lost = empty.lost.len() + restored.lost.len();
+        let rolled_back = empty.rolled_back.len() + restored.rolled_back.len();
+        self.roles.record_gap(empty);
+        self.roles.record_gap(restored);
         if rolled_back > 0 {
             self.roles.warm_restart().count_rolled_back(rolled_back);
             log::warn!(slots = rolled_back, "slots went back to a snapshot");
@@ -195,6 +213,15 @@ impl Ownership {
         }
     }
 
+    /// Reports slots that this node has taken over with copies that had missed writes.
+    fn report_stale(&self, slots: usize) {
+        if slots > 0 {
+            self.roles.count_stale(slots);
+            self.has_new_loss.store(true, Ordering::Relaxed);
+            log::warn!(slots, "slots went back to a copy that had missed writes");
+        }
+    }
+
     /// Takes the primary role of slots that have no primary.
     pub(super) fn take_over(
         &self,
@@ -211,7 +238,10 @@ impl Ownership {
             orphans.union_with(&self.roles.reports().last_primary(*node));
         }
         let from_unreachable = takes.iter().filter(|slot| orphans.contains(*slot)).count();
+        let behind = self.roles.slots_with_lost_writes().intersection(takes);
         takes.iter().for_each(|slot| self.take_free(slot, attempt));
+        let is_taken = |slot: &Slot| self.context.store.lock(*slot).header(*slot).copy.is_primary();
+        self.report_stale(behind.iter().filter(is_taken).count());
         self.roles.count_taken_over(slots);
         self.context.metrics.cluster.failovers.increment(from_unreachable as u64);
         self.context.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);

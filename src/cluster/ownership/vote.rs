@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{FigureId, Generation, MemberState, NodeId, Phase, Quorum};
+use chickadee_base::types::{Generation, MemberState, NodeId, Phase, Quorum};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::split::Severity;
 
 use crate::fault_injection::Rule;
 use crate::ownership::Ownership;
-use crate::roles::electorate::Attendance;
-use crate::roles::standing::VoteStart;
+use crate::roles::quorum::VoteStart;
+use crate::roles::standing::voters::Attendance;
 use crate::view::View;
 
 /// The state of one round's vote.
@@ -68,14 +68,6 @@ impl Ownership {
     /// Decides on the exclusions after the reports. Returns the witnesses that do not know them
     /// yet.
     pub(super) fn open_vote(&self, view: &View, ballot: &mut Ballot) -> Vec<NodeId> {
-        let active = ballot
-            .attendance
-            .present
-            .keys()
-            .filter(|node| view.phase_of(**node) == Some(Phase::Active));
-        ballot.attendance.peers_lack_majority = active
-            .map(|node| self.roles.figures.figure(*node, FigureId::MINORITY).is_some())
-            .reduce(|all, one| all && one);
         let Some(tally) = self.roles.count_votes(view, &ballot.attendance, ballot.start) else {
             return Vec::new();
         };
@@ -136,11 +128,5 @@ impl Ownership {
         self.pending_handovers.give_up(&ballot.unreachable);
         *lock(&self.witnessed) = WitnessedExclusions { exclusions, witnesses };
         Some(quorum)
-    }
-
-    /// Returns whether a later vote will raise an exclusion, once this majority has lasted.
-    pub(super) fn has_weak_exclusions(&self) -> bool {
-        self.roles.quorum() == Quorum::Majority
-            && lock(&self.witnessed).exclusions.values().any(|it| *it == Severity::Bypassed)
     }
 }

@@ -394,7 +394,7 @@ impl CopyTransfer {
     }
 
     /// Sends all replicas a record or a floor that this primary learned from one of them.
-    fn forward_to_replicas(&self, shard: &Shard, slot: Slot, op: ReplicationOp<'_>) {
+    pub(super) fn forward_to_replicas(&self, shard: &Shard, slot: Slot, op: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
         self.replicator.replicate_to_all(shard, slot, &Group::of(&Item { slot, term, op }));
     }

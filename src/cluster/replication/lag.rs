@@ -61,6 +61,8 @@ impl Replication {
         }) && links.values().all(|link| !self.is_behind(&view, link))
             && self.roles.syncs().in_progress().is_empty()
             && self.are_all_in_sync(&view)
+            && !self.roles.provisional.is_open()
+            && !self.roles.expects_old_keys()
     }
 
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica

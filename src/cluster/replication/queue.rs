@@ -19,11 +19,8 @@ use crate::view::View;
 
 impl Replication {
     /// Returns the error that refuses a write before execution, if too few copies are available and
-    /// `cluster.acks_shortfall` forbids writing with fewer, or if it cannot be carried over.
+    /// `cluster.acks_shortfall` forbids writing with fewer.
     pub(crate) fn refusal(&self, slot: Slot) -> Option<&'static str> {
-        if self.roles.provisional.refuses_writes(&self.context.store) {
-            return Some(errors::NEEDS_MAJORITY);
-        }
         if self.context.options.acks_shortfall == AcksShortfall::Accept {
             return None;
         }

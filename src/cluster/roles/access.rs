@@ -66,6 +66,11 @@ impl Roles {
         self.lost.fetch_add(slots, Ordering::Relaxed);
     }
 
+    /// Counts slots that this node took over with a copy that had missed writes.
+    pub(crate) fn count_stale(&self, slots: usize) {
+        self.stale.fetch_add(slots, Ordering::Relaxed);
+    }
+
     /// Counts slots that this node took over while they had no primary.
     pub(crate) fn count_taken_over(&self, slots: usize) {
         self.taken_over.fetch_add(slots, Ordering::Relaxed);

@@ -46,6 +46,11 @@ impl MemberFigures {
         self.own_changes.load(Ordering::Relaxed)
     }
 
+    /// Has the next round send this node's figures to all members.
+    pub(super) fn note_own_change(&self) {
+        self.own_changes.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Returns the memory that a member last reported to use, or 0 if it has not reported.
     pub(crate) fn used_bytes(&self, node: NodeId) -> u64 {
         lock(&self.by_node).get(&node).map_or(0, |reported| reported.figures.used_bytes)
@@ -76,6 +81,7 @@ impl MemberFigures {
             (FigureId::ROLLED_BACK_SLOTS, roles.warm_restart().rolled_back()),
             (FigureId::CUSTODY_DECLINED, roles.custody_declined_under()),
             (FigureId::RECOVERED_SLOTS, roles.slots_recovered() as u64),
+            (FigureId::STALE_SLOTS, roles.stale.load(Ordering::Relaxed) as u64),
             (FigureId::DROPPED_WRITES, roles.provisional.dropped()),
         ];
         for (id, value) in optional.into_iter().filter(|(_, value)| *value > 0) {

@@ -6,7 +6,8 @@
 //! - `reachability`, `failover`: members that do not answer, and the wait for their successor.
 //! - `outage`: the slots for which no successor can be expected.
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
-//! - `electorate`, `standing`, `provisional`: whether a majority answers, and the work without one.
+//! - `standing`, `quorum`, `provisional`: whether a majority answers, and the work without one.
+//! - `bypass`, `gaps`, `offers`: the writes that copies lack after an absence.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `warm_restart`, `watermarks`, `custody`: the state of this node's copies.
 //! - `figures`: the statistics that the members report.
@@ -14,14 +15,17 @@
 
 mod access;
 pub(super) mod active_syncs;
+mod bypass;
 mod custody;
-pub(super) mod electorate;
 mod failover;
 pub(super) mod fence;
 pub(super) mod figures;
+pub(super) mod gaps;
 mod hints;
+mod offers;
 mod outage;
 pub(super) mod provisional;
+pub(super) mod quorum;
 mod reachability;
 mod redirects;
 pub(super) mod reports;
@@ -63,7 +67,10 @@ pub(super) struct Roles {
     /// The slot reports of this node and of its peers.
     reports: SlotReports,
     fence: Fence,
-    standing: standing::Standing,
+    standing: quorum::SharedStanding,
+    bypasses: bypass::Bypasses,
+    gaps: gaps::Gaps,
+    pub(super) offers: offers::Offers,
     pub(super) provisional: provisional::ProvisionalWrites,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
@@ -81,6 +88,8 @@ pub(super) struct Roles {
     taken_over: AtomicUsize,
     /// The number of slots that started empty on this node because no copy was left.
     lost: AtomicUsize,
+    /// The number of slots that this node took over with a copy that had missed writes.
+    stale: AtomicUsize,
     syncs: ActiveSyncs,
     /// The number of slots that were synced to this node.
     synced: AtomicUsize,
@@ -103,7 +112,10 @@ impl Roles {
             mapped: ArcSwap::default(),
             reports: SlotReports::new(context.options.generation),
             fence: Fence::new(context.clock.now()),
-            standing: standing::Standing::default(),
+            standing: quorum::SharedStanding::new(context),
+            bypasses: bypass::Bypasses::default(),
+            gaps: gaps::Gaps::default(),
+            offers: offers::Offers::default(),
             provisional: provisional::ProvisionalWrites::default(),
             custody_declined: CustodyDeclined::default(),
             round_request: Notify::new(),
@@ -113,9 +125,10 @@ impl Roles {
             deposed: AtomicUsize::default(),
             taken_over: AtomicUsize::default(),
             lost: AtomicUsize::default(),
+            stale: AtomicUsize::default(),
             syncs: ActiveSyncs::default(),
             synced: AtomicUsize::default(),
-            warm_restart: WarmRestart::new(context.options.former.clone(), context.clock.now()),
+            warm_restart: WarmRestart::new(context.clock.now()),
             figures: MemberFigures::new(context.wall()),
         })
     }

@@ -180,6 +180,15 @@ impl SlotReports {
         served.is_some_and(|served| served.len() < usize::from(SLOTS))
     }
 
+    /// Returns whether each slot outside `own` has a primary in a fresh report.
+    pub(super) fn cover_all(&self, own: &SlotSet) -> bool {
+        let mut served = own.clone();
+        for peer in lock(&self.peers).values().filter(|peer| peer.fresh) {
+            served.union_with(&peer.report.primary);
+        }
+        served.len() == usize::from(SLOTS)
+    }
+
     /// Returns a peer that reports being the primary of a slot.
     pub(crate) fn primary_peer(&self, slot: Slot) -> Option<NodeId> {
         let peers = lock(&self.peers);

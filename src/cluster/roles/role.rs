@@ -98,6 +98,14 @@ impl Roles {
         }
     }
 
+    /// Like [`Self::drop_copy`], and forgets the copy's terms, which must depose nobody.
+    pub(crate) fn forfeit_copy(&self, shard: &mut Shard, slot: Slot) {
+        self.drop_copy(shard, slot);
+        let header = shard.header_mut(slot);
+        header.copy.forfeit();
+        header.watermarks.clear();
+    }
+
     pub(crate) fn hint(&self, slot: Slot) -> Option<PrimaryHint> {
         let (node, term) = self.hints().get(slot)?;
         Some(PrimaryHint { node, term, peer: self.context.view.load().peer_address(node) })

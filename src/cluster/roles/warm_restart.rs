@@ -3,17 +3,15 @@
 //! with those of the primary, and transfers the missing records. This file also calls unconfirmed
 //! copies *kept* copies.
 
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{Instant, NodeId, SLOTS, SlotSet};
+use chickadee_base::types::{Instant, NodeId, SlotSet};
 
 use super::Roles;
-use crate::view::View;
 
 /// The clock that this node puts in its slot report while it loads its snapshot, so that no other
 /// node considers its own copies the newest.
@@ -44,7 +42,7 @@ pub enum SnapshotLag {
     Behind,
 }
 
-/// The age of this node's unconfirmed copies, and the members that may have newer ones.
+/// The age of this node's unconfirmed copies.
 #[derive(Debug)]
 pub(crate) struct WarmRestart {
     until: AtomicU64,
@@ -52,11 +50,6 @@ pub(crate) struct WarmRestart {
     /// slot has a primary.
     last_run: AtomicU64,
     outdated: Mutex<OutdatedState>,
-    /// The *former members*: the other members at the time when this node last stopped.
-    former: BTreeSet<NodeId>,
-    /// The former members that were not seen since the restart. Cleared when the wait for them
-    /// ends.
-    unseen: Mutex<BTreeSet<NodeId>>,
     started: Instant,
     /// Whether this node's clock was ahead, so that its copies may lack entries that expired too
     /// early.
@@ -72,13 +65,11 @@ pub(crate) struct WarmRestart {
 
 impl WarmRestart {
     /// Creates the state of a starting node, before any snapshot is loaded.
-    pub(crate) fn new(former: BTreeSet<NodeId>, started: Instant) -> Self {
+    pub(crate) fn new(started: Instant) -> Self {
         Self {
             until: AtomicU64::new(0),
             last_run: AtomicU64::new(0),
             outdated: Mutex::new(OutdatedState::No),
-            unseen: Mutex::new(former.clone()),
-            former,
             started,
             clock_was_ahead: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
@@ -88,29 +79,8 @@ impl WarmRestart {
         }
     }
 
-    /// Returns whether a former member may be about to return. A cluster that was stopped entirely
-    /// starts node by node, and the first node may have the oldest copies.
-    pub(crate) fn awaits_others(&self, view: &View, now: Instant) -> bool {
-        let mut unseen = lock(&self.unseen);
-        if self.has_waited(view, now) {
-            unseen.clear();
-        }
-        unseen.retain(|node| view.table.get(*node).is_none());
-        !unseen.is_empty()
-    }
-
-    /// Returns whether this node has run for `ring_grace`, the time that an absent member stays on
-    /// the ring.
-    pub(crate) fn has_waited(&self, view: &View, now: Instant) -> bool {
-        self.has_run_for(view.table.facts.ring_grace, now)
-    }
-
     pub(crate) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
         now.saturating_since(self.started) >= span
-    }
-
-    pub(crate) const fn former_members(&self) -> &BTreeSet<NodeId> {
-        &self.former
     }
 
     /// Returns the clock for this node's slot report: the clock of the copies kept over the
@@ -148,9 +118,14 @@ impl WarmRestart {
         self.rolled_back.load(Ordering::Relaxed)
     }
 
-    /// Records that others have served the slots all along.
-    pub(super) fn retract_rollback(&self) {
-        self.rolled_back.store(0, Ordering::Relaxed);
+    /// Records that the later writes of slots were found.
+    pub(super) fn retract_rollback(&self, slots: usize) {
+        self.rolled_back.fetch_sub(slots as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the lag of the snapshot from which this process has started, if any.
+    pub(super) fn restored_lag(&self) -> Option<SnapshotLag> {
+        self.is_restored.load(Ordering::SeqCst).then(|| *lock(&self.lag))
     }
 
     /// Returns whether this node is recovering from a restart with the copies of its snapshot.
@@ -220,7 +195,7 @@ impl Roles {
         self.provisional.is_open() || self.has_provisional_snapshot()
     }
 
-    fn has_provisional_snapshot(&self) -> bool {
+    pub(crate) fn has_provisional_snapshot(&self) -> bool {
         self.warm_restart.is_provisional.load(Ordering::SeqCst) && self.has_unproved_copies()
     }
 
@@ -254,7 +229,7 @@ impl Roles {
         let view = self.context.view();
         let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
         if self.warm_restart.is_pending() {
-            self.warm_restart.former.iter().filter(is_absent).count()
+            self.former_voters().iter().filter(is_absent).count()
         } else {
             0
         }
@@ -310,11 +285,7 @@ impl Roles {
         {
             return;
         }
-        let mut served = own.clone();
-        for peer in self.reports().peers().values().filter(|peer| peer.fresh) {
-            served.union_with(&peer.report.primary);
-        }
-        if served.len() == usize::from(SLOTS) {
+        if self.reports().cover_all(own) {
             self.warm_restart.last_run.store(0, Ordering::SeqCst);
             self.reports().changed();
         }

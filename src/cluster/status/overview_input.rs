@@ -123,7 +123,10 @@ impl StatusReporter {
         let (tally, age) = self.roles.tally();
         let view = self.context.view();
         let is_lasting = age >= MINORITY_REPORTED_AFTER
-            || tally.silent.iter().all(|node| view.standing(*node) == Liveness::Gone);
+            || tally
+                .silent
+                .iter()
+                .all(|node| view.table.get(*node).is_some_and(MemberInfo::is_gone));
         (tally.quorum != Quorum::Majority && is_lasting).then(|| {
             let mut silent: Vec<_> =
                 tally.silent.iter().map(|node| self.context.name(*node)).collect();

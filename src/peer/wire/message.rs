@@ -19,6 +19,7 @@
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests` | primary → replica | `Digests` |
 //! | `Compare` | any → any | `Compared` |
+//! | `Restore` | holder of an old copy → primary | `Restored` |
 //! | `List`, `Fetch` | primary or next primary → any | `Listed`, `Fetched`, `FetchedCompressed` |
 //! | `Member` | any → any | `Member` |
 //! | `Terms` | a node that was fenced or claims slots → any | `Terms` |
@@ -71,7 +72,10 @@ use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry};
-use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, Severity};
+use super::split::{
+    CarriedWrite, CarryOutcome, ExclusionNotice, OfferedRecords, RestoreOutcome, Severity,
+    StandingReport,
+};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LastReading, LockRequest, Round, SlotResponse, TransactionId};
 use super::usage::{UsageQuery, UsageReport};
@@ -351,6 +355,8 @@ pub enum Request<'a> {
     /// Asks for a random key of the receiver's primary slots, and for their number of keys. Sent
     /// from level 5.
     RandomKey(Db),
+    /// Returns keys to slots that were started without them. Sent from level 5.
+    Restore(Vec<OfferedRecords>),
 }
 
 /// The request for the receipts of a bundle.
@@ -468,9 +474,10 @@ pub struct ReportExtras {
     /// The responder's primary slots in which a replica still lacks writes. Sent only to a
     /// requester that has no report from the responder yet.
     pub lagging: SlotSet,
-    /// The responder's statistics. They end in a trailer, so they must stay the last field of a
-    /// response.
+    /// The responder's statistics. They end in a trailer, so only trailers may follow.
     pub figures: Figures,
+    /// The responder's voters and gaps. Present only if the trailer of `figures` is.
+    pub standing: Trailer<Box<StandingReport>>,
 }
 
 /// The terms under which a node holds slots.
@@ -750,6 +757,8 @@ pub enum Response<'a> {
     },
     /// The answer to `Compare`.
     Compared(CompareAnswer),
+    /// The answer to `Restore`: the outcome of each piece.
+    Restored(Vec<RestoreOutcome>),
 }
 
 impl Request<'_> {

@@ -1,10 +1,10 @@
 //! The messages with which the sides of a network split settle which of them counts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Db, NodeId, Slot, WallMillis};
+use chickadee_base::types::{Db, NodeId, Slot, SlotSet, WallMillis};
 use serde::{Deserialize, Serialize};
 
 /// The consequence of an exclusion for the excluded member. Each includes the earlier ones.
@@ -74,5 +74,99 @@ pub enum CarryOutcome {
     /// The key has changed since the split, or was deleted because the string does not fit.
     Dropped,
     /// The write must be sent again.
+    Retry,
+}
+
+/// The state of a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Voter {
+    /// It counts towards a majority.
+    Counted,
+    /// It has stopped in order, and is still on the ring.
+    Stopped,
+    /// It is silent, and does not count until it answers again.
+    Discounted,
+}
+
+/// The way in which a side has become a majority without a voter that may be in another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Rival {
+    /// New nodes have joined the side. It yields to that other majority.
+    Outnumbered,
+    /// The voter was forgotten or replaced, or has been absent for a day. The two sides merge.
+    GivenUp,
+}
+
+/// The voters as the sender knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoterReport {
+    /// A number that grows whenever a majority reduces the set.
+    pub revision: u64,
+    /// A hash of the revision and of the voters that count.
+    pub digest: u64,
+    /// Whether all voters of a majority are known to have had this digest.
+    pub is_agreed: bool,
+    /// The voters other than the live members on the ring.
+    pub absent: BTreeMap<NodeId, Voter>,
+    /// The absent nodes that may be a majority too.
+    pub rivals: BTreeMap<NodeId, Rival>,
+}
+
+/// The period whose writes a slot may lack, in hybrid clocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GapBounds {
+    /// The clock of the snapshot from which the slot started; 0 if it started empty.
+    pub complete_until: u64,
+    /// The clock at which it started.
+    pub resumed_at: u64,
+}
+
+/// How much of its data a node has kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataState {
+    /// It has started without all of it.
+    Partial,
+    /// It has started from the snapshot of an orderly stop, after which other nodes have served.
+    Outlived,
+    /// It has had all of it since this time.
+    CompleteSince(WallMillis),
+}
+
+/// The part of a node's answer in a round that concerns absent nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandingReport {
+    /// The voters.
+    pub voters: VoterReport,
+    /// The slots that the sender has started without the receiver's copies.
+    pub gaps: Vec<(SlotSet, GapBounds)>,
+    /// Whether the sender has started slots without the copies of any node.
+    pub has_gaps: bool,
+    /// Whether the sender has yet to return keys to such slots.
+    pub is_restoring: bool,
+    /// The state of the sender's data.
+    pub data: DataState,
+}
+
+/// Records of an old copy, for a slot that was started without them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfferedRecords {
+    /// The slot.
+    pub slot: Slot,
+    /// The period whose writes it may lack.
+    pub bounds: GapBounds,
+    /// The records, encoded as in a snapshot.
+    pub records: Bytes,
+}
+
+/// A primary's answer to [`OfferedRecords`], from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RestoreOutcome {
+    /// It has each record, or a higher version of it.
+    Taken,
+    /// Some keys have changed since the slot started, and stay as they are.
+    Superseded,
+    /// It cannot tell whether some keys have changed, and has not stored them.
+    Lost,
+    /// The receiver is not the primary.
     Retry,
 }

@@ -216,6 +216,7 @@ const PURE: &[&str] = &[
     "command",
     "peer/wire",
     "membership/swim",
+    "cluster/roles/standing",
 ];
 
 /// The names that a pure module must not use.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chickadee_base::types::{NodeId, SlotSet};
+use chickadee_base::types::{NodeId, Phase, SlotSet};
 use chickadee_peer::wire::message::SlotReport;
 use chickadee_store::SlotHeader;
 
@@ -49,6 +49,9 @@ impl Ownership {
             self.roles.warm_restart().is_loading() || self.roles.warm_restart().is_pending();
         if is_undecided {
             plan.syncs.clear();
+            plan.drops = SlotSet::new();
+        } else {
+            self.plan_offers(view, peers, &stored, &mut plan);
         }
         if self.roles.declines_custody(view, view.me) {
             for slots in plan.syncs.values_mut() {
@@ -56,9 +59,43 @@ impl Ownership {
             }
             plan.syncs.retain(|_, slots| !slots.is_empty());
         }
-        if is_undecided || self.roles.warm_restart().awaits_others(view, self.context.clock.now()) {
+        if is_undecided || self.roles.awaits_voters(view) {
             plan.promotes = SlotSet::new();
         }
         plan
+    }
+
+    /// Withholds the syncs and drops of old copies whose keys a primary may lack.
+    fn plan_offers(
+        &self,
+        view: &View,
+        peers: &BTreeMap<NodeId, PeerReport>,
+        stored: &SlotSet,
+        plan: &mut Plan,
+    ) {
+        let gaps = self.roles.named_gaps(view);
+        let mut due = self.roles.offers.update(&self.context.store, &gaps);
+        // Any active member may have started a slot without this node's copy.
+        let is_unheard = |node: NodeId| {
+            view.phase_of(node) == Some(Phase::Active)
+                && !self.links.is_excluded(node)
+                && peers.get(&node).is_none_or(|peer| peer.fresh && peer.sees_more_members)
+        };
+        let mut withheld = due.clone();
+        if view.peers().any(is_unheard) {
+            withheld.union_with(stored);
+        }
+        plan.drops.subtract(&withheld);
+        plan.syncs.values_mut().for_each(|slots| slots.subtract(&withheld));
+        plan.syncs.retain(|_, slots| !slots.is_empty());
+        // The node is not ready, and keeps its snapshot file, until the keys have arrived.
+        plan.progress.assigned += due.count_outside(view.target.slots_of(view.me));
+        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh) {
+            let slots = due.intersection(&peer.report.primary);
+            if !slots.is_empty() {
+                due.subtract(&slots);
+                plan.offers.insert(*node, slots);
+            }
+        }
     }
 }

@@ -44,6 +44,8 @@ pub(crate) struct PlanInput<'a> {
 pub(crate) struct Plan {
     /// Slots to sync, by source.
     pub(crate) syncs: BTreeMap<NodeId, SlotSet>,
+    /// Slots whose keys to return before they are synced or dropped, by primary.
+    pub(crate) offers: BTreeMap<NodeId, SlotSet>,
     /// Slots whose handover to request, by current primary.
     pub(crate) handovers: BTreeMap<NodeId, SlotSet>,
     /// Slots that have no primary, and that this node should take.
@@ -60,6 +62,7 @@ impl Plan {
     /// Returns whether nothing needs to move.
     pub(crate) fn is_idle(&self) -> bool {
         self.syncs.is_empty()
+            && self.offers.is_empty()
             && self.handovers.is_empty()
             && self.takes.is_empty()
             && self.promotes.is_empty()

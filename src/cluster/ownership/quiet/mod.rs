@@ -28,8 +28,8 @@ use schedule::{Revisions, RoundKind, RoundStart};
 
 use super::{Ownership, Reconciler};
 use crate::limits::REPORT_TIMEOUT;
-use crate::roles::electorate::Attendance;
 use crate::roles::reports::PeerReport;
+use crate::roles::standing::voters::Attendance;
 use crate::view::View;
 
 /// The requests of a round.
@@ -111,7 +111,8 @@ impl Ownership {
                 &self.context.view(),
                 &self.roles.own_report(),
                 &self.roles.reports().peers(),
-            );
+            )
+            && self.roles.review_gaps(&self.context.view());
         lock(&self.schedule).end(is_settled);
     }
 
@@ -130,7 +131,7 @@ impl Ownership {
     fn has_no_problem(&self, view: &View) -> bool {
         self.clocks.agree()
             && self.links.unresponsive(view).is_empty()
-            && !self.has_weak_exclusions()
+            && !self.roles.needs_count()
             && self.replication.lagging(view).is_empty()
     }
 }

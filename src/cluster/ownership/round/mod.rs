@@ -45,8 +45,8 @@ use crate::fault_injection::Rule;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
 use crate::link::ToDrive;
 use crate::ownership::vote::Ballot;
+use crate::roles::quorum::VoteStart;
 use crate::roles::reports::{PeerReport, any_sees_more_members};
-use crate::roles::standing::VoteStart;
 use crate::view::View;
 
 /// An action for the driver of a round.
@@ -77,6 +77,8 @@ pub(crate) enum Action {
     Send(ToDrive),
     /// Sync slots from their primary.
     Sync(NodeId, SlotSet),
+    /// Return the keys of old copies to their slots' primary.
+    Offer(NodeId, SlotSet),
     /// Ask a primary to hand over slots.
     AskHandover {
         /// The current primary.
@@ -432,6 +434,7 @@ impl Round {
         for (source, slots) in plan.syncs {
             self.actions.push_back(Action::Sync(source, slots));
         }
+        self.actions.extend(plan.offers.into_iter().map(|(to, slots)| Action::Offer(to, slots)));
         for (of, slots) in start.handovers {
             let both = slots.intersection(&primary);
             self.actions.push_back(Action::AskHandover { of, slots, both });

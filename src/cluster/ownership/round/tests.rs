@@ -196,7 +196,9 @@ impl Simulation {
 /// Returns a node's answer to a request.
 fn answer(shared: &ClusterState, from: NodeId, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
-        Request::SlotReport { known, heard, .. } => shared.ownership.answer_report(known, heard),
+        Request::SlotReport { known, heard, .. } => {
+            shared.ownership.answer_report(NodeId(0), known, heard)
+        }
         Request::Terms { slots, claims } => {
             Response::Terms(shared.ownership.describe_copies(NodeId(1), &slots, claims.as_deref()))
         }

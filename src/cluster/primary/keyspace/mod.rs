@@ -299,8 +299,11 @@ impl<'a> SlotKeyspace<'a> {
     fn leaves_tombstones(&self) -> bool {
         // Even with one copy of each slot, another node may be about to receive the slot, or may
         // have held it before.
-        self.view.is_some_and(|view| view.table.facts.replicas > 1 || view.table.members.len() > 1)
-            && !Rule::Tombstones.is_broken()
+        self.view.is_some_and(|view| {
+            view.table.facts.replicas > 1
+                || view.table.members.len() > 1
+                || self.primary.roles.provisional.is_open()
+        }) && !Rule::Tombstones.is_broken()
     }
 
     /// Returns the store location of a key of this slot.

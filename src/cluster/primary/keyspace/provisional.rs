@@ -18,7 +18,8 @@ impl SlotKeyspace<'_> {
     fn list_provisional(&mut self, name: &[u8]) {
         if self.command.has(Property::CarriedOver) && self.shortage.is_none() {
             let store = &self.primary.context.store;
-            self.is_listed = self.primary.roles.provisional.list(store, self.slot, self.db, name);
+            self.primary.roles.provisional.list(store, self.slot, self.db, name);
+            self.is_listed = true;
         }
     }
 

@@ -115,7 +115,7 @@ impl Recovery {
             taken_at: hlc::wall_of(snapshot.clock),
             now: self.context.clock.wall(),
             tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
-            former: self.roles.warm_restart().former_members(),
+            former: &self.roles.former_voters(),
             present: &view.peers().collect(),
             peers: &self.roles.reports().peers(),
             is_overdue: self.roles.warm_restart().has_run_for(wait, self.context.clock.now()),

@@ -11,9 +11,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{BodyRef, Db, Key, Slot, SlotSet};
+use chickadee_peer::wire::message::CopyDescription;
 use chickadee_peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite};
 use chickadee_store::{Shard, Store};
 use restart::SavedJournal;
@@ -28,8 +30,6 @@ const KEY_OVERHEAD: u64 = 64;
 #[derive(Debug, Default)]
 pub(crate) struct ProvisionalWrites {
     is_open: AtomicBool,
-    /// Whether the absent members could only become a majority with new nodes.
-    is_exact_half: AtomicBool,
     /// The memory of the listed keys.
     bytes: AtomicU64,
     /// Taken under shard locks, so no shard may be locked while it is held.
@@ -44,11 +44,29 @@ pub(crate) struct ProvisionalWrites {
 
 #[derive(Debug, Default)]
 struct Journal {
-    /// The clock at which this node noticed the split.
-    noticed_clock: u64,
-    /// The clock of the last write before the split, in the slots of which this node had a copy.
-    split_clocks: BTreeMap<Slot, u64>,
+    /// The clock at which this node noticed the split, or at which the majority excluded it.
+    noticed_clock: Option<u64>,
+    /// The state before the split, in the slots of which this node had a copy.
+    bases: BTreeMap<Slot, SplitBase>,
     slots: BTreeMap<Slot, SlotJournal>,
+    /// The slots that were restored from a snapshot with provisional writes.
+    tainted: SlotSet,
+    /// When the last journal was closed, and its slots with writes that were not listed.
+    closed: (u64, SlotSet),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SplitBase {
+    /// The clock of the slot's last write.
+    clock: u64,
+    /// The number of that write.
+    writes: u32,
+}
+
+impl Journal {
+    fn split_clock(&self, slot: Slot) -> u64 {
+        self.bases.get(&slot).map(|base| base.clock).or(self.noticed_clock).unwrap_or(0)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -56,9 +74,9 @@ struct SlotJournal {
     keys: BTreeSet<(Db, Box<[u8]>)>,
     /// The flushed databases; `None` stands for all.
     flushes: BTreeSet<Option<Db>>,
-    /// The databases with keys that did not fit into the list.
-    overflows: BTreeSet<Db>,
     other_writes: u64,
+    /// The writes that were reported as dropped in a merge.
+    reported: u64,
     /// The clock at which the split began, if that was before a restart.
     earlier_split: Option<u64>,
 }
@@ -109,23 +127,6 @@ impl ProvisionalWrites {
         self.is_open.load(Ordering::Acquire)
     }
 
-    /// Returns whether writes must be refused, because the list is full.
-    #[inline]
-    pub(crate) fn refuses_writes(&self, store: &Store) -> bool {
-        self.is_open() && self.is_full(store) && !self.may_overflow(store)
-    }
-
-    fn is_full(&self, store: &Store) -> bool {
-        self.bytes.load(Ordering::Relaxed) >= capacity(store)
-    }
-
-    /// Returns whether writes continue beyond a full list, so that one of two nodes survives. If
-    /// the node loses all the same, it has the winner discard the old keys of the affected slots.
-    /// That is acceptable only if any key may be evicted.
-    fn may_overflow(&self, store: &Store) -> bool {
-        self.is_exact_half.load(Ordering::Relaxed) && store.may_evict_any_key()
-    }
-
     /// Runs `change` on the journal of a slot.
     fn update<T>(&self, slot: Slot, change: impl FnOnce(&mut SlotJournal) -> T) -> T {
         let result = change(lock(&self.journal).slots.entry(slot).or_default());
@@ -133,16 +134,13 @@ impl ProvisionalWrites {
         result
     }
 
-    /// Begins the journal, unless it is open.
-    pub(super) fn open(&self, store: &Store, noticed_clock: u64, is_exact_half: bool) {
-        self.is_exact_half.store(is_exact_half, Ordering::Relaxed);
-        if self.is_open() {
-            return;
-        }
-        let mut journal = Journal { noticed_clock, ..Journal::default() };
+    /// Begins the journal.
+    pub(super) fn open(&self, store: &Store, noticed_clock: u64) {
+        let mut journal = Journal { noticed_clock: Some(noticed_clock), ..Journal::default() };
         store.each_header(|slot, header| {
             if header.copy.is_in_sync() {
-                journal.split_clocks.insert(slot, header.newest_clock());
+                let base = SplitBase { clock: header.newest_clock(), writes: header.copy.writes() };
+                journal.bases.insert(slot, base);
             }
         });
         *lock(&self.journal) = journal;
@@ -152,28 +150,69 @@ impl ProvisionalWrites {
 
     /// Records that the split began no later than `clock`, when the majority excluded this node.
     pub(super) fn note_excluded_at(&self, clock: u64) {
-        let Journal { noticed_clock, split_clocks, .. } = &mut *lock(&self.journal);
-        for known in split_clocks.values_mut().chain([noticed_clock]) {
+        let Journal { noticed_clock, bases, .. } = &mut *lock(&self.journal);
+        let clocks = bases.values_mut().map(|base| &mut base.clock);
+        for known in clocks.chain([noticed_clock.get_or_insert(clock)]) {
             *known = clock.min(*known);
         }
     }
 
-    /// Lists a key that was set or deleted unconditionally. Returns `false` if it does not fit. A
-    /// node that refuses further writes exceeds the capacity, to finish the current one.
-    pub(crate) fn list(&self, store: &Store, slot: Slot, db: Db, name: &[u8]) -> bool {
-        let overflows = self.is_full(store) && self.may_overflow(store);
+    /// Records that the copies of `slots` may have provisional writes of an earlier run.
+    pub(crate) fn taint(&self, slots: &SlotSet) {
+        lock(&self.journal).tainted.union_with(slots);
+    }
+
+    /// Returns the slots whose copies have changed since the split, also as replicas.
+    pub(crate) fn written_slots(&self, store: &Store) -> SlotSet {
+        let mut written = lock(&self.journal).tainted.clone();
+        store.each_header(|slot, header| {
+            let journal = lock(&self.journal);
+            if journal.slots.contains_key(&slot)
+                || header.newest_clock() > journal.split_clock(slot)
+            {
+                written.insert(slot);
+            }
+        });
+        written
+    }
+
+    /// Returns how many further writes to a slot a merge with a copy of another side may undo.
+    pub(crate) fn take_conflicts(&self, slot: Slot, other: CopyDescription) -> u64 {
+        let Journal { bases, slots, .. } = &mut *lock(&self.journal);
+        let Some(listed) = slots.get_mut(&slot) else { return 0 };
+        let endangered = match bases.get(&slot) {
+            Some(base) if !other.term.is_hollow() && other.writes > base.writes => {
+                listed.other_writes + (listed.keys.len() + listed.flushes.len()) as u64
+            }
+            // The listed writes of a slot that started here are repeated after the merge.
+            None if other.digest != 0 => listed.other_writes,
+            Some(_) | None => return 0,
+        };
+        endangered.saturating_sub(std::mem::replace(&mut listed.reported, endangered))
+    }
+
+    /// Returns whether the write of a string at `clock` may have depended on the key's state.
+    pub(crate) fn may_be_conditional(&self, slot: Slot, clock: u64) -> bool {
+        let journal = lock(&self.journal);
+        if self.is_open() {
+            return journal.slots.get(&slot).is_some_and(|listed| listed.other_writes > 0);
+        }
+        let (closed_at, unlisted) = &journal.closed;
+        clock > *closed_at || unlisted.contains(slot)
+    }
+
+    /// Lists a key that was set or deleted unconditionally. Beyond the capacity, counts the write
+    /// as one that cannot be carried over.
+    pub(crate) fn list(&self, store: &Store, slot: Slot, db: Db, name: &[u8]) {
+        let is_full = self.bytes.load(Ordering::Relaxed) >= capacity(store);
         let key = (db, Box::from(name));
         self.update(slot, |journal| {
-            if journal.keys.contains(&key) {
-                return true;
+            if is_full {
+                journal.other_writes += u64::from(!journal.keys.contains(&key));
+            } else if journal.keys.insert(key) {
+                self.bytes.fetch_add(name.len() as u64 + KEY_OVERHEAD, Ordering::Relaxed);
             }
-            if overflows {
-                journal.overflows.insert(db);
-                return false;
-            }
-            self.bytes.fetch_add(name.len() as u64 + KEY_OVERHEAD, Ordering::Relaxed);
-            journal.keys.insert(key)
-        })
+        });
     }
 
     /// Lists a flush. It needs no capacity, because the numbers of slots and databases are fixed.
@@ -189,8 +228,9 @@ impl ProvisionalWrites {
 
     /// Queues the listed writes of slots whose copies are about to be replaced, and drops the
     /// others.
-    pub(super) fn forfeit(&self, context: &NodeContext, slots: &SlotSet) {
+    pub(crate) fn forfeit(&self, context: &NodeContext, slots: &SlotSet) {
         self.send(context, self.take(&context.store, slots, CarryPurpose::Repeat));
+        lock(&self.journal).noticed_clock.take_if(|_| !self.is_open());
     }
 
     fn send(&self, context: &NodeContext, SavedJournal { writes, other_writes }: SavedJournal) {
@@ -202,10 +242,12 @@ impl ProvisionalWrites {
     pub(super) fn close(&self, context: &NodeContext) {
         if self.is_open.swap(false, Ordering::AcqRel) {
             let mut started_empty = SlotSet::full();
-            started_empty.subtract(&lock(&self.journal).split_clocks.keys().copied().collect());
+            started_empty.subtract(&lock(&self.journal).bases.keys().copied().collect());
             let protected = self.take(&context.store, &started_empty, CarryPurpose::Protect);
             lock(&self.outbox).extend(protected.writes);
-            *lock(&self.journal) = Journal::default();
+            let unlisted = protected.other_writes.into_keys().collect();
+            let closed = (hlc::reading_at(context.wall()), unlisted);
+            *lock(&self.journal) = Journal { closed, ..Journal::default() };
             self.revision.fetch_add(1, Ordering::Release);
         }
     }
@@ -217,21 +259,17 @@ impl ProvisionalWrites {
         for slot in slots.iter() {
             let mut journal = lock(&self.journal);
             let Some(listed) = journal.slots.remove(&slot) else { continue };
-            let noticed = journal.split_clocks.get(&slot).copied().unwrap_or(journal.noticed_clock);
+            let noticed = journal.split_clock(slot);
             drop(journal);
             let split_clock = listed.earlier_split.map_or(noticed, |it| it.min(noticed));
             if listed.other_writes > 0 {
                 taken.other_writes.insert(slot, listed.other_writes);
             }
-            let flush = |db, purpose| {
+            let flush = |db| {
                 let write = CarriedWrite::Flush(CarriedFlush { slot, db, split_clock });
                 PendingCarry { slot, write, purpose }
             };
-            taken.writes.extend(listed.flushes.into_iter().map(|db| flush(db, purpose)));
-            if purpose == CarryPurpose::Repeat {
-                let overflows = listed.overflows.into_iter();
-                taken.writes.extend(overflows.map(|db| flush(Some(db), CarryPurpose::Invalidate)));
-            }
+            taken.writes.extend(listed.flushes.into_iter().map(flush));
             for (db, name) in listed.keys {
                 let mut key = CarriedKey {
                     db,
@@ -260,7 +298,7 @@ impl ProvisionalWrites {
         if writes > 0 {
             self.dropped.fetch_add(writes, Ordering::Relaxed);
             context.metrics.cluster.provisional_dropped.increment(writes);
-            log::warn!(writes, "provisional writes dropped: a majority has served meanwhile");
+            log::warn!(writes, "provisional writes dropped: other nodes have served meanwhile");
         }
     }
 

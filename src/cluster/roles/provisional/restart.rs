@@ -73,7 +73,11 @@ impl ProvisionalWrites {
         all
     }
 
-    pub(crate) fn inherit(&self, saved: SavedJournal) {
+    pub(crate) fn inherit(&self, mut saved: SavedJournal) {
+        // In a file of 0.4.0, such a flush stands for unlisted writes, which are counted anyway.
+        saved.writes.retain(|it| {
+            it.purpose != CarryPurpose::Invalidate || matches!(it.write, CarriedWrite::Key(_))
+        });
         *lock(&self.inherited) = saved;
     }
 
@@ -90,17 +94,14 @@ impl ProvisionalWrites {
         for (slot, writes) in kept.other_writes {
             self.update(slot, |journal| journal.other_writes += writes);
         }
-        for PendingCarry { slot, write, purpose } in kept.writes {
+        for PendingCarry { slot, write, .. } in kept.writes {
             let split_clock = match write {
                 CarriedWrite::Key(key) => {
                     self.list(store, slot, key.db, &key.name);
                     key.split_clock
                 }
                 CarriedWrite::Flush(flush) => {
-                    match flush.db.filter(|_| purpose == CarryPurpose::Invalidate) {
-                        Some(db) => self.update(slot, |it| it.overflows.extend([db])),
-                        None => self.list_flush(slot, flush.db),
-                    }
+                    self.list_flush(slot, flush.db);
                     flush.split_clock
                 }
             };

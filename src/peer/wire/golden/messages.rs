@@ -315,6 +315,7 @@ fn report_extras() -> ReportExtras {
         heard: vec![NODE, OTHER_NODE],
         lagging: slots(60),
         figures,
+        standing: Trailer(None),
     }
 }
 

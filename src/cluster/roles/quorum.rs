@@ -1,0 +1,340 @@
+//! Drives this node's [`Standing`]: supplies its input, and carries out its effects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use chickadee_base::config::{Acks, MinorityPolicy};
+use chickadee_base::hlc;
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::level::LEVEL_FIVE;
+use chickadee_base::types::{FigureId, Instant, NodeId, Phase, Quorum, WallMillis};
+use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::split::{ExclusionNotice, Severity, Voter, VoterReport};
+
+use crate::context::NodeContext;
+use crate::roles::Roles;
+use crate::roles::fence::FenceReason;
+use crate::roles::standing::voters::{Attendance, Census, MemberStatus, Tally};
+use crate::roles::standing::{Defeat, NoticeContext, Standing, StandingEffect, StandingState};
+use crate::view::View;
+
+#[derive(Debug)]
+pub(super) struct SharedStanding {
+    /// Shards are locked while it is held, so code under a shard lock reads the flags instead.
+    machine: Mutex<Standing>,
+    is_yielding: AtomicBool,
+    is_outvoted: AtomicBool,
+    has_started_over: AtomicBool,
+    policy: Mutex<MinorityPolicy>,
+}
+
+impl SharedStanding {
+    pub(super) fn new(NodeContext { options, clock, .. }: &NodeContext) -> Self {
+        Self {
+            machine: Mutex::new(Standing::new(options.me, &options.former, 0, clock.now())),
+            is_yielding: AtomicBool::new(false),
+            is_outvoted: AtomicBool::new(false),
+            has_started_over: AtomicBool::new(false),
+            policy: Mutex::new(MinorityPolicy::Serve),
+        }
+    }
+}
+
+/// The start of a round. A later fence or exclusion notice voids the round's count.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VoteStart {
+    pub(crate) at: Instant,
+    pub(crate) fences: u64,
+    notices: u64,
+}
+
+/// Queries.
+impl Roles {
+    pub(crate) fn quorum(&self) -> Quorum {
+        lock(&self.standing.machine).tally().quorum
+    }
+
+    /// Returns the last count, and for how long this node has had or lacked a majority.
+    pub(crate) fn tally(&self) -> (Tally, Duration) {
+        let standing = lock(&self.standing.machine);
+        (standing.tally().clone(), standing.age(self.context.clock.now()))
+    }
+
+    /// Returns the other voters, and the revision of the set.
+    pub(crate) fn voters(&self) -> (BTreeSet<NodeId>, u64) {
+        let standing = lock(&self.standing.machine);
+        (standing.voters().others().collect(), standing.voters().revision())
+    }
+
+    /// Returns the voters that were members when this node last stopped.
+    pub(crate) fn former_voters(&self) -> BTreeSet<NodeId> {
+        &self.voters().0 & &self.context.options.former
+    }
+
+    /// Returns the voters that have not appeared since the cluster's restart.
+    pub(crate) fn unseen_voters(&self, view: &View) -> BTreeSet<NodeId> {
+        let standing = lock(&self.standing.machine);
+        standing.voters().others().filter(|node| view.table.get(*node).is_none()).collect()
+    }
+
+    /// Returns whether an unseen voter may be about to return. A stopped cluster starts node by
+    /// node, and the first node may have the oldest copies.
+    pub(crate) fn awaits_voters(&self, view: &View) -> bool {
+        let since = lock(&self.standing.machine).expected_since();
+        self.context.clock.now().saturating_since(since) < view.table.facts.ring_grace
+            && !self.unseen_voters(view).is_empty()
+    }
+
+    /// Returns whether the voters must be counted even if no member changes.
+    pub(crate) fn needs_count(&self) -> bool {
+        let breaks_ties = self.context.level() >= LEVEL_FIVE;
+        lock(&self.standing.machine).needs_count(breaks_ties, self.context.clock.now())
+    }
+
+    pub(crate) fn is_defeated(&self) -> bool {
+        self.standing.is_yielding.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether a majority made the last exclusion, and has all acknowledged writes.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.standing.is_outvoted.load(Ordering::Relaxed) && self.context.options.acks != Acks::One
+    }
+
+    /// Returns whether a caller may still be in a cluster that this node has abandoned.
+    pub(crate) fn is_left_behind(&self, node: NodeId) -> bool {
+        self.standing.has_started_over.load(Ordering::Relaxed) && self.links.link(node).is_none()
+    }
+
+    pub(super) fn voter_report(&self, view: &View) -> VoterReport {
+        let is_evident = |it: &MemberInfo| it.is_placed() && !it.is_gone();
+        lock(&self.standing.machine).report(|node| view.table.get(node).is_some_and(is_evident))
+    }
+
+    /// Infers the voters of a member of the previous release, which reports none. Only a node that
+    /// has had no majority yet needs them.
+    pub(crate) fn infer_voters(&self, view: &View, node: NodeId) -> Option<VoterReport> {
+        let is_serving =
+            view.phase_of(node) == Some(Phase::Active) && self.reports.is_settled(node);
+        let has_majority = self.figures.figure(node, FigureId::MINORITY).is_none();
+        let dead = view.table.members.iter().filter(|it| it.is_gone() && !has_majority);
+        let standing = lock(&self.standing.machine);
+        (is_serving && !standing.has_had_majority()).then(|| VoterReport {
+            revision: standing.voters().revision().saturating_add(has_majority.into()),
+            absent: dead.map(|it| (it.identity.node, Voter::Counted)).collect(),
+            ..VoterReport::default()
+        })
+    }
+
+    fn census(&self, view: &View) -> Census {
+        let status = |it: &MemberInfo| {
+            let phase = it.identity.phase;
+            (it.identity.node, MemberStatus { phase, state: it.state, is_placed: it.is_placed() })
+        };
+        Census {
+            members: view.table.members.iter().map(status).collect(),
+            policy: *lock(&self.standing.policy),
+            breaks_ties: view.table.level.current >= LEVEL_FIVE,
+            is_recovering: true,
+            is_fenced: self.fenced().is_some(),
+            wall: self.context.wall(),
+        }
+    }
+
+    fn clock_before(&self, age: Duration) -> u64 {
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        hlc::reading_at(WallMillis(self.context.wall().0.saturating_sub(age)))
+    }
+}
+
+/// Input.
+impl Roles {
+    pub(crate) fn set_minority_policy(&self, policy: MinorityPolicy) {
+        *lock(&self.standing.policy) = policy;
+        self.request_round();
+    }
+
+    /// Sets the revision of the stored voters. Must be called before the first round.
+    pub(crate) fn restore_voters(&self, revision: u64) {
+        let NodeContext { options, clock, .. } = &*self.context;
+        *lock(&self.standing.machine) =
+            Standing::new(options.me, &options.former, revision, clock.now());
+    }
+
+    pub(crate) fn expect_voters(&self, voters: &BTreeSet<NodeId>) {
+        lock(&self.standing.machine).expect_voters(voters, self.context.clock.now());
+    }
+
+    /// Stops counting the unseen voters. Returns whether there were any.
+    pub(crate) fn give_up_unseen_voters(&self) -> bool {
+        let census = self.census(&self.context.view());
+        let had_any = lock(&self.standing.machine).give_up_unseen(&census);
+        self.request_round();
+        had_any
+    }
+
+    /// Gives up all copies, because this node's cluster has formed in ignorance of another.
+    pub(crate) fn start_over(&self) {
+        self.standing.has_started_over.store(true, Ordering::Relaxed);
+        let standing = &mut *lock(&self.standing.machine);
+        standing.start_over(self.context.options.me, self.context.clock.now());
+        self.run_standing_effects(standing, None);
+    }
+
+    pub(crate) fn begin_vote(&self) -> VoteStart {
+        let notices = lock(&self.standing.machine).notices();
+        VoteStart { at: self.context.clock.now(), fences: self.fence.count(), notices }
+    }
+
+    fn is_void(&self, standing: &Standing, start: VoteStart) -> bool {
+        standing.notices() != start.notices || self.fence.count() != start.fences
+    }
+
+    /// Counts a round. Returns `None` if it decides nothing.
+    pub(crate) fn count_votes(
+        &self,
+        view: &View,
+        attendance: &Attendance,
+        start: VoteStart,
+    ) -> Option<Tally> {
+        let census = self.census(view);
+        let standing = &mut *lock(&self.standing.machine);
+        if self.is_void(standing, start) {
+            return None;
+        }
+        standing.count(&census, attendance, start.at)
+    }
+
+    /// Puts a count into effect. Returns whether this node has a quorum.
+    pub(crate) fn adopt_tally(
+        &self,
+        view: &View,
+        attendance: &Attendance,
+        tally: Tally,
+        start: VoteStart,
+    ) -> bool {
+        let is_recovering =
+            self.has_unproved_copies() || !self.reports.cover_all(&self.own_report().primary);
+        let census = Census { is_recovering, ..self.census(view) };
+        let standing = &mut *lock(&self.standing.machine);
+        if self.is_void(standing, start) {
+            return false;
+        }
+        let Tally { quorum, voters, .. } = tally;
+        if quorum != standing.tally().quorum {
+            log::info!(?quorum, voters, silent = tally.silent.len(), "quorum changed");
+        }
+        standing.handle_tally(&census, attendance, tally, start.at);
+        self.run_standing_effects(standing, None);
+        quorum != Quorum::Lost
+    }
+
+    /// Handles the news that others have continued without this node. Returns `false` if it is
+    /// obsolete.
+    pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
+        let now = self.context.clock.now();
+        let own_notice = self.links.link(sender).and_then(|it| it.health.exclusion.notice(now));
+        let standing = &mut *lock(&self.standing.machine);
+        let context = NoticeContext {
+            sender,
+            has_removed_sender: self.fenced().is_none()
+                && own_notice.is_some_and(|it| it.severity == Severity::Removed),
+            has_copies: !self.own_report().in_sync.is_empty(),
+        };
+        let is_current = standing.handle_exclusion(notice, context, now);
+        self.run_standing_effects(standing, Some(notice));
+        if is_current && context.has_copies {
+            let excluded_at = self.clock_before(notice.duration);
+            self.note_bypassed(&notice.by, hlc::wall_of(excluded_at));
+            if self.is_defeated() {
+                self.provisional.note_excluded_at(excluded_at);
+            }
+        }
+        is_current
+    }
+
+    /// Prepares the end of a fence. If the node yields, `give_up` must give up its copies. Returns
+    /// `false` and does nothing if an exclusion has arrived since the last round with a quorum.
+    pub(crate) fn end_defeat(&self, give_up: impl FnOnce(&Defeat)) -> bool {
+        let standing = &mut *lock(&self.standing.machine);
+        if !standing.may_lift_fence() {
+            return false;
+        }
+        if let StandingState::Yielding(defeat) = standing.state() {
+            give_up(defeat);
+            standing.end_defeat();
+            self.run_standing_effects(standing, None);
+        }
+        true
+    }
+
+    /// Carries out the pending effects. `notice` is the exclusion that has caused them, if any.
+    fn run_standing_effects(&self, standing: &mut Standing, notice: Option<&ExclusionNotice>) {
+        let is_yielding = matches!(standing.state(), StandingState::Yielding(_));
+        self.standing.is_yielding.store(is_yielding, Ordering::SeqCst);
+        self.standing.is_outvoted.store(standing.is_outvoted(), Ordering::Relaxed);
+        let NodeContext { store, clock, .. } = &*self.context;
+        while let Some(effect) = standing.poll_effect() {
+            match effect {
+                StandingEffect::FenceAlone => self.fence_off(FenceReason::Alone),
+                StandingEffect::FenceExcluded => self.fence_off(FenceReason::Suspected),
+                StandingEffect::OpenJournal(age) => {
+                    self.provisional.open(store, self.clock_before(age));
+                }
+                StandingEffect::CloseJournal => self.provisional.close(&self.context),
+                StandingEffect::Concede(companions) => {
+                    for link in self.links.links().values() {
+                        link.drop_queues();
+                        if let Some(notice) = notice.filter(|_| companions.contains(&link.node)) {
+                            link.health.exclusion.merge(notice.clone(), clock.now());
+                        }
+                    }
+                }
+                StandingEffect::ReportMerge(duration) => {
+                    let split = self.clock_before(duration);
+                    let written =
+                        store.slots_where(|it| it.copy.is_primary() && it.newest_clock() > split);
+                    self.provisional.count_dropped(&self.context, written.len() as u64);
+                }
+            }
+        }
+    }
+}
+
+/// The exclusion of other members.
+impl Roles {
+    /// Returns the severity with which this node excludes a member under `quorum`.
+    pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
+        // Below level 5, a defeated member cannot return the keys of slots that started empty here.
+        let must_merge = self.context.level() < LEVEL_FIVE && self.misses(member.identity.node);
+        if quorum != Quorum::Majority || must_merge {
+            Severity::Bypassed
+        } else if member.is_gone() && !member.is_placed() {
+            Severity::Removed
+        } else {
+            Severity::Outvoted
+        }
+    }
+
+    /// Records that the member `by`, which may be this node, continues without others.
+    pub(crate) fn exclude(&self, absent: &BTreeMap<NodeId, Severity>, by: NodeId) {
+        for (node, severity) in absent {
+            let Some(link) = self.links.link(*node) else { continue };
+            if !link.health.exclusion.is_set() && by != self.context.options.me {
+                self.request_round();
+            }
+            link.health.exclusion.declare(*severity, by, self.context.clock.now());
+        }
+    }
+
+    /// Returns the notice for a member that is excluded, and requests a round to readmit it.
+    pub(crate) fn refuse_excluded(&self, node: NodeId) -> Option<ExclusionNotice> {
+        if !self.links.is_excluded(node) {
+            return None;
+        }
+        self.request_round();
+        self.links.link(node)?.health.exclusion.notice(self.context.clock.now())
+    }
+}

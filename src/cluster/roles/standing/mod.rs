@@ -1,0 +1,413 @@
+//! This node's standing in its cluster, as a state machine without I/O.
+//!
+//! ```text
+//!              too few voters answer
+//!   SERVING ───────────────────────────► WAITING
+//!    ▲  ▲  ◄───────────────────────────   │
+//!    │  │       a majority answers        │ the silent voters are dead, or there are only two
+//!    │  │                                 ▼
+//!    │  └────── a majority answers ── PROVISIONAL
+//!    │                                    │ a majority has served without this node
+//!    │                                    ▼
+//!    └──── its copies are given up ─── YIELDING ◄── it was removed from the ring, in any state
+//! ```
+//!
+//! `voters` holds the set that is counted. `roles::quorum` feeds the machine and carries out its
+//! effects.
+
+#[cfg(test)]
+mod tests;
+pub(crate) mod voters;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use chickadee_base::config::MinorityPolicy;
+use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum};
+use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity, VoterReport};
+use voters::{Attendance, Census, Tally, Voters};
+
+use crate::fault_injection::Rule;
+use crate::limits::{ABSENCE_MAX, RIVALS_MAX};
+
+/// What a node may do.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum StandingState {
+    /// It has a majority.
+    Serving,
+    /// It has no quorum, and is fenced.
+    Waiting,
+    /// It serves without a majority, and lists its writes.
+    Provisional,
+    /// It has lost a split. It is fenced, and shows its copies to nobody.
+    Yielding(Defeat),
+}
+
+/// A split that this node has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Defeat {
+    pub(crate) kind: DefeatKind,
+    /// The members that have lost it too.
+    pub(crate) companions: BTreeSet<NodeId>,
+}
+
+/// The reason why a node yields. A later kind replaces an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum DefeatKind {
+    /// It has served provisionally, and a majority has served too.
+    Outvoted,
+    /// A majority has taken it off the ring.
+    Removed,
+    /// New nodes have made its side a majority, and the original one has served too.
+    Rival,
+    /// Its whole cluster has formed in ignorance of an existing one.
+    Ignorant,
+}
+
+/// A request to the driver.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum StandingEffect {
+    /// Drop all roles, because too few voters answer.
+    FenceAlone,
+    /// Drop all roles, because others have continued without this node.
+    FenceExcluded,
+    /// Begin to list writes. The majority has been lacking for this long.
+    OpenJournal(Duration),
+    /// Stop listing writes, which now stay.
+    CloseJournal,
+    /// Drop the queued writes, and pass the notice on to these members. The majority does not know
+    /// the ones that have joined this side.
+    Concede(BTreeSet<NodeId>),
+    /// Report the writes of this last period as possibly lost, because two majorities merge.
+    ReportMerge(Duration),
+}
+
+/// The circumstances in which an exclusion notice arrives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NoticeContext {
+    pub(crate) sender: NodeId,
+    /// Whether this node is not fenced, and has itself excluded the sender as removed.
+    pub(crate) has_removed_sender: bool,
+    /// Whether this node has a copy in sync. One that has just started has nothing to give up.
+    pub(crate) has_copies: bool,
+}
+
+/// What this node has learned from exclusion notices.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Exclusions {
+    /// The number of notices that took effect.
+    count: u64,
+    /// Whether one did so since the last round with a quorum.
+    is_pending: bool,
+    /// Whether a majority made the last one, and so has all acknowledged writes.
+    is_by_majority: bool,
+}
+
+/// The standing of one node.
+///
+/// For each round, call `count`, and then `handle_tally` unless `notices` has changed since the
+/// round began. Pass exclusion notices to `handle_exclusion`. Before lifting a fence, check
+/// `may_lift_fence`, give up the copies of a defeat, and call `end_defeat`. After any input, drain
+/// `poll_effect`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Standing {
+    state: StandingState,
+    voters: Voters,
+    /// The count in effect, and the time at which this node last gained or lost the majority.
+    tally: Tally,
+    since: Option<Instant>,
+    /// When this node began to expect the voters of an earlier run.
+    expected_since: Instant,
+    /// The start of the last round that found a majority. Earlier exclusions are obsolete.
+    confirmed_at: Option<Instant>,
+    /// The voters that counted in that round.
+    mandate: BTreeSet<NodeId>,
+    /// The members on this node's side.
+    side: BTreeSet<NodeId>,
+    /// The absent voters without which this side has become a majority, although they may be one.
+    rivals: BTreeMap<NodeId, Rival>,
+    has_journal: bool,
+    exclusions: Exclusions,
+    effects: VecDeque<StandingEffect>,
+}
+
+impl Standing {
+    /// Creates the standing of a node with the voters and the revision of its node file.
+    pub(crate) fn new(me: NodeId, stored: &BTreeSet<NodeId>, revision: u64, now: Instant) -> Self {
+        let mut standing = Self {
+            state: StandingState::Serving,
+            voters: Voters::new(me, revision),
+            tally: Tally::default(),
+            since: None,
+            expected_since: now,
+            confirmed_at: None,
+            mandate: BTreeSet::new(),
+            side: BTreeSet::new(),
+            rivals: BTreeMap::new(),
+            has_journal: false,
+            exclusions: Exclusions::default(),
+            effects: VecDeque::new(),
+        };
+        standing.expect_voters(stored, now);
+        standing
+    }
+
+    pub(crate) const fn state(&self) -> &StandingState {
+        &self.state
+    }
+
+    pub(crate) const fn voters(&self) -> &Voters {
+        &self.voters
+    }
+
+    pub(crate) const fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    pub(crate) const fn expected_since(&self) -> Instant {
+        self.expected_since
+    }
+
+    pub(crate) const fn has_had_majority(&self) -> bool {
+        self.confirmed_at.is_some()
+    }
+
+    /// Returns the number of exclusion notices that took effect. Each voids a round in progress.
+    pub(crate) const fn notices(&self) -> u64 {
+        self.exclusions.count
+    }
+
+    /// Returns whether a majority made the last exclusion.
+    pub(crate) const fn is_outvoted(&self) -> bool {
+        self.exclusions.is_by_majority
+    }
+
+    /// Returns for how long this node has had its majority, or has lacked it.
+    pub(crate) fn age(&self, now: Instant) -> Duration {
+        now.saturating_since(self.since.unwrap_or(now))
+    }
+
+    /// Returns whether a count has work to do even if no member changes.
+    pub(crate) fn needs_count(&self, breaks_ties: bool, now: Instant) -> bool {
+        match self.state {
+            StandingState::Serving => breaks_ties && self.voters.lacks_agreement(),
+            StandingState::Provisional => self.age(now) >= ABSENCE_MAX,
+            StandingState::Waiting | StandingState::Yielding(_) => false,
+        }
+    }
+
+    /// Describes the voters to a peer. `is_evident` selects the live members on the ring.
+    pub(crate) fn report(&self, is_evident: impl Fn(NodeId) -> bool) -> VoterReport {
+        VoterReport { rivals: self.rivals.clone(), ..self.voters.report(is_evident) }
+    }
+
+    pub(crate) fn poll_effect(&mut self) -> Option<StandingEffect> {
+        self.effects.pop_front()
+    }
+
+    /// Adds the voters of an earlier run of the cluster.
+    pub(crate) fn expect_voters(&mut self, voters: &BTreeSet<NodeId>, now: Instant) {
+        self.voters.add_stored(voters);
+        self.mandate = self.voters.counted().collect();
+        self.expected_since = now;
+    }
+
+    /// Gives up the voters that are not in the member table. Returns whether any did count.
+    pub(crate) fn give_up_unseen(&mut self, census: &Census) -> bool {
+        let unseen = self.voters.discount(|node| !census.members.contains_key(&node));
+        self.rivals.extend(unseen.iter().map(|node| (*node, Rival::GivenUp)));
+        !unseen.is_empty()
+    }
+
+    /// Forgets the voters and yields, because this node's cluster has formed in ignorance.
+    pub(crate) fn start_over(&mut self, me: NodeId, now: Instant) {
+        let defeat = Defeat { kind: DefeatKind::Ignorant, companions: BTreeSet::new() };
+        let count = self.exclusions.count + 1;
+        *self = Self {
+            state: StandingState::Yielding(defeat),
+            has_journal: self.has_journal,
+            exclusions: Exclusions { count, is_pending: true, is_by_majority: true },
+            effects: [StandingEffect::FenceExcluded, StandingEffect::Concede(BTreeSet::new())]
+                .into(),
+            ..Self::new(me, &BTreeSet::new(), 0, now)
+        };
+    }
+
+    /// Counts a round. Returns `None` if it decides nothing.
+    pub(crate) fn count(
+        &mut self,
+        census: &Census,
+        attendance: &Attendance,
+        now: Instant,
+    ) -> Option<Tally> {
+        let revision = self.voters.revision();
+        self.voters.update(census, attendance, &self.tally);
+        if self.voters.revision() != revision {
+            self.mandate = self.voters.counted().collect();
+        }
+        if self.tally.quorum != Quorum::Majority
+            && census.policy == MinorityPolicy::Serve
+            && self.age(now) >= ABSENCE_MAX
+        {
+            self.give_up_unseen(census);
+        }
+        let mut tally = self.voters.count(census, attendance)?;
+        if tally.quorum == Quorum::Lost && Rule::MinorityWaits.is_broken() {
+            tally.quorum = Quorum::Half;
+        }
+        // A member that only others see may be the one that has excluded this node.
+        let is_premature = tally.quorum != Quorum::Lost
+            && (self.tally.quorum != tally.quorum || self.exclusions.is_pending)
+            && !attendance.alive_elsewhere.is_empty();
+        (!is_premature).then_some(tally)
+    }
+
+    /// Puts the count of the round that began at `began` into effect.
+    pub(crate) fn handle_tally(
+        &mut self,
+        census: &Census,
+        attendance: &Attendance,
+        tally: Tally,
+        began: Instant,
+    ) {
+        let quorum = tally.quorum;
+        let has_majority = quorum == Quorum::Majority;
+        let had_majority = self.tally.quorum == Quorum::Majority;
+        if self.since.is_none() || has_majority != had_majority {
+            self.since = Some(began);
+        }
+        self.tally = tally;
+        self.update_rivals(census, attendance, has_majority && !had_majority);
+        if has_majority || !self.exclusions.is_pending && attendance.alive_elsewhere.is_empty() {
+            self.side = attendance.present.keys().copied().collect();
+        }
+        if quorum == Quorum::Lost {
+            self.effects.extend((!census.is_fenced).then_some(StandingEffect::FenceAlone));
+        } else if has_majority {
+            self.voters.confirm(census, attendance);
+            self.confirmed_at = Some(began);
+            self.mandate = self.voters.counted().collect();
+            // Lifting a fence compares the listed writes with the copies of the other side.
+            if !census.is_fenced && std::mem::take(&mut self.has_journal) {
+                self.effects.push_back(StandingEffect::CloseJournal);
+            }
+        } else {
+            self.exclusions.is_by_majority = false;
+            if !std::mem::replace(&mut self.has_journal, true) {
+                self.effects.push_back(StandingEffect::OpenJournal(self.age(began)));
+            }
+        }
+        self.exclusions.is_pending &= quorum == Quorum::Lost;
+        if !matches!(self.state, StandingState::Yielding(_)) {
+            self.follow_tally();
+        }
+    }
+
+    fn follow_tally(&mut self) {
+        self.state = match self.tally.quorum {
+            Quorum::Majority => StandingState::Serving,
+            Quorum::Lost => StandingState::Waiting,
+            _ => StandingState::Provisional,
+        };
+        debug_assert!(
+            self.has_journal || self.state != StandingState::Provisional,
+            "provisional writes are listed"
+        );
+    }
+
+    fn update_rivals(&mut self, census: &Census, attendance: &Attendance, has_regained: bool) {
+        let is_absent = |node: &&NodeId| {
+            census.members.get(node).is_none_or(|it| it.is_gone() && it.phase != Phase::Paused)
+        };
+        let absent: Vec<NodeId> = self.mandate.iter().filter(is_absent).copied().collect();
+        let has_tie_breaker = absent.first() == self.mandate.first();
+        let may_serve = absent.len() * 2 + usize::from(has_tie_breaker) > self.mandate.len();
+        let own = absent.iter().filter(|_| has_regained && may_serve);
+        let reported = attendance.reports.values().flat_map(|report| &report.rivals);
+        for (node, rival) in own.map(|node| (node, &Rival::Outnumbered)).chain(reported) {
+            if self.rivals.len() < RIVALS_MAX && census.is_gone(*node) {
+                let known = self.rivals.entry(*node).or_insert(*rival);
+                *known = (*known).max(*rival);
+            }
+        }
+        self.rivals.retain(|node, rival| {
+            if census.members.get(node).is_some_and(|it| it.state == MemberState::Left) {
+                *rival = Rival::GivenUp;
+            }
+            !attendance.present.contains_key(node)
+        });
+    }
+
+    /// Handles the news that others have continued without this node. Returns `false` if it is
+    /// obsolete.
+    pub(crate) fn handle_exclusion(
+        &mut self,
+        notice: &ExclusionNotice,
+        context: NoticeContext,
+        now: Instant,
+    ) -> bool {
+        let rival = notice.by.iter().filter_map(|node| self.rivals.get(node).copied()).max();
+        let rival = rival.filter(|_| notice.severity > Severity::Bypassed);
+        let has_rival = rival == Some(Rival::Outnumbered) && self.age(now) < ABSENCE_MAX;
+        if rival.is_some() && !has_rival {
+            self.rivals.clear();
+            self.effects.push_back(StandingEffect::ReportMerge(notice.duration));
+        }
+        if !has_rival && self.is_obsolete(notice, context, now) {
+            return false;
+        }
+        if !context.has_copies {
+            return true;
+        }
+        self.exclusions.count += 1;
+        self.exclusions.is_by_majority = notice.severity > Severity::Bypassed;
+        if !std::mem::replace(&mut self.exclusions.is_pending, true) {
+            self.effects.push_back(StandingEffect::FenceExcluded);
+        }
+        let kind = match notice.severity {
+            _ if has_rival => Some(DefeatKind::Rival),
+            Severity::Bypassed => None,
+            Severity::Outvoted => self.has_journal.then_some(DefeatKind::Outvoted),
+            Severity::Removed => Some(DefeatKind::Removed),
+        };
+        if let Some(kind) = kind.filter(|_| !Rule::MajorityWins.is_broken()) {
+            self.concede(kind, &notice.by);
+        }
+        true
+    }
+
+    fn is_obsolete(&self, notice: &ExclusionNotice, context: NoticeContext, now: Instant) -> bool {
+        let Some(confirmed_at) = self.confirmed_at else { return false };
+        // A side that counts would share a witness with this node's majority.
+        let is_from_outside = self.state == StandingState::Serving
+            && !self.side.is_empty()
+            && !self.side.contains(&context.sender)
+            && (notice.severity == Severity::Bypassed || context.has_removed_sender);
+        is_from_outside || now.saturating_since(confirmed_at) < notice.age
+    }
+
+    fn concede(&mut self, kind: DefeatKind, winners: &BTreeSet<NodeId>) {
+        if let StandingState::Yielding(defeat) = &mut self.state {
+            defeat.kind = defeat.kind.max(kind);
+            return;
+        }
+        // A node that was merely stalled has not been on any side.
+        let had_side = self.state != StandingState::Serving || kind == DefeatKind::Rival;
+        let companions: BTreeSet<NodeId> =
+            self.side.difference(winners).copied().filter(|_| had_side).collect();
+        self.effects.push_back(StandingEffect::Concede(companions.clone()));
+        self.state = StandingState::Yielding(Defeat { kind, companions });
+    }
+
+    /// Returns whether no exclusion has arrived since the last round with a quorum.
+    pub(crate) const fn may_lift_fence(&self) -> bool {
+        !self.exclusions.is_pending
+    }
+
+    /// Records that the copies of a defeat are given up.
+    pub(crate) fn end_defeat(&mut self) {
+        debug_assert!(self.may_lift_fence(), "a defeat ends only with a quorum");
+        self.rivals.clear();
+        self.follow_tally();
+    }
+}

@@ -1,0 +1,178 @@
+//! Examples of the rules, as one node sees them.
+
+use chickadee_base::types::{Generation, WallMillis};
+
+use super::voters::MemberStatus;
+use super::*;
+
+const ACTIVE: MemberStatus =
+    MemberStatus { phase: Phase::Active, state: MemberState::Alive, is_placed: true };
+
+fn ids(nodes: &[u128]) -> BTreeSet<NodeId> {
+    nodes.iter().copied().map(NodeId).collect()
+}
+
+/// A node and its knowledge.
+struct Subject {
+    standing: Standing,
+    census: Census,
+    /// The report of each peer; `None` for one that equals this node's.
+    peers: Option<VoterReport>,
+    now: Instant,
+}
+
+impl Subject {
+    fn starting(me: u128, members: u128, stored: &[u128], policy: MinorityPolicy) -> Self {
+        let now = Instant::default();
+        let census = Census {
+            members: (0..members).map(|node| (NodeId(node), ACTIVE)).collect(),
+            policy,
+            breaks_ties: true,
+            is_recovering: false,
+            is_fenced: false,
+            wall: WallMillis(0),
+        };
+        Self { standing: Standing::new(NodeId(me), &ids(stored), 0, now), census, peers: None, now }
+    }
+
+    fn among(me: u128, members: u128, policy: MinorityPolicy) -> Self {
+        let mut node = Self::starting(me, members, &[], policy);
+        let others: Vec<u128> = (0..members).filter(|other| *other != me).collect();
+        for _ in 0..2 {
+            assert_eq!(node.round(&others, &[]), Some(Quorum::Majority));
+        }
+        node
+    }
+
+    fn report(&self) -> VoterReport {
+        self.standing.report(|node| !self.census.is_gone(node))
+    }
+
+    fn round(&mut self, present: &[u128], silent: &[u128]) -> Option<Quorum> {
+        self.now = Instant::from_origin(self.now.since_origin() + Duration::from_secs(1));
+        let report = self.peers.clone().unwrap_or_else(|| self.report());
+        let attendance = Attendance {
+            present: present.iter().map(|node| (NodeId(*node), Generation(1))).collect(),
+            reports: present.iter().map(|node| (NodeId(*node), report.clone())).collect(),
+            silent: ids(silent),
+            ..Attendance::default()
+        };
+        let tally = self.standing.count(&self.census, &attendance, self.now)?;
+        self.standing.handle_tally(&self.census, &attendance, tally, self.now);
+        Some(self.standing.tally().quorum)
+    }
+
+    fn member(&mut self, node: u128) -> &mut MemberStatus {
+        self.census.members.entry(NodeId(node)).or_insert(ACTIVE)
+    }
+
+    fn write_off(&mut self, nodes: &[u128]) {
+        for node in nodes {
+            self.member(*node).state = MemberState::Dead;
+            self.member(*node).is_placed = false;
+        }
+    }
+
+    /// Delivers an old notice that `by` have removed this node. Returns whether it yields.
+    fn yields_to(&mut self, by: &[u128]) -> bool {
+        let age = Duration::from_millis(1_500);
+        let notice =
+            ExclusionNotice { age, duration: age, severity: Severity::Removed, by: ids(by) };
+        let context =
+            NoticeContext { sender: NodeId(by[0]), has_removed_sender: true, has_copies: true };
+        self.standing.handle_exclusion(&notice, context, self.now);
+        matches!(self.standing.state(), StandingState::Yielding(_))
+    }
+}
+
+#[test]
+fn a_cut_off_node_serves_only_once_the_others_are_dead() {
+    for (policy, last) in
+        [(MinorityPolicy::Serve, Quorum::Survivors), (MinorityPolicy::Refuse, Quorum::Lost)]
+    {
+        let mut node = Subject::among(0, 3, policy);
+        assert_eq!(node.round(&[], &[1]), None, "the third node may be late");
+        assert_eq!(node.round(&[], &[1, 2]), Some(Quorum::Lost));
+        node.write_off(&[1]);
+        assert_eq!(node.round(&[], &[2]), Some(Quorum::Lost));
+        node.write_off(&[2]);
+        assert_eq!([node.round(&[], &[]), node.round(&[], &[])], [Some(last); 2]);
+        assert!(node.yields_to(&[1, 2]));
+    }
+}
+
+#[test]
+fn the_half_with_the_lowest_id_continues_unless_there_are_two_voters() {
+    for policy in [MinorityPolicy::Serve, MinorityPolicy::Refuse] {
+        assert_eq!(Subject::among(1, 4, policy).round(&[0], &[2, 3]), Some(Quorum::Majority));
+        let mut node = Subject::among(2, 4, policy);
+        assert_eq!(node.round(&[3], &[0, 1]), Some(Quorum::Lost));
+        node.member(0).state = MemberState::Left;
+        assert_eq!(node.round(&[3], &[1]), Some(Quorum::Majority), "one is forgotten");
+    }
+    for me in [0, 1] {
+        let mut node = Subject::among(me, 2, MinorityPolicy::Serve);
+        assert_eq!(node.round(&[], &[1 - me]), Some(Quorum::Half));
+    }
+}
+
+#[test]
+fn crashes_that_a_majority_has_survived_do_not_add_up() {
+    let mut node = Subject::among(0, 5, MinorityPolicy::Refuse);
+    node.write_off(&[3, 4]);
+    assert_eq!(node.round(&[1, 2], &[]), Some(Quorum::Majority));
+    assert_eq!(node.round(&[1], &[2]), Some(Quorum::Majority));
+    assert!(!node.yields_to(&[3, 4]));
+}
+
+#[test]
+fn an_orderly_stop_neither_ends_a_majority_nor_makes_one() {
+    for (nodes, silent, quorum) in
+        [(2, &[][..], Quorum::Majority), (3, &[0], Quorum::Majority), (4, &[0, 1], Quorum::Lost)]
+    {
+        let mut node = Subject::among(nodes - 1, nodes, MinorityPolicy::Refuse);
+        assert_eq!(node.round(&[nodes - 2], silent), Some(quorum));
+        node.member(nodes - 2).phase = Phase::Paused;
+        assert_eq!(node.round(&[], silent), Some(quorum));
+    }
+}
+
+#[test]
+fn a_new_node_counts_the_absent_voters_that_its_peers_count() {
+    for (stored, quorum) in [(&[2, 3, 4][..], Quorum::Lost), (&[], Quorum::Majority)] {
+        let mut node = Subject::starting(0, 2, &[], MinorityPolicy::Refuse);
+        node.write_off(&[2, 3]);
+        node.peers = Some(Subject::starting(1, 2, stored, MinorityPolicy::Refuse).report());
+        assert_eq!(node.round(&[1], &[]), Some(quorum));
+    }
+}
+
+#[test]
+fn a_node_that_has_stopped_and_left_the_ring_is_missed_by_nobody() {
+    let mut peer = Subject::among(1, 5, MinorityPolicy::Refuse);
+    (2..5).for_each(|node| peer.member(node).phase = Phase::Paused);
+    peer.write_off(&[2, 3, 4]);
+    peer.round(&[0], &[]);
+    let mut node = Subject::starting(0, 2, &[1, 2, 3, 4], MinorityPolicy::Refuse);
+    node.peers = Some(peer.report());
+    assert_eq!(node.round(&[1], &[]), Some(Quorum::Majority));
+    assert!(node.standing.voters().others().eq([NodeId(1)]));
+}
+
+#[test]
+fn a_minority_that_has_grown_yields_unless_the_others_were_forgotten() {
+    for forgets in [false, true] {
+        let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+        node.write_off(&[1, 2]);
+        node.member(3);
+        assert_eq!(node.round(&[3], &[]), Some(Quorum::Survivors), "a new half breaks no tie");
+        node.member(4);
+        if forgets {
+            node.member(1).state = MemberState::Left;
+        }
+        assert_eq!(node.round(&[3, 4], &[]), Some(Quorum::Majority));
+        assert_eq!(node.yields_to(&[1, 2]), !forgets);
+        let mut effects = std::iter::from_fn(|| node.standing.poll_effect());
+        assert_eq!(effects.any(|it| matches!(it, StandingEffect::ReportMerge(_))), forgets);
+    }
+}
