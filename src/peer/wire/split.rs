@@ -91,7 +91,7 @@ pub enum Voter {
 /// The way in which a side has become a majority without a voter that may be in another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Rival {
-    /// New nodes have joined the side. It yields to that other majority.
+    /// New nodes have joined the side, or it has restarted. It yields to that other majority.
     Outnumbered,
     /// The voter was forgotten or replaced, or has been absent for a day. The two sides merge.
     GivenUp,

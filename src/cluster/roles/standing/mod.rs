@@ -58,7 +58,7 @@ pub(crate) enum DefeatKind {
     Outvoted,
     /// A majority has taken it off the ring.
     Removed,
-    /// New nodes have made its side a majority, and the original one has served too.
+    /// New or restarted nodes have made its side a majority, and the original one has served too.
     Rival,
     /// Its whole cluster has formed in ignorance of an existing one.
     Ignorant,
@@ -277,7 +277,11 @@ impl Standing {
             self.since = Some(began);
         }
         self.tally = tally;
-        self.update_rivals(census, attendance, has_majority && !had_majority);
+        self.update_rivals(
+            census,
+            attendance,
+            has_majority && !(had_majority && self.has_had_majority()),
+        );
         if has_majority || !self.exclusions.is_pending && attendance.alive_elsewhere.is_empty() {
             self.side = attendance.present.keys().copied().collect();
         }
@@ -322,7 +326,9 @@ impl Standing {
         let absent: Vec<NodeId> = self.mandate.iter().filter(is_absent).copied().collect();
         let has_tie_breaker = absent.first() == self.mandate.first();
         let may_serve = absent.len() * 2 + usize::from(has_tie_breaker) > self.mandate.len();
-        let own = absent.iter().filter(|_| has_regained && may_serve);
+        // After a restart, even a single unseen voter may have outlived the others.
+        let is_unseen = |node: &NodeId| !census.members.contains_key(node);
+        let own = absent.iter().filter(|node| has_regained && (may_serve || is_unseen(node)));
         let reported = attendance.reports.values().flat_map(|report| &report.rivals);
         for (node, rival) in own.map(|node| (node, &Rival::Outnumbered)).chain(reported) {
             if self.rivals.len() < RIVALS_MAX && census.is_gone(*node) {

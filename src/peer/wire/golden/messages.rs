@@ -25,7 +25,8 @@ use crate::wire::registry::{
     EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
 };
 use crate::wire::split::{
-    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, Severity,
+    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, DataState, ExclusionNotice, GapBounds,
+    OfferedRecords, RestoreOutcome, Rival, Severity, StandingReport, Voter, VoterReport,
 };
 use crate::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::wire::transaction::{Round, SlotRequest, SlotResponse};
@@ -178,6 +179,37 @@ fn a_compressed_payload_keeps_its_meaning() {
     assert_eq!(decompress(compressed).unwrap(), b"ababababababcdefg");
 }
 
+const GAP: GapBounds = GapBounds { complete_until: 3, resumed_at: 4 };
+
+fn restore_answer() -> Response<'static> {
+    use RestoreOutcome::{Lost, Retry, Superseded, Taken};
+    Response::Restored(vec![Taken, Superseded, Lost, Retry])
+}
+
+#[test]
+fn the_standing_follows_the_released_bytes_of_a_report() {
+    let ids = || (7..).map(chickadee_base::types::NodeId);
+    let voters = VoterReport {
+        revision: 5,
+        digest: 6,
+        is_agreed: true,
+        absent: ids().zip([Voter::Counted, Voter::Stopped, Voter::Discounted]).collect(),
+        rivals: ids().zip([Rival::Outnumbered, Rival::GivenUp]).collect(),
+    };
+    let data = DataState::CompleteSince(WallMillis(9));
+    let report =
+        StandingReport { voters, gaps: Vec::new(), has_gaps: true, is_restoring: false, data };
+    let mut extras = report_extras();
+    extras.figures.more.0.get_or_insert_default();
+    let released = Response::Unchanged(extras.clone()).encode();
+    let grown =
+        Response::Unchanged(ReportExtras { standing: Trailer(Some(report.into())), ..extras });
+    let trailer = [0xe1, 5, 6, 1, 3, 7, 0, 8, 1, 9, 2, 2, 7, 0, 8, 1, 0, 1, 0, 2, 9];
+    let bytes = [&released[..], &trailer].concat();
+    assert_eq!(grown.encode(), bytes);
+    assert_eq!(Response::decode(&bytes), Some(grown));
+}
+
 fn compare_request() -> Request<'static> {
     let ranges = vec![RangeDigest { last: 5, digest: 6 }];
     let slots = vec![SlotRanges { slot: slot(3), first: 4, ranges }];
@@ -233,6 +265,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         },
         Request::Digests { slots: slots(40) },
         compare_request(),
+        Request::Restore(vec![OfferedRecords { slot: slot(2), bounds: GAP, records: "r".into() }]),
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
         Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
@@ -421,6 +454,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
         compare_answer(),
+        restore_answer(),
         Response::Listed(Vec::new(), None, Vec::new(), 384),
         Response::Fetched(Raw(b"records")),
         Response::Member(MemberAnswer::Starter { node: NODE, first: true }),

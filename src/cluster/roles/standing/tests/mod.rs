@@ -1,5 +1,8 @@
 //! Examples of the rules, as one node sees them.
 
+mod fleet;
+mod model;
+
 use chickadee_base::types::{Generation, WallMillis};
 
 use super::voters::MemberStatus;

@@ -1,0 +1,262 @@
+//! A fleet of [`Standing`] machines, with the least of membership and of rounds around them.
+//!
+//! Gossip is instant within a side, and there are no slots. Any node with a node file may form the
+//! cluster, which allows more than the rules of forming do.
+
+use super::*;
+
+/// Enough rounds for an exclusion, a fence, a new revision and the agreement on it.
+const ROUNDS: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    Crash(usize),
+    Stop(usize),
+    Start(usize),
+    /// The host starts with an empty disk, and joins the nodes on its side.
+    StartEmpty(usize),
+    /// The hosts with these bits are cut off from the others; 0 ends a split.
+    Split(u8),
+}
+
+/// The time that passes after a fault. Each includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Delay {
+    Nothing,
+    Rounds,
+    Deaths,
+    RingGrace,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Host {
+    pub(super) id: NodeId,
+    pub(super) is_running: bool,
+    /// While the host is down, only the voters of this count: they are its node file.
+    pub(super) standing: Standing,
+    pub(super) table: BTreeMap<NodeId, MemberStatus>,
+    pub(super) is_fenced: bool,
+    /// Whether this process has always had an undisputed majority.
+    pub(super) has_kept_majority: bool,
+    pub(super) has_yielded: bool,
+    exclusions: BTreeMap<NodeId, (Severity, Instant)>,
+}
+
+impl Host {
+    fn start(id: NodeId, standing: Standing) -> Self {
+        Self {
+            id,
+            is_running: true,
+            standing,
+            table: [(id, ACTIVE)].into(),
+            is_fenced: false,
+            has_kept_majority: true,
+            has_yielded: false,
+            exclusions: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        *self.standing.state() == StandingState::Serving
+    }
+
+    fn run_effects(&mut self) {
+        while let Some(effect) = self.standing.poll_effect() {
+            self.is_fenced |=
+                matches!(effect, StandingEffect::FenceAlone | StandingEffect::FenceExcluded);
+            self.has_yielded |= matches!(effect, StandingEffect::Concede(_));
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Fleet {
+    pub(super) hosts: Vec<Host>,
+    pub(super) policy: MinorityPolicy,
+    pub(super) split: u8,
+    /// The number of faults so far, which also serves as the clock.
+    pub(super) faults: u8,
+    pub(super) delay: Delay,
+    /// Whether a node has stopped in order during a split, and the sides have changed since.
+    pub(super) has_crossed: bool,
+    has_stopped_apart: bool,
+}
+
+impl Fleet {
+    pub(super) fn new(size: u128, policy: MinorityPolicy) -> Self {
+        let host = |id| Host::start(id, Standing::new(id, &BTreeSet::new(), 0, Instant::default()));
+        let mut fleet = Self {
+            hosts: (1..=size).map(|index| host(NodeId(index * 100))).collect(),
+            policy,
+            split: 0,
+            faults: 0,
+            delay: Delay::Rounds,
+            has_crossed: false,
+            has_stopped_apart: false,
+        };
+        fleet.wait(Delay::Rounds);
+        fleet
+    }
+
+    fn now(&self) -> Instant {
+        Instant::from_origin(Duration::from_secs(self.faults.into()))
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &Host)> {
+        self.hosts.iter().enumerate().filter(|(_, host)| host.is_running)
+    }
+
+    pub(super) const fn side_of(&self, host: usize) -> u8 {
+        self.split >> host & 1
+    }
+
+    /// Returns the other running hosts that a host reaches.
+    pub(super) fn peers(&self, host: usize) -> Vec<usize> {
+        let running = self.running().map(|(index, _)| index);
+        running.filter(|it| *it != host && self.side_of(*it) == self.side_of(host)).collect()
+    }
+
+    /// Changes the record of a host at the peers that it reaches.
+    fn announce(&mut self, host: usize, status: MemberStatus) {
+        let id = self.hosts[host].id;
+        for peer in self.peers(host) {
+            self.hosts[peer].table.entry(id).and_modify(|known| *known = status);
+        }
+    }
+
+    pub(super) fn inject(&mut self, fault: Fault) {
+        self.faults += 1;
+        let now = self.now();
+        match fault {
+            Fault::Crash(host) => self.hosts[host].is_running = false,
+            Fault::Stop(host) => {
+                self.announce(host, MemberStatus { phase: Phase::Paused, ..ACTIVE });
+                self.hosts[host].is_running = false;
+                self.has_stopped_apart |= self.split != 0;
+            }
+            Fault::Start(host) => {
+                let Host { id, standing, .. } = &self.hosts[host];
+                let voters = standing.voters();
+                let standing =
+                    Standing::new(*id, &voters.others().collect(), voters.revision(), now);
+                self.hosts[host] = Host::start(*id, standing);
+            }
+            Fault::StartEmpty(host) => {
+                let state = MemberState::Left;
+                self.announce(
+                    host,
+                    MemberStatus { phase: Phase::Leaving, state, is_placed: false },
+                );
+                let id = NodeId(self.hosts[host].id.0 - 1);
+                self.hosts[host] = Host::start(id, Standing::new(id, &BTreeSet::new(), 0, now));
+            }
+            Fault::Split(split) => {
+                self.split = split;
+                self.has_crossed |= self.has_stopped_apart;
+            }
+        }
+    }
+
+    pub(super) fn wait(&mut self, delay: Delay) {
+        self.delay = delay;
+        let running: Vec<usize> = self.running().map(|(index, _)| index).collect();
+        running.iter().for_each(|host| self.gossip(*host));
+        let steps = [Delay::Rounds, Delay::Deaths, Delay::RingGrace];
+        for step in steps.into_iter().filter(|step| *step <= delay) {
+            running.iter().for_each(|host| self.run_timers(*host, step));
+            for host in running.repeat(ROUNDS) {
+                self.run_round(host, step);
+            }
+        }
+    }
+
+    fn gossip(&mut self, host: usize) {
+        let peers = self.peers(host);
+        let rank = |it: &MemberStatus| (it.phase, it.state, !it.is_placed);
+        for peer in &peers {
+            for (node, theirs) in self.hosts[*peer].table.clone() {
+                let own = self.hosts[host].table.entry(node).or_insert(theirs);
+                *own = std::cmp::max_by_key(*own, theirs, rank);
+            }
+        }
+        for live in peers.into_iter().chain([host]) {
+            let id = self.hosts[live].id;
+            self.hosts[host].table.insert(id, ACTIVE);
+        }
+    }
+
+    fn run_timers(&mut self, host: usize, step: Delay) {
+        let heard: Vec<NodeId> = self.peers(host).iter().map(|it| self.hosts[*it].id).collect();
+        let Host { id, table, standing, .. } = &mut self.hosts[host];
+        for (_, member) in table.iter_mut().filter(|(it, _)| *it != id && !heard.contains(it)) {
+            if step >= Delay::Deaths && !member.is_gone() {
+                member.state = MemberState::Dead;
+            }
+            member.is_placed &= step < Delay::RingGrace || standing.tally().quorum == Quorum::Lost;
+        }
+    }
+
+    /// Delivers the notice of `sender`, if it has excluded `receiver`.
+    fn readmit(&mut self, sender: usize, receiver: usize) {
+        let now = self.now();
+        let [from, to] = self.hosts.get_disjoint_mut([sender, receiver]).unwrap();
+        let Some((severity, at)) = from.exclusions.remove(&to.id) else { return };
+        let age = now.saturating_since(at);
+        let own = to.exclusions.get(&from.id).filter(|_| !to.is_fenced);
+        let context = NoticeContext {
+            sender: from.id,
+            has_removed_sender: own.is_some_and(|it| it.0 == Severity::Removed),
+            has_copies: to.standing.since.is_some(),
+        };
+        let notice = ExclusionNotice { age, duration: age, severity, by: [from.id].into() };
+        to.standing.handle_exclusion(&notice, context, now);
+        to.run_effects();
+    }
+
+    fn run_round(&mut self, index: usize, step: Delay) {
+        let now = self.now();
+        let mut attendance = Attendance::default();
+        for peer in self.peers(index) {
+            self.readmit(peer, index);
+            self.readmit(index, peer);
+            let Host { id, table, standing, .. } = &self.hosts[peer];
+            let report = standing.report(|node| table.get(&node).is_some_and(|it| !it.is_gone()));
+            attendance.present.insert(*id, Generation(1));
+            attendance.reports.insert(*id, report);
+        }
+        let host = &mut self.hosts[index];
+        let is_silent = |it: &NodeId| *it != host.id && !attendance.present.contains_key(it);
+        attendance.silent = host.table.keys().copied().filter(is_silent).collect();
+        let census = Census {
+            members: host.table.clone(),
+            policy: self.policy,
+            breaks_ties: true,
+            is_recovering: step < Delay::RingGrace,
+            is_fenced: host.is_fenced,
+            wall: WallMillis(u64::from(self.faults) * 1_000),
+        };
+        let tally = host.standing.count(&census, &attendance, now).expect("no voter is late");
+        let quorum = tally.quorum;
+        host.standing.handle_tally(&census, &attendance, tally, now);
+        host.run_effects();
+        host.has_kept_majority &= quorum == Quorum::Majority && host.standing.rivals.is_empty();
+        for node in attendance.silent {
+            let severity = match (quorum, host.table[&node]) {
+                (_, member) if member.phase == Phase::Paused && !member.is_gone() => continue,
+                (Quorum::Majority, member) if member.is_placed => Severity::Outvoted,
+                (Quorum::Majority, _) => Severity::Removed,
+                (Quorum::Half, _) => Severity::Bypassed,
+                _ => continue,
+            };
+            if host.exclusions.get(&node).is_none_or(|known| known.0 < severity) {
+                host.exclusions.insert(node, (severity, now));
+            }
+        }
+        if quorum != Quorum::Lost && host.standing.may_lift_fence() {
+            if matches!(host.standing.state(), StandingState::Yielding(_)) {
+                host.standing.end_defeat();
+            }
+            host.is_fenced = false;
+        }
+    }
+}

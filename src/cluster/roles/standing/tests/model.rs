@@ -1,0 +1,136 @@
+//! Checks all short sequences of faults in a `fleet`, with the model checker `stateright`.
+
+use stateright::{Checker, Model, Property};
+
+use super::fleet::{Delay, Fault, Fleet, Host};
+use super::*;
+
+struct FaultModel {
+    nodes: u8,
+    faults: u8,
+}
+
+impl Model for FaultModel {
+    type State = Fleet;
+    type Action = (Fault, Delay);
+
+    fn init_states(&self) -> Vec<Fleet> {
+        let policies = [MinorityPolicy::Serve, MinorityPolicy::Refuse];
+        policies.map(|policy| Fleet::new(self.nodes.into(), policy)).into()
+    }
+
+    fn actions(&self, fleet: &Fleet, actions: &mut Vec<Self::Action>) {
+        if fleet.faults == self.faults {
+            return;
+        }
+        let splits = (0..1 << (self.nodes - 1)).filter(|split| *split != fleet.split);
+        let mut faults: Vec<Fault> = splits.map(Fault::Split).collect();
+        for (index, host) in fleet.hosts.iter().enumerate() {
+            if host.is_running {
+                faults.extend([Fault::Crash(index), Fault::Stop(index)]);
+            } else {
+                faults.push(Fault::Start(index));
+                faults.extend((!fleet.peers(index).is_empty()).then_some(Fault::StartEmpty(index)));
+            }
+        }
+        let delays = [Delay::Nothing, Delay::Rounds, Delay::Deaths, Delay::RingGrace];
+        actions.extend(faults.into_iter().flat_map(|fault| delays.map(|delay| (fault, delay))));
+    }
+
+    fn next_state(&self, last: &Fleet, (fault, delay): Self::Action) -> Option<Fleet> {
+        let mut fleet = last.clone();
+        fleet.inject(fault);
+        fleet.wait(delay);
+        Some(fleet)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always("at most one side is undisputed", |_, it| has_one_majority(it)),
+            Property::always("a minority waits for deaths", |_, it| all(it, awaits_deaths)),
+            Property::always("no stopped node is missed", |_, it| all(it, forgets_stopped)),
+            Property::always("a lasting majority never yields", |_, it| {
+                all(it, |host| !(host.has_kept_majority && host.has_yielded))
+            }),
+            Property::always("one fault leaves a majority", |_, it: &Fleet| {
+                it.faults > 1 || it.hosts.len() < 3 || it.running().any(|it| it.1.is_serving())
+            }),
+            Property::always("survivors serve", |_, it: &Fleet| {
+                it.policy == MinorityPolicy::Refuse
+                    || it.delay < Delay::Deaths
+                    || all(it, |host| !host.is_fenced)
+            }),
+            Property::always("all return to one cluster", |_, it| recovers(it)),
+            Property::sometimes("a node yields", |model: &Self, it| {
+                model.nodes == 2 || !all(it, |host| !host.has_yielded)
+            }),
+        ]
+    }
+}
+
+/// Returns whether a condition holds at each running node, once rounds have run.
+fn all(fleet: &Fleet, holds: impl Fn(&Host) -> bool) -> bool {
+    fleet.delay == Delay::Nothing || fleet.running().all(|(_, host)| holds(host))
+}
+
+/// A side with rivals yields to them, or reports the merge. A node that stops on one side and
+/// starts on the other can give both a majority, as the manual says.
+fn has_one_majority(fleet: &Fleet) -> bool {
+    let is_undisputed = |host: &Host| host.is_serving() && host.standing.rivals.is_empty();
+    let undisputed = fleet.running().filter(|(_, host)| is_undisputed(host));
+    let sides: BTreeSet<u8> = undisputed.map(|(index, _)| fleet.side_of(index)).collect();
+    sides.len() <= 1 || fleet.delay == Delay::Nothing || fleet.has_crossed
+}
+
+fn awaits_deaths(Host { standing, table, .. }: &Host) -> bool {
+    let Tally { voters, silent, .. } = standing.tally();
+    *standing.state() != StandingState::Provisional
+        || *voters == 2
+        || silent.iter().all(|node| table.get(node).is_none_or(|it| it.is_gone()))
+}
+
+fn forgets_stopped(Host { standing, table, .. }: &Host) -> bool {
+    let mut voters = standing.voters().others().filter_map(|node| table.get(&node));
+    voters.all(|member| member.phase != Phase::Paused || member.is_placed)
+}
+
+/// Returns whether the end of all faults leads to one cluster whose voters are its hosts.
+fn recovers(fleet: &Fleet) -> bool {
+    let mut fleet = fleet.clone();
+    fleet.inject(Fault::Split(0));
+    for host in 0..fleet.hosts.len() {
+        if !fleet.hosts[host].is_running {
+            fleet.inject(Fault::Start(host));
+        }
+    }
+    fleet.wait(Delay::RingGrace);
+    all(&fleet, |host| {
+        host.is_serving()
+            && !host.is_fenced
+            && !host.standing.has_journal
+            && !host.standing.voters().lacks_agreement()
+            && host.standing.voters().counted().eq(fleet.hosts.iter().map(|it| it.id))
+    })
+}
+
+fn check(bounds: [(u8, u8); 4]) {
+    for (nodes, faults) in bounds {
+        let checker = FaultModel { nodes, faults }.checker().spawn_bfs().join();
+        println!("{nodes} nodes, {faults} faults: {} states", checker.unique_state_count());
+        for (name, path) in checker.discoveries() {
+            println!("  {name}: {:?}, {:?}", path.last_state().policy, path.clone().into_actions());
+        }
+        checker.assert_properties();
+    }
+}
+
+#[test]
+fn short_sequences_of_faults_are_safe_and_end_in_one_cluster() {
+    check([(2, 4), (3, 3), (4, 2), (5, 2)]);
+}
+
+#[test]
+#[ignore = "slow: the release gate runs it"]
+fn longer_sequences_of_faults_are_safe_and_end_in_one_cluster() {
+    check([(2, 5), (3, 4), (4, 3), (5, 3)]);
+}
