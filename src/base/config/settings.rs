@@ -221,8 +221,8 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Choice(&["serve", "refuse"]),
         default: "serve",
         change: Change::Reload,
-        doc: "The policy of a node that sees no more than half of its cluster.",
-        more: "With `serve`, half of the nodes continue at once, and fewer once the others are \
+        doc: "The policy of a node that sees no majority of its cluster.",
+        more: "With `serve`, one of two nodes continues at once, and others once the rest is \
                declared dead. Their writes are provisional. With `refuse` such a node is not \
                ready, and answers CLUSTERDOWN to `PING` and to all commands on data. Use `refuse` \
                only with three nodes or more: if one of two nodes crashes, the other has no \

@@ -212,7 +212,7 @@ family! {
             stalls [kind = "stalls"] "The process lacks CPU time.";
         }
         Gauge "chickadee_minority" {
-            "1 while the node sees no more than half of its cluster."
+            "1 while the node sees no majority of its cluster."
             minority;
         }
         Gauge "chickadee_config_last_reload_successful" {
