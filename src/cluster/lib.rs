@@ -79,6 +79,7 @@ pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBund
 pub use call::class::RequestClass;
 pub use call::ordering::{CommandOrder, LockWait, ReadScope};
 pub use call::plan::Port;
+pub use call::waves::{WavePosition, Waves};
 pub use call::{CommandCall, StartResult};
 use chickadee_base::runtime::tasks::TaskGroup;
 pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, SlowCommand};

@@ -12,6 +12,7 @@ pub(super) mod owned_call;
 pub(super) mod plan;
 pub(super) mod program;
 pub(super) mod standalone;
+pub(super) mod waves;
 
 use std::sync::Arc;
 

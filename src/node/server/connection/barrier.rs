@@ -10,11 +10,12 @@
 //! waits for the writes in flight if one of its arguments ends in the same id as a key of theirs.
 //!
 //! A deletion may release a lock, so it follows all earlier writes. It is held for a later wave
-//! (see `waves`), and the requests behind it go on. A program counts as a deletion.
+//! (see [`Waves`]), and the requests behind it go on. A program counts as a deletion.
 
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::resp::Args;
 use chickadee_base::types::WallMillis;
+use chickadee_cluster::{WavePosition, Waves};
 use chickadee_command::deletion::{Deletes, is_rewritten};
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse::{keys, only_key};
@@ -24,7 +25,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::server::backend::RequestClass;
 use crate::server::connection::requests::ParsedRequest;
-use crate::server::connection::waves::{WavePosition, Waves};
 use crate::server::session::Session;
 use crate::server::stats::Route;
 

@@ -21,8 +21,8 @@
 //! In reading order:
 //!
 //! - `io` reads from the socket and writes to it, and `requests` parses the input.
-//! - `barrier` decides which requests wait for earlier replies. `waves` orders deletions after
-//!   earlier writes, and `held` keeps them until then.
+//! - `barrier` decides which requests wait for earlier replies. `held` keeps deletions until
+//!   the earlier writes have finished.
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
@@ -46,7 +46,6 @@ mod review;
 mod signals;
 mod timing;
 mod transaction;
-mod waves;
 
 use std::mem;
 use std::sync::Arc;
@@ -59,7 +58,7 @@ use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use chickadee_base::runtime::tasks::{self, BoxFuture};
 use chickadee_base::runtime::wake::when_woken;
 use chickadee_base::types::Instant;
-use chickadee_cluster::{OperationOutcome, outcome_of};
+use chickadee_cluster::{OperationOutcome, WavePosition, outcome_of};
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
 use chickadee_peer::limits::BATCH_TIME;
 use chickadee_peer::pubsub::Mail;
@@ -88,7 +87,6 @@ use crate::server::connection::requests::{
 };
 use crate::server::connection::signals::{messages_arrived, unblock_requested};
 use crate::server::connection::timing::ReplyTimer;
-use crate::server::connection::waves::WavePosition;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, ReplyAuthor, Route};
