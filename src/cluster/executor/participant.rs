@@ -13,13 +13,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use chickadee_base::log;
 use chickadee_base::resp::errors;
 use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_base::types::{Db, Receipt, Slot};
 use chickadee_peer::ServerAnswer;
-use chickadee_peer::wire::message::Response;
 use chickadee_peer::wire::raw::Raw;
 use chickadee_peer::wire::transaction::{
     FetchRequest, Inquiry, LedgerRecord, Round, SlotRequest, SlotResponse, TransactionId, Writes,
@@ -106,11 +104,6 @@ impl SlotExecutor {
             }
         }
         pending.responses
-    }
-
-    /// Encodes the answer to a round, or to a request that has waited for locks.
-    pub(super) fn encode_responses(&self, responses: Vec<SlotResponse>) -> Bytes {
-        Response::Round(responses, self.programs.last_reading()).encode()
     }
 
     /// Answers the round of another node.

@@ -43,6 +43,11 @@ const DRAIN_TIME: Duration = Duration::from_millis(1);
 pub(crate) const LOCKED: &str = "another transaction holds the keys";
 
 impl SlotExecutor {
+    /// Encodes the answer to a round, or to a request that has waited for locks.
+    pub(super) fn encode_responses(&self, responses: Vec<SlotResponse>) -> Bytes {
+        Response::Round(responses, self.programs.last_reading()).encode()
+    }
+
     fn lock_response(&self, response: SlotResponse) -> ServerAnswer {
         ServerAnswer::Now(self.encode_responses(vec![response]))
     }
