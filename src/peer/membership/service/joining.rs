@@ -311,8 +311,9 @@ impl MembershipTask {
 
     fn form(&mut self, now: Instant, is_forced: bool) {
         self.ids.send_modify(|ids| ids.is_forced = is_forced);
+        let has_no_past = self.lineage.id().is_none() && self.last_known.is_empty();
         let stopped = self.lineage.form(now, self.facts.revision == 0);
-        if let Some(stopped) = stopped.filter(|_| self.last_known.is_empty()) {
+        if let Some(stopped) = stopped.filter(|_| has_no_past) {
             self.inherit(stopped);
         }
         self.facts = founding(&self.facts, self.own.node);

@@ -51,7 +51,8 @@ impl MembershipTask {
         });
         self.ancestry.note_members(members.into_iter(), |node| {
             let is_missed = has_searched && node != self.own.node;
-            self.core.member(node).map(|it| it.state).or(is_missed.then_some(MemberState::Dead))
+            let presumed = is_missed.then_some(MemberState::Dead);
+            self.core.member(node).map(|it| it.state).or(presumed)
         });
         self.core.set_closed(!self.ancestry.abandoned.is_empty());
         self.ids.send_modify(|ids| ids.ancestry = Arc::new(self.ancestry.clone()));
