@@ -48,3 +48,18 @@ async fn large_operands_combine_in_a_transaction_as_they_do_directly() {
         assert!(cluster.run(line, Way::TwoSlots).await.0 == expected, "{line}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn bitmaps_beyond_the_transient_memory_are_fetched_once() {
+    let cluster = Cluster::new();
+    let mut words = cluster.words("31 %unused", Way::TwoSlots);
+    for day in 0..30 {
+        cluster.prepare(&format!("setbit $day{day} 20000000 1")).await;
+        words.push(format!("{}day{day}", cluster.tags[0]));
+    }
+    let sum = "local n = 0 for _, key in ipairs(KEYS) do \
+               n = n + redis.call('bitcount', key, -9, -1) end return n";
+    words.splice(..0, ["eval", sum].map(str::to_owned));
+    let (reply, cost) = cluster.measure(&words).await;
+    assert!(reply == ":30\r\n" && cost.bytes < 31 * 2_500_000, "{reply:?}, {cost:?}");
+}

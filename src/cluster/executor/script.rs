@@ -118,22 +118,23 @@ impl SlotExecutor {
             out.put(error_reply(proto_of(run), error).into());
             Some(ExecutionResult::Done)
         };
+        let completion = match result {
+            Ok(RunResult::Complete(completion)) => completion,
+            // The blocks of a large value are loaded on demand, and the value changed before the
+            // script had read all that it needed. This counts as a conflict.
+            Ok(RunResult::Incomplete(missing)) if missing.queries.is_empty() => return None,
+            Ok(RunResult::Long | RunResult::Incomplete(_)) => {
+                return Some(ExecutionResult::Long);
+            }
+            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
+                out.put(needs_many_slots());
+                return Some(ExecutionResult::Done);
+            }
+            Ok(RunResult::Failed(error)) => return fail(error),
+            Err(obstacle) => return Some(obstacle),
+        };
         let Completion { now, reply, details, reads, writes, messages, may_catch_oom, .. } =
-            match result {
-                Ok(RunResult::Complete(completion)) => completion,
-                // The blocks of a large value are loaded on demand, and the value changed before the
-                // script had read all that it needed. This counts as a conflict.
-                Ok(RunResult::Incomplete(missing)) if missing.queries.is_empty() => return None,
-                Ok(RunResult::Long | RunResult::Incomplete(_)) => {
-                    return Some(ExecutionResult::Long);
-                }
-                Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
-                    out.put(needs_many_slots());
-                    return Some(ExecutionResult::Done);
-                }
-                Ok(RunResult::Failed(error)) => return fail(error),
-                Err(obstacle) => return Some(obstacle),
-            };
+            completion;
         let Some(_running) = hazard::enter(row, &run.args) else {
             return fail(errors::QUARANTINED);
         };
