@@ -41,6 +41,9 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
             // The ids may be newer than the table.
             continue;
         }
+        if table.formed && ids.start_overs > 0 && ids.own.is_none() {
+            table = without_cluster(&table);
+        }
         if table.formed {
             apply_forming(&inner, &applied_ids, &ids);
             applied_ids = ids;
@@ -77,10 +80,15 @@ pub(super) async fn follow_members(inner: Arc<NodeState>) {
     }
 }
 
+/// Returns the table of a node that has abandoned the cluster of `table`.
+fn without_cluster(table: &MemberTable) -> Arc<MemberTable> {
+    let members = table.get(table.me).into_iter().cloned().collect();
+    Arc::new(MemberTable { formed: false, members, ..table.clone() })
+}
+
 /// Gives up the data of a cluster that has formed in ignorance of another.
 async fn start_over(inner: &NodeState, table: &MemberTable) {
-    let members = table.get(table.me).into_iter().cloned().collect();
-    inner.shared.publish(Arc::new(MemberTable { formed: false, members, ..table.clone() }));
+    inner.shared.publish(without_cluster(table));
     inner.shared.start_over();
     let _one_at_a_time = inner.disk.snapshot_lock.acquire().await;
     inner.disk.discard().await;

@@ -329,8 +329,8 @@ impl Clocks {
         let samples = lock(&self.samples);
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
         let has_answered = |node| samples.get(node).is_some_and(|sample| sample.fresh);
-        roles.warm_restart().has_waited(view, now)
-            || !roles.warm_restart().awaits_others(view, now)
+        roles.warm_restart().has_run_for(view.table.facts.ring_grace, now)
+            || !roles.awaits_voters(view)
                 && awaited.all(|member| has_answered(&member.identity.node))
     }
 }

@@ -72,13 +72,14 @@ impl Ownership {
         let lead = self.clocks.lead();
         let lagging =
             if known.is_none() { self.replication.lagging(&view) } else { SlotSet::new() };
+        let voters = self.roles.voter_report(&view);
         let extras = ReportExtras {
             wall,
             lead,
             heard,
             lagging,
             figures: self.roles.figures.own_figures(&self.roles),
-            standing: Trailer(Some(Box::new(self.roles.standing_report(&view, requester)))),
+            standing: Trailer(Some(Box::new(self.roles.standing_report(voters, requester)))),
         };
         if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);

@@ -63,7 +63,7 @@ impl CopyTransfer {
                     hash,
                     WALK_STEP,
                     &mut |_, it| {
-                        // The intents in a ledger belong to transactions that the primary does not know.
+                        // The primary does not know the transactions in a ledger.
                         if it.version().clock > bounds.complete_until
                             && ledger_slot(it.key()).is_none()
                         {
@@ -153,8 +153,8 @@ impl CopyTransfer {
         }))
     }
 
-    /// Stores the records of a piece; `None` if it is corrupt. `replaced` counts the values in whose
-    /// place a client has built others, without meaning to overwrite them.
+    /// Stores the records of a piece; `None` if it is corrupt. `replaced` counts the values in
+    /// whose place a client has built others, without meaning to overwrite them.
     fn restore_piece(&self, piece: &OfferedRecords, replaced: &mut u64) -> Option<RestoreOutcome> {
         let OfferedRecords { slot, bounds, .. } = *piece;
         let wall = self.context.clock.wall();

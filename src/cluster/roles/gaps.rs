@@ -12,7 +12,7 @@ use chickadee_base::hlc;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{FigureId, Instant, MemberState, NodeId, SlotSet, WallMillis};
-use chickadee_peer::wire::split::{DataState, GapBounds, StandingReport};
+use chickadee_peer::wire::split::{DataState, GapBounds, StandingReport, VoterReport};
 
 use crate::limits::{ABSENCE_MAX, GAPS_MAX};
 use crate::roles::Roles;
@@ -125,8 +125,7 @@ impl Roles {
     }
 
     /// Returns this node's part of the answer to a request for its slot report.
-    pub(crate) fn standing_report(&self, view: &View, requester: NodeId) -> StandingReport {
-        let voters = self.voter_report(view);
+    pub(crate) fn standing_report(&self, voters: VoterReport, requester: NodeId) -> StandingReport {
         let state = self.gap_state();
         let gaps = state.own.iter().filter(|gap| gap.absent.contains(&requester));
         let data = match self.warm_restart.restored_lag() {

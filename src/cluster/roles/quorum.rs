@@ -74,6 +74,17 @@ impl Roles {
         &self.voters().0 & &self.context.options.former
     }
 
+    /// Counts the former members for which the decision on an outdated snapshot waits.
+    pub(crate) fn awaited_members(&self) -> usize {
+        let view = self.context.view();
+        let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
+        if self.warm_restart.is_pending() {
+            self.former_voters().iter().filter(is_absent).count()
+        } else {
+            0
+        }
+    }
+
     /// Returns the voters that have not appeared since the cluster's restart.
     pub(crate) fn unseen_voters(&self, view: &View) -> BTreeSet<NodeId> {
         let standing = lock(&self.standing.machine);
@@ -108,7 +119,7 @@ impl Roles {
         self.standing.has_started_over.load(Ordering::Relaxed) && self.links.link(node).is_none()
     }
 
-    pub(super) fn voter_report(&self, view: &View) -> VoterReport {
+    pub(crate) fn voter_report(&self, view: &View) -> VoterReport {
         let is_evident = |it: &MemberInfo| it.is_placed() && !it.is_gone();
         lock(&self.standing.machine).report(|node| view.table.get(node).is_some_and(is_evident))
     }

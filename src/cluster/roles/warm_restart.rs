@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{Instant, NodeId, SlotSet};
+use chickadee_base::types::{Instant, SlotSet};
 
 use super::Roles;
 
@@ -222,17 +222,6 @@ impl Roles {
     /// Returns whether this node has copies from a snapshot that are not in sync yet.
     pub(crate) fn has_unproved_copies(&self) -> bool {
         self.warm_restart.until() != 0 || self.warm_restart.is_pending()
-    }
-
-    /// Counts the former members for which the decision on an outdated snapshot waits.
-    pub(crate) fn awaited_members(&self) -> usize {
-        let view = self.context.view();
-        let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
-        if self.warm_restart.is_pending() {
-            self.former_voters().iter().filter(is_absent).count()
-        } else {
-            0
-        }
     }
 
     /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted

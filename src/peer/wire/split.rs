@@ -8,7 +8,7 @@ use chickadee_base::types::{Db, NodeId, Slot, SlotSet, WallMillis};
 use serde::{Deserialize, Serialize};
 
 /// The consequence of an exclusion for the excluded member. Each includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Severity {
     /// Others have continued without it, so it fences itself.
     Bypassed,

@@ -88,7 +88,7 @@ pub(crate) struct Voters {
     /// Whether the set has shrunk since it got its revision.
     has_shrunk: bool,
     /// The digest of the set, if all voters of a majority are known to have it. A half that has
-    /// changed its set may not break a tie, because the other half may be a majority of the old one.
+    /// changed its set may not break a tie, because the other may be a majority of the old one.
     agreed: Option<u64>,
 }
 

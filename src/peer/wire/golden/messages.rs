@@ -207,7 +207,7 @@ fn the_standing_follows_the_released_bytes_of_a_report() {
     let trailer = [0xe1, 5, 6, 1, 3, 7, 0, 8, 1, 9, 2, 2, 7, 0, 8, 1, 0, 1, 0, 2, 9];
     let bytes = [&released[..], &trailer].concat();
     assert_eq!(grown.encode(), bytes);
-    assert_eq!(Response::decode(&bytes), Some(grown));
+    assert_eq!(Response::decode(bytes.leak()), Some(grown));
 }
 
 fn compare_request() -> Request<'static> {
