@@ -193,6 +193,8 @@ pub struct Store {
     slot_of: fn(&[u8]) -> Slot,
     /// Whether the policy allows eviction.
     evicts: AtomicBool,
+    /// Whether the policy exempts no key.
+    evicts_all: AtomicBool,
     /// The highest number of charged bytes that [`Store::totals`] has observed.
     peak: AtomicU64,
     /// The total bytes that had been appended to the eviction queues when [`Store::balance`] last
@@ -224,6 +226,7 @@ impl Store {
             seeds,
             slot_of: options.slot_of,
             evicts: AtomicBool::new(options.policy != Policy::Refuse),
+            evicts_all: AtomicBool::new(options.policy == Policy::Evict),
             peak: AtomicU64::default(),
             balanced_at: AtomicU64::default(),
         }
@@ -347,6 +350,7 @@ impl Store {
             self.lock_shard(index).set_policy(policy);
         }
         self.evicts.store(policy != Policy::Refuse, Ordering::Relaxed);
+        self.evicts_all.store(policy == Policy::Evict, Ordering::Relaxed);
     }
 
     /// Changes the byte budget. An excess is evicted by later writes and by [`Store::relieve`].
