@@ -94,8 +94,6 @@ pub struct Consumer {
     pub number: u32,
     /// The time at which it was last seen, in milliseconds since 1970.
     pub seen: u64,
-    /// The time at which it last got a pending entry, if it ever has.
-    pub active: Option<u64>,
 }
 
 /// The delivery state of an entry that has not been acknowledged.
@@ -213,15 +211,20 @@ impl Group {
 impl Consumer {
     fn read(value: &[u8]) -> Self {
         let mut numbers = FieldReader(value);
-        let number = numbers.read_u32();
-        let seen = numbers.read_u64();
-        let active = if numbers.0.is_empty() { seen } else { numbers.read_u64() };
-        Self { number, seen, active: Some(active).filter(|active| *active != UNKNOWN) }
+        Self { number: numbers.read_u32(), seen: numbers.read_u64() }
     }
 
-    fn to_bytes(self) -> Vec<u8> {
-        let active = self.active.unwrap_or(UNKNOWN).to_be_bytes();
-        let trailer: &[u8] = if self.active == Some(self.seen) { &[] } else { &active };
+    fn read_active(value: &[u8]) -> Option<u64> {
+        let mut numbers = FieldReader(value);
+        let _number = numbers.read_u32();
+        let seen = numbers.read_u64();
+        let active = if numbers.0.is_empty() { seen } else { numbers.read_u64() };
+        (active != UNKNOWN).then_some(active)
+    }
+
+    fn to_bytes(self, active: Option<u64>) -> Vec<u8> {
+        let encoded = active.unwrap_or(UNKNOWN).to_be_bytes();
+        let trailer: &[u8] = if active == Some(self.seen) { &[] } else { &encoded };
         [&self.number.to_be_bytes()[..], &self.seen.to_be_bytes(), trailer].concat()
     }
 }
@@ -448,6 +451,11 @@ impl<'a> StreamRef<'a> {
         self.find(&named_key(&group_key(CONSUMER, group), name)).map(Consumer::read)
     }
 
+    /// Returns the time at which a consumer last got a pending entry, if it ever has.
+    pub(crate) fn last_active(self, group: u32, name: &[u8]) -> Option<u64> {
+        self.find(&named_key(&group_key(CONSUMER, group), name)).and_then(Consumer::read_active)
+    }
+
     /// Iterates over a group's pending entries from an id.
     pub fn pending(
         self,
@@ -662,9 +670,13 @@ impl<'b> StreamMut<'b> {
         self.take(&named_key(&[GROUP], name))
     }
 
-    /// Records that a consumer was seen at `now`, creating it if needed. Returns its number. It
-    /// `is_active` if it has got a pending entry.
-    pub fn see(
+    /// Records that a consumer was seen at `now`, creating it if needed. Returns its number.
+    pub fn see(&mut self, group: (&[u8], &mut Group), consumer: &[u8], now: u64) -> u32 {
+        self.note_seen(group, consumer, now, true)
+    }
+
+    /// Like [`Self::see`]. The consumer `is_active` if it has got a pending entry.
+    pub(crate) fn note_seen(
         &mut self,
         (name, group): (&[u8], &mut Group),
         consumer: &[u8],
@@ -673,13 +685,14 @@ impl<'b> StreamMut<'b> {
     ) -> u32 {
         let known = self.view().consumer(group.number, consumer);
         let number = known.map_or(group.consumers, |known| known.number);
-        let active = if is_active { Some(now) } else { known.and_then(|known| known.active) };
+        let active =
+            if is_active { Some(now) } else { self.view().last_active(group.number, consumer) };
         if known.is_none() {
             group.consumers = group.consumers.saturating_add(1);
             self.set_group(name, *group);
         }
         let key = named_key(&group_key(CONSUMER, group.number), consumer);
-        self.put(&key, &Consumer { number, seen: now, active }.to_bytes());
+        self.put(&key, &Consumer { number, seen: now }.to_bytes(active));
         number
     }
 

@@ -367,7 +367,7 @@ proptest! {
                 7 | 8 => {
                     let of = names[group as usize];
                     let mut known = stream.view().group(of).unwrap();
-                    let consumer = stream.see((of, &mut known), &name, number, number % 2 == 0);
+                    let consumer = stream.note_seen((of, &mut known), &name, number, number % 2 == 0);
                     let had = Pending { consumer, since: number, count: 1 };
                     stream.set_pending(group, id(number), had);
                     pending.insert((group, number), had);

@@ -134,7 +134,7 @@ pub(crate) fn consumer(call: &mut Call<'_, '_>) -> CommandResult {
     let count = match (creates, is_known) {
         (true, false) => {
             call.keyspace.change_stream(key, |stream| {
-                stream.see((name, &mut group), consumer, now, false);
+                stream.note_seen((name, &mut group), consumer, now, false);
             })?;
             1
         }
@@ -374,7 +374,7 @@ impl Claim {
         call.keyspace.change_stream(key, |stream| {
             let Some(mut group) = stream.view().group(name) else { return };
             if !claimed.ids.is_empty() {
-                let consumer = stream.see((name, &mut group), consumer, now, true);
+                let consumer = stream.see((name, &mut group), consumer, now);
                 let since = self.since.unwrap_or(now);
                 for (id, count) in &claimed.ids {
                     let pending = Pending { consumer, since, count: *count };

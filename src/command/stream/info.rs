@@ -150,7 +150,7 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
             reply.bulk("seen-time");
             reply.integer(consumer.seen.cast_signed());
             reply.bulk("active-time");
-            reply.integer(consumer.active.map_or(-1, u64::cast_signed));
+            reply.integer(stream.last_active(group.number, name).map_or(-1, u64::cast_signed));
             reply.bulk("pel-count");
             reply.count(own.len());
             reply.bulk("pending");
@@ -208,7 +208,7 @@ pub(crate) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
         call.reply.bulk("idle");
         call.reply.integer(since(consumer.seen));
         call.reply.bulk("inactive");
-        call.reply.integer(consumer.active.map_or(-1, since));
+        call.reply.integer(stream.last_active(group, name).map_or(-1, since));
     }
     Ok(())
 }

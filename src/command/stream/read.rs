@@ -215,7 +215,7 @@ impl GroupConsumer<'_> {
         let now = call.keyspace.now().0;
         call.keyspace.change_stream(key, |stream| {
             if let Some(mut group) = stream.view().group(self.group) {
-                stream.see((self.group, &mut group), self.name, now, false);
+                stream.note_seen((self.group, &mut group), self.name, now, false);
             }
         })
     }
@@ -373,7 +373,8 @@ impl Delivery<'_> {
             let Some(mut group) = stream.view().group(member.group) else { return };
             let progress = stream.view().progress();
             let is_active = !new.is_empty() && !no_ack;
-            let consumer = stream.see((member.group, &mut group), member.name, now, is_active);
+            let consumer =
+                stream.note_seen((member.group, &mut group), member.name, now, is_active);
             for (id, pending) in redelivered {
                 let count = pending.count.saturating_add(1);
                 stream.set_pending(group.number, *id, Pending { since: now, count, ..*pending });

@@ -126,8 +126,7 @@ impl ValueBuilder {
             }
             Item::Consumer { name, seen_at } => {
                 let (group_name, group) = self.group.as_mut()?;
-                self.consumer =
-                    StreamMut::new(blocks).see((group_name, group), name, seen_at.0, true);
+                self.consumer = StreamMut::new(blocks).see((group_name, group), name, seen_at.0);
             }
             Item::Pending { id, delivered_at, deliveries } => {
                 let (_, group) = self.group.as_ref()?;
