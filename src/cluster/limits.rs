@@ -193,6 +193,9 @@ pub(crate) const DRAFT_REREAD_STRINGS_MAX: usize = TRANSIENT_MEMORY_MIN / 4 * 3;
 /// The strings that a transaction fetches may use the memory budget divided by this number. The
 /// transient memory admits only one transaction of that size at a time.
 pub(crate) const FETCHED_STRINGS_DIVISOR: u64 = 2;
+/// The bytes that a transaction fetches in one round, roughly. An answer is built and decoded in
+/// one step, during which its thread handles no renewal of a lease.
+pub(crate) const FETCH_ROUND_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum multi-slot transactions that one node coordinates at a time. Further ones wait.
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Maximum requests from other nodes waiting for locks at one node. For each of them, the

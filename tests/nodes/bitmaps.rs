@@ -9,7 +9,7 @@ fn integers(number: i64, count: usize) -> Reply {
 
 #[test]
 fn a_transaction_reads_more_bitmaps_than_fit_in_its_memory() {
-    let cluster = Cluster::started(1, &["memory.limit=512MiB"]);
+    let cluster = Cluster::started(3, &["memory.limit=512MiB"]);
     let mut client = cluster.client(0);
     let each = |text: &str| {
         (0..30).map(|day| text.replace('#', &format!("day:{day}"))).collect::<Vec<_>>().join(";")

@@ -233,7 +233,10 @@ impl<'p> Participant<'p> {
         }
         let known: BTreeSet<u32> = known.iter().copied().collect();
         let new = base.loaded_blocks().filter(|(number, _)| !known.contains(number));
-        Ok(SlotResponse::Blocks(new.map(|(number, block)| (number, block.clone())).collect()))
+        let blocks: Vec<_> = new.map(|(number, block)| (number, block.clone())).collect();
+        let bytes = blocks.iter().map(|(_, block)| block.len()).sum();
+        executor.key_locks.fetches.note(self.id, bytes, executor.context.clock.now());
+        Ok(SlotResponse::Blocks(blocks))
     }
 
     /// Decodes the writes of a request, and makes space for them.

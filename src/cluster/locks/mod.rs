@@ -4,8 +4,10 @@
 //! - `tickets`: the responses that other nodes collect after such a wait.
 //! - `ledger`, `snapshot_read`: intents and commit records, and the age of their last change.
 //! - `renames`: keeps the values that intents rename.
+//! - `fetches`: the transfers that extend leases.
 //! - `unacknowledged`: the slots in which a replica may lack a write to the ledger.
 
+mod fetches;
 pub(super) mod ledger;
 pub(super) mod renames;
 pub(super) mod snapshot_read;
@@ -16,6 +18,7 @@ pub(super) mod waiter;
 
 use std::sync::Arc;
 
+use fetches::LargeFetches;
 use table::LockTable;
 use tickets::Tickets;
 use unacknowledged::UnacknowledgedSlots;
@@ -30,6 +33,7 @@ pub(super) struct KeyLocks {
     roles: Arc<Roles>,
 
     pub(super) table: LockTable<Waiter>,
+    pub(super) fetches: LargeFetches,
     pub(super) tickets: Tickets,
     pub(super) unacknowledged: UnacknowledgedSlots,
 }
@@ -40,6 +44,7 @@ impl KeyLocks {
             context: Arc::clone(context),
             roles: Arc::clone(roles),
             table: LockTable::new(context.store.shards()),
+            fetches: LargeFetches::default(),
             tickets: Tickets::starting_at(origin),
             unacknowledged: UnacknowledgedSlots::default(),
         })

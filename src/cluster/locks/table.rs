@@ -25,7 +25,7 @@ pub(crate) const LEASE: Duration = Duration::from_millis(500);
 
 /// The time that a lease gains for each slot with locks at its node, and the most that it gains.
 const LEASE_PER_SLOT: Duration = Duration::from_millis(1);
-const LEASE_GAIN_MAX: Duration = Duration::from_secs(5);
+pub(super) const LEASE_GAIN_MAX: Duration = Duration::from_secs(5);
 /// The number of slots with locks that add nothing to a lease.
 const FEW_SLOTS: usize = 64;
 
@@ -143,6 +143,15 @@ impl<W> SlotLocks<W> {
     pub(crate) fn renew(&mut self, id: TransactionId, now: Instant) -> bool {
         let holder = self.holders.iter_mut().find(|holder| holder.id == id);
         holder.map(|holder| holder.renewed_at = now).is_some() || Rule::StillHeld.is_broken()
+    }
+
+    /// Makes the leases of these transactions begin no earlier than the given times.
+    pub(crate) fn postpone_leases(&mut self, starts: &BTreeMap<TransactionId, Instant>) {
+        for holder in &mut self.holders {
+            if let Some(start) = starts.get(&holder.id) {
+                holder.renewed_at = holder.renewed_at.max(*start);
+            }
+        }
     }
 
     /// Returns whether a transaction has a lease.
@@ -323,6 +332,23 @@ mod tests {
 
     const fn id(number: u64) -> TransactionId {
         TransactionId { origin: 1, number }
+    }
+
+    #[test]
+    fn a_large_fetch_extends_only_its_own_lease_and_not_for_ever() {
+        let mut locks = SlotLocks::<()>::new(Term::default());
+        let fetches = crate::locks::fetches::LargeFetches::default();
+        let start = SystemClock::new().now();
+        for (number, bytes) in [(1, 100), (2, 100_000_000)] {
+            locks.grant(id(number), LockMode::Shared, [7, 3].into(), start);
+            fetches.note(id(number), bytes, start);
+        }
+        for (number, now) in [(1, start + LEASE), (2, start + LEASE + LEASE_GAIN_MAX)] {
+            locks.postpone_leases(&fetches.take_ends(now));
+            assert_eq!(locks.release_expired(now, LEASE), 1);
+            assert!(!locks.has_lease(id(number)));
+        }
+        assert!(fetches.take_ends(start).is_empty());
     }
 
     #[test]

@@ -23,6 +23,7 @@ use super::Transactor;
 use super::rounds::{Envelope, Messenger};
 use crate::context::transfer_time;
 use crate::fault_injection::Rule;
+use crate::limits::FETCH_ROUND_BYTES;
 use crate::locks::table::{LEASE, lease_for};
 use crate::program::base::BaseValue;
 use crate::program::steps::WantedKeys;
@@ -129,6 +130,25 @@ impl From<SlotResponse> for Interruption {
             _ => Self::Retry(NO_PRIMARY),
         }
     }
+}
+
+/// Sends rounds of fetches one after the other, until one fails. Returns the responses in order.
+async fn fetch_rounds(
+    transactor: &Arc<Transactor>,
+    id: TransactionId,
+    rounds: BTreeMap<usize, Vec<Envelope>>,
+    extra_time: Duration,
+) -> Vec<SlotResponse> {
+    let mut all = Vec::new();
+    for envelopes in rounds.into_values() {
+        let responses = transactor.send_round(id, envelopes, extra_time).responses().await;
+        let has_failed = responses.iter().any(|it| !matches!(it, SlotResponse::Blocks(_)));
+        all.extend(responses);
+        if has_failed {
+            break;
+        }
+    }
+    all
 }
 
 impl<'a, 'c> Attempt<'a, 'c> {
@@ -378,7 +398,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         keys: &WantedKeys,
         now: WallMillis,
     ) -> Result<(), Interruption> {
-        let mut envelopes = Vec::new();
+        let mut rounds = BTreeMap::<usize, Vec<Envelope>>::new();
         let mut bases = Vec::new();
         let mut bytes = 0;
         for (key, commands) in missing {
@@ -387,6 +407,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             // The slot may have been released since the program ran.
             let (Some(base), Some(node)) = (self.values.get(&key), node) else { continue };
             let wanted = base.take_wanted();
+            let envelopes = rounds.entry(bytes / FETCH_ROUND_BYTES).or_default();
             bytes += base.bytes_of(&wanted);
             let known = base.loaded_blocks().map(|(number, _)| number).collect();
             let version = base.seen().version;
@@ -394,7 +415,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             envelopes.push(Envelope { slot, node, request: SlotRequest::Fetch(request) });
             bases.push(Arc::clone(base));
         }
-        if envelopes.is_empty() {
+        if rounds.is_empty() {
             return Ok(());
         }
         if !self.permit.grow(bytes) {
@@ -403,11 +424,13 @@ impl<'a, 'c> Attempt<'a, 'c> {
         // A command that needed a missing block may read the whole value, so the timeout must allow
         // for transferring all of it.
         let max_bytes = bases.iter().map(|base| base.bytes()).sum();
-        let round = self.transactor.send_round(self.id, envelopes, transfer_time(max_bytes));
+        let transactor = self.transactor;
+        transactor.key_locks.fetches.note(self.id, bytes, transactor.context.clock.now());
+        let fetched = fetch_rounds(transactor, self.id, rounds, transfer_time(max_bytes));
         // `acquire` deals with busy slots and with wide rounds. It may release the fetched slots.
         let pending = Some(self.pending(keys.iter())).filter(|it| it.len() <= SLOTS_PER_YIELD);
         let (responses, locked) =
-            tokio::join!(biased; round.responses(), self.try_lock(pending.unwrap_or_default()));
+            tokio::join!(biased; fetched, self.try_lock(pending.unwrap_or_default()));
         locked?;
         for (base, response) in bases.into_iter().zip(responses) {
             let SlotResponse::Blocks(blocks) = response else { return Err(response.into()) };

@@ -99,13 +99,20 @@ impl Transactions {
     }
 
     /// Ends the expired leases of a slot, and adds its orphans to the survey.
-    fn survey(&self, slot: Slot, lease: Duration, survey: &mut Survey) {
+    fn survey(
+        &self,
+        slot: Slot,
+        lease: Duration,
+        fetch_ends: &BTreeMap<TransactionId, Instant>,
+        survey: &mut Survey,
+    ) {
         let now = self.context.clock.now();
         let wall = self.context.clock.wall();
         let mut shard = self.context.store.lock(slot);
         let ids: Vec<TransactionId> =
             ledger::records(ledger::value(&shard, slot)).iter().map(|record| record.id).collect();
         let leased: Vec<bool> = self.key_locks.with_locks(&mut shard, slot, |locks| {
+            locks.postpone_leases(fetch_ends);
             let expired = locks.release_expired(now, lease);
             self.context.metrics.transactions.leases_expired.increment(expired as u64);
             survey.locked_keys += locks.locked_keys();
@@ -157,9 +164,10 @@ impl Transactor {
             slots.insert(slot);
         }
         self.key_locks.tickets.expire(self.context.clock.now(), self.context.options.call_timeout);
+        let fetch_ends = self.key_locks.fetches.take_ends(self.context.clock.now());
         let mut survey = Survey::default();
         for slot in slots.iter() {
-            self.transactions.survey(slot, lease, &mut survey);
+            self.transactions.survey(slot, lease, &fetch_ends, &mut survey);
             self.executor.drain(slot);
             self.executor.expire_waiters(slot);
         }
