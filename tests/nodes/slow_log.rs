@@ -88,3 +88,15 @@ fn the_wait_of_a_blocking_command_does_not_count() {
         });
     }
 }
+
+#[test]
+fn no_password_is_listed() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = named_client(&cluster, 0, "0");
+    client.pipeline(&commands(
+        "CONFIG|SET|requirepass|hidden;CONFIG|SET|MASTERAUTH|hidden;\
+         SENTINEL|SET|name|auth-pass|hidden;MULTI;ACL|SETUSER|app|>hidden;EXEC;ECHO|shown",
+    ));
+    let all = merged(&cluster).to_string();
+    assert!(all.contains("shown") && !all.contains("hidden"), "{all}");
+}

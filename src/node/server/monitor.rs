@@ -59,7 +59,7 @@ impl Monitors {
         db: Db,
         from: &str,
     ) {
-        if has_secrets(row) || row.flags.has(Flags::ADMIN) {
+        if has_secrets(row, args) || row.flags.has(Flags::ADMIN) {
             return;
         }
         let mut line =
@@ -75,8 +75,16 @@ impl Monitors {
 }
 
 /// Returns whether the arguments of a command may contain a password.
-pub(super) fn has_secrets(row: &CommandSpec) -> bool {
-    matches!(row.id, Id::Auth | Id::Hello) || row.name.starts_with("acl")
+pub(super) fn has_secrets(row: &CommandSpec, args: &[&[u8]]) -> bool {
+    match row.id {
+        Id::Auth | Id::Hello => true,
+        // Tools for Redis send parameters such as `requirepass` and `masterauth`.
+        Id::ConfigSet | Id::SentinelSet => args.iter().any(|arg| {
+            let end = &arg[arg.len().saturating_sub(4)..];
+            end.eq_ignore_ascii_case(b"pass") || end.eq_ignore_ascii_case(b"auth")
+        }),
+        _ => row.name.starts_with("acl"),
+    }
 }
 
 /// Appends `bytes` in quotes, escaped as Redis does.

@@ -63,7 +63,7 @@ impl<B: Backend> RequestContext<'_, B> {
             return done;
         }
         let took = self.readings.end_lap(self.server);
-        if self.server.slow.is_slow(took) && !has_secrets(row) && self.blocked.is_none() {
+        if self.server.slow.is_slow(took) && !has_secrets(row, args) && self.blocked.is_none() {
             self.server.log_slow(&ShownArgs::of(args), took, self.client);
         }
         done
@@ -74,7 +74,7 @@ impl<B: Backend> RequestContext<'_, B> {
     fn start_stopwatch(&mut self, index: usize, row: &CommandSpec, args: &[&[u8]]) {
         let began = self.readings.lap;
         self.readings.end_lap(self.server);
-        if !has_secrets(row) {
+        if !has_secrets(row, args) {
             let stopwatch = || Stopwatch::new(ShownRequest::Command(ShownArgs::of(args)), began);
             self.replies.time(index, stopwatch);
         }
