@@ -76,3 +76,21 @@ fn the_level_waits_for_the_last_old_node_and_then_refuses_the_old_release() {
     assert_eq!(cluster.nodes[old].cli(&["form"]).status.code(), Some(1));
     assert_eq!(cluster.nodes[0].status().unwrap()["members"]["alive"], 2);
 }
+
+#[test]
+#[ignore = "needs the previous release: tests/releases/run"]
+fn acl_load_succeeds_at_each_node_during_an_upgrade() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("users");
+    std::fs::write(&file, "user default on nopass ~* &* +@all\n").unwrap();
+    let setting = format!("client.acl_file={}", file.display());
+    let mut cluster = cluster_of(&released_program(), 0);
+    for count in 1..=2 {
+        cluster.add(&[&setting]);
+        cluster.wait_settled(count);
+    }
+    upgrade(&mut cluster, 0);
+    for node in 0..2 {
+        assert_eq!(cluster.client(node).run(&["ACL", "LOAD"]), ok());
+    }
+}
