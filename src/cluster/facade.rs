@@ -245,24 +245,25 @@ impl ClusterState {
     /// Returns a number that changes whenever [`Self::provisional_summary`] may.
     #[doc(hidden)]
     pub fn provisional_revision(&self) -> u64 {
-        self.roles.provisional.revision()
+        self.roles.provisional.revision() + self.roles.gap_revision()
     }
 
     /// Returns the number of provisional writes in each slot.
     #[doc(hidden)]
     pub fn provisional_summary(&self) -> SavedJournal {
-        self.roles.provisional.summary()
+        self.roles.with_gaps(self.roles.provisional.summary())
     }
 
     /// Removes and returns all provisional writes, because the node stops.
     #[doc(hidden)]
     pub fn take_provisional_writes(&self) -> SavedJournal {
-        self.roles.provisional.take_all(&self.context.store)
+        self.roles.with_gaps(self.roles.provisional.take_all(&self.context.store))
     }
 
     /// Takes over the provisional writes of the run before the restart.
     #[doc(hidden)]
-    pub fn inherit_provisional_writes(&self, saved: SavedJournal) {
+    pub fn inherit_provisional_writes(&self, mut saved: SavedJournal) {
+        saved.gaps.0.take().into_iter().flatten().for_each(|gap| self.roles.record_gap(gap));
         self.roles.provisional.inherit(saved);
     }
 

@@ -266,7 +266,7 @@ impl Serve for PeerService {
                 respond_now(&Response::Present(true))
             }
             Request::Readmit(notice) => {
-                respond_now(&Response::Present(shared.roles.handle_exclusion(from.node, &notice)))
+                respond_now(&shared.roles.answer_readmission(from.node, &notice))
             }
             Request::CarryOver(writes) => {
                 let executor = Arc::clone(executor);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::splits::{check, defaults, short_grace};
+use super::splits::{check, short_grace};
 use super::stage::Stage;
 
 /// Stops all nodes, and lets the first `early` ones serve before the others boot.
@@ -58,7 +58,7 @@ fn no_key_is_lost_if_the_oldest_snapshot_boots_first() {
 #[test]
 fn a_stopped_cluster_survives_the_loss_of_its_first_seeds_disk() {
     check(|seed| {
-        let mut stage = Stage::start(seed, 3, short_grace);
+        let mut stage = Stage::start(seed, 3, |it| it.cluster.ring_grace = Duration::from_secs(2));
         stage.expect(0, "SET idle# old", "OK");
         stage.stop_together(&[0, 1, 2]);
         stage.wipe(0);
@@ -123,5 +123,28 @@ fn nodes_that_were_scaled_in_are_not_missed_after_a_restart() {
         stage.expect(0, "GET idle#", "old");
         stage.expect_verdict("All well");
         stage.expect_one_writable_cluster();
+    });
+}
+
+/// The late snapshots are outdated by the time at which they arrive.
+#[test]
+fn late_keys_return_although_the_first_node_has_restarted_again() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |it| {
+            it.cluster.ring_grace = Duration::from_secs(2);
+            it.cluster.tombstone_grace = Duration::from_secs(20);
+        });
+        stage.expect(0, "MSET idle{#} old key{#} old", "OK");
+        stage.stop_together(&[0, 1, 2]);
+        stage.restart(0);
+        stage.run_for(Duration::from_secs(10));
+        stage.expect(0, "SET key{#} new", "OK");
+        stage.stop(0);
+        stage.restart(0);
+        stage.run_for(Duration::from_secs(12));
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(1, "GET idle{#}", "old");
+        stage.expect(1, "GET key{#}", "new");
     });
 }

@@ -87,6 +87,7 @@ impl Stage {
 }
 
 /// Begins an event that hits the first of `hosts`. Returns the nodes to restart at its end.
+#[expect(clippy::too_many_lines, reason = "one arm for each event")]
 fn begin(stage: &mut Stage, event: Event, hosts: &[usize], rng: &mut StdRng) -> Vec<usize> {
     let first = hosts[0];
     match event {

@@ -25,6 +25,22 @@ impl OtherCopies<'_> {
     fn at(self, index: usize) -> impl Iterator<Item = (NodeId, CopyDescription)> {
         self.terms.iter().filter_map(move |(node, it)| Some((*node, (*it.held.get(index)?)?)))
     }
+
+    /// Returns the highest term among the winners' copies of each slot. `is_gap` selects the slots
+    /// in which an empty copy can still get this node's keys.
+    fn winning_terms(self, defeat: &Defeat, is_gap: impl Fn(Slot) -> bool) -> BTreeMap<Slot, Term> {
+        let highest = |(index, slot)| {
+            // A majority starts a slot empty only after it has removed its nodes from the ring.
+            let counts_if_empty = defeat.kind > DefeatKind::Outvoted || is_gap(slot);
+            let winners = self.at(index).filter(|(node, copy)| {
+                !defeat.companions.contains(node)
+                    && !copy.is_stale
+                    && (counts_if_empty || !copy.term.is_hollow())
+            });
+            Some((slot, winners.map(|(_, copy)| copy.term).max()?))
+        };
+        self.slots.iter().enumerate().filter_map(highest).collect()
+    }
 }
 
 impl Ownership {
@@ -34,23 +50,16 @@ impl Ownership {
         let is_ignorant = defeat.kind == DefeatKind::Ignorant;
         let gaps = if is_ignorant { Vec::new() } else { self.roles.named_gaps(view) };
         let gap_of = |slot| gaps.iter().find(|(slots, _)| slots.contains(slot)).map(|it| it.1);
+        let may_offer = view.table.level.current >= LEVEL_FIVE;
+        let winning_terms =
+            others.winning_terms(defeat, |slot| may_offer && gap_of(slot).is_some());
         let mut yielded = SlotSet::full();
-        let mut winning_terms: BTreeMap<Slot, Term> = BTreeMap::new();
-        for (index, slot) in others.slots.iter().enumerate().filter(|_| !is_ignorant) {
-            // A majority starts a slot empty only after it has removed its nodes from the ring.
-            let counts_if_empty = defeat.kind > DefeatKind::Outvoted || gap_of(slot).is_some();
-            let winners = others.at(index).filter(|(node, copy)| {
-                !defeat.companions.contains(node)
-                    && !copy.is_stale
-                    && (counts_if_empty || !copy.term.is_hollow())
-            });
-            if let Some(term) = winners.map(|(_, copy)| copy.term).max() {
-                winning_terms.insert(slot, term);
-            } else {
-                yielded.remove(slot);
-            }
-        }
+        let is_only_copy = |slot: &Slot| !is_ignorant && !winning_terms.contains_key(slot);
+        yielded.subtract(&others.slots.iter().filter(is_only_copy).collect());
         let provisional = &self.roles.provisional;
+        if defeat.kind == DefeatKind::Rival {
+            provisional.resume_last_split();
+        }
         let written = provisional.written_slots(&self.context.store);
         provisional.forfeit(&self.context, &yielded);
         let started_here = self.roles.abandon_gaps(&yielded);
@@ -66,13 +75,14 @@ impl Ownership {
                 };
             }
             let is_clean = |term: &&Term| {
-                !written.contains(slot)
+                !is_ignorant
+                    && !written.contains(slot)
                     && header.newest_term() <= term.counter
                     && (header.has_entries() || !started_here.contains(slot))
             };
-            if let Some(bounds) =
-                gap_of(slot).filter(|it| header.newest_clock() > it.complete_until)
-            {
+            let gap = gap_of(slot).filter(|it| header.newest_clock() > it.complete_until);
+            self.roles.count_lost(usize::from(gap.is_some() && !may_offer));
+            if let Some(bounds) = gap.filter(|_| may_offer) {
                 header.copy.forfeit();
                 header.copy.keep_from_before(UNKNOWN_CLOCK);
                 header.followers.clear();

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use chickadee_base::types::{Slot, SlotSet};
+use chickadee_base::types::Slot;
 use chickadee_peer::wire::message::SlotEvents;
 use chickadee_store::Moment;
 
@@ -26,8 +26,8 @@ pub(crate) struct ClaimAttempt {
     pub(super) to_drive: ToDrive,
     /// The slots whose key events can continue where the previous primary ended them.
     pub(super) events: BTreeMap<Slot, SlotEvents>,
-    /// The claimed slots of which another node has described a copy.
-    pub(super) held_elsewhere: SlotSet,
+    /// The number of other nodes that have described a copy of each claimed slot.
+    pub(super) other_copies: BTreeMap<Slot, usize>,
 }
 
 /// The number of `Terms` requests that this node has received. Such a request asks for the terms of
@@ -51,7 +51,7 @@ impl Ownership {
             fences: self.roles.fence().count(),
             to_drive: ToDrive::new(),
             events: BTreeMap::new(),
-            held_elsewhere: SlotSet::new(),
+            other_copies: BTreeMap::new(),
         }
     }
 

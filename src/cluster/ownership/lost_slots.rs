@@ -67,7 +67,7 @@ impl Ownership {
             let shard = self.context.store.lock(slot);
             let header = shard.header(slot);
             let stale = usize::from(header.copy.is_stale())
-                + usize::from(attempt.held_elsewhere.contains(slot));
+                + attempt.other_copies.get(&slot).copied().unwrap_or(0);
             if header.copy.is_in_sync() || stale > 0 {
                 // A merge of all copies has every write, as has a current snapshot.
                 let is_restored = own.kept_slots.contains(slot) && !is_own_behind;
@@ -120,7 +120,6 @@ impl Ownership {
                 complete_until: 0,
                 resumed_at: hlc::reading_at(wall).saturating_sub(1),
             },
-            began: self.context.clock.now(),
             lost: SlotSet::new(),
             rolled_back: SlotSet::new(),
             absent,

@@ -62,6 +62,7 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
                 link.health.record_answer();
             }
         }
+        Effect::NoteRebuttal(node, notice) => roles.handle_rebuttal(node, &notice),
         Effect::CountAnswers(nodes) => {
             let count = |node| (node, links.link(node).map(|link| link.health.answers()));
             round.handle_answer_counts(&nodes.into_iter().map(count).collect::<Vec<_>>());

@@ -202,9 +202,7 @@ impl CopyTransfer {
     fn is_built_blindly(&self, slot: Slot, own: RecordRef<'_>) -> bool {
         match own.body {
             BodyRef::Tombstone => false,
-            BodyRef::String(_) => {
-                self.roles.provisional.may_be_conditional(slot, own.version.clock)
-            }
+            BodyRef::String(_) => self.roles.gaps.is_edited(slot),
             BodyRef::Collection(..) => true,
         }
     }

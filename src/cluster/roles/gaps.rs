@@ -6,27 +6,32 @@
 //! then retracts the report.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::level::LEVEL_FIVE;
-use chickadee_base::types::{FigureId, Instant, MemberState, NodeId, SlotSet, WallMillis};
+use chickadee_base::types::{FigureId, MemberState, NodeId, Slot, SlotSet, WallMillis};
 use chickadee_peer::wire::split::{DataState, GapBounds, StandingReport, VoterReport};
+use serde::{Deserialize, Serialize};
 
 use crate::limits::{ABSENCE_MAX, GAPS_MAX};
 use crate::roles::Roles;
+use crate::roles::provisional::restart::SavedJournal;
 use crate::roles::warm_restart::SnapshotLag;
 use crate::view::View;
 
-/// Slots that started together, without the same voters.
-#[derive(Clone, Debug)]
+/// Slots that started together, without the same voters. This is a stored format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Gap {
     pub(crate) slots: SlotSet,
     pub(crate) bounds: GapBounds,
-    pub(crate) began: Instant,
-    /// Those of the slots that are reported as lost, and as gone back to a snapshot.
+    /// Those of the slots that this process reports as lost, and as gone back to a snapshot.
+    #[serde(skip)]
     pub(crate) lost: SlotSet,
+    #[serde(skip)]
     pub(crate) rolled_back: SlotSet,
     /// The voters that have not returned yet.
     pub(crate) absent: BTreeSet<NodeId>,
@@ -53,11 +58,35 @@ impl Gap {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Gaps(Mutex<GapState>);
+pub(crate) struct Gaps {
+    state: Mutex<GapState>,
+    /// Whether any member has a gap, for code under a shard lock.
+    is_any_open: AtomicBool,
+    /// The slots that have had a write since then which depends on its key's earlier state.
+    edited: Mutex<SlotSet>,
+}
+
+impl Gaps {
+    #[inline]
+    pub(crate) fn is_any_open(&self) -> bool {
+        self.is_any_open.load(Ordering::Relaxed)
+    }
+
+    #[cold]
+    pub(crate) fn note_edit(&self, slot: Slot) {
+        lock(&self.edited).insert(slot);
+    }
+
+    pub(crate) fn is_edited(&self, slot: Slot) -> bool {
+        lock(&self.edited).contains(slot)
+    }
+}
 
 #[derive(Debug, Default)]
 struct GapState {
+    /// The gaps of this node, the oldest first, and the number of changes to them.
     own: Vec<Gap>,
+    revision: u64,
     /// The slots that were reported as lost, and whose keys were then found.
     recovered: usize,
     /// The deletions by pattern since the first gap. They have missed the keys of absent voters.
@@ -68,19 +97,43 @@ struct GapState {
 }
 
 impl Roles {
+    /// Locks the state, and removes the gaps that are closed or too old.
     fn gap_state(&self) -> MutexGuard<'_, GapState> {
-        let now = self.context.clock.now();
-        let mut state = lock(&self.gaps.0);
+        let now = self.context.wall();
+        let mut state = lock(&self.gaps.state);
+        let before = state.own.len();
         state.own.retain(|gap| {
-            !gap.absent.is_empty()
-                && !gap.slots.is_empty()
-                && now.saturating_since(gap.began) < ABSENCE_MAX
+            let age =
+                Duration::from_millis(now.saturating_since(hlc::wall_of(gap.bounds.resumed_at)));
+            !gap.absent.is_empty() && !gap.slots.is_empty() && age < ABSENCE_MAX
         });
+        state.revision += u64::from(state.own.len() < before);
+        let is_any_open = !state.own.is_empty() || state.peers.values().any(|peer| peer.has_gaps);
+        if self.gaps.is_any_open.swap(is_any_open, Ordering::Relaxed) && !is_any_open {
+            *lock(&self.gaps.edited) = SlotSet::new();
+            state.blind_deletions = 0;
+        }
         state
     }
 
+    /// Returns a number that grows whenever the stored gaps must be replaced.
+    pub(crate) fn gap_revision(&self) -> u64 {
+        self.gap_state().revision
+    }
+
+    /// Adds the gaps to the state that is kept over a restart.
+    pub(crate) fn with_gaps(&self, mut saved: SavedJournal) -> SavedJournal {
+        saved.gaps.0 = Some(self.gap_state().own.clone()).filter(|own| !own.is_empty());
+        saved
+    }
+
     pub(crate) fn record_gap(&self, gap: Gap) {
-        let own = &mut self.gap_state().own;
+        if gap.slots.is_empty() || gap.absent.is_empty() {
+            return;
+        }
+        let GapState { own, revision, .. } = &mut *self.gap_state();
+        *revision += 1;
+        self.gaps.is_any_open.store(true, Ordering::Relaxed);
         let is_same = |known: &&mut Gap| {
             known.absent == gap.absent && known.bounds.complete_until == gap.bounds.complete_until
         };
@@ -89,10 +142,9 @@ impl Roles {
             known.lost.union_with(&gap.lost);
             known.rolled_back.union_with(&gap.rolled_back);
             known.damaged = known.damaged.max(gap.damaged);
-        } else if !gap.slots.is_empty() && !gap.absent.is_empty() {
-            // The loss of a gap that is dropped here stays reported.
-            own.insert(0, gap);
-            own.truncate(GAPS_MAX);
+        } else if own.len() < GAPS_MAX {
+            // The loss of a gap beyond the limit stays reported.
+            own.push(gap);
         }
     }
 
@@ -101,26 +153,20 @@ impl Roles {
         self.gap_state().own.iter().any(|gap| gap.absent.contains(&node))
     }
 
-    /// Returns whether any member has a gap. Tombstones must then stay, to keep deleted keys out.
-    pub(crate) fn expects_old_keys(&self) -> bool {
-        let state = self.gap_state();
-        !state.own.is_empty() || state.peers.values().any(|peer| peer.has_gaps)
-    }
-
     /// Counts a deletion by pattern, which is dropped if absent keys return.
     pub(crate) fn note_pattern_deletion(&self) {
         let mut state = self.gap_state();
-        state.blind_deletions += u64::from(!state.own.is_empty());
+        state.blind_deletions += u64::from(self.gaps.is_any_open());
     }
 
     pub(super) fn slots_recovered(&self) -> usize {
-        lock(&self.gaps.0).recovered
+        lock(&self.gaps.state).recovered
     }
 
     /// Records that this node has all its slots in sync.
     pub(crate) fn note_complete(&self) {
         if !self.provisional.is_open() {
-            lock(&self.gaps.0).complete_since.get_or_insert_with(|| self.context.wall());
+            lock(&self.gaps.state).complete_since.get_or_insert_with(|| self.context.wall());
         }
     }
 
@@ -145,17 +191,19 @@ impl Roles {
     }
 
     pub(crate) fn record_standing(&self, node: NodeId, report: Option<StandingReport>) {
-        let peers = &mut lock(&self.gaps.0).peers;
+        let GapState { peers, blind_deletions, .. } = &mut *lock(&self.gaps.state);
+        if report.as_ref().is_some_and(|report| report.is_restoring) {
+            self.provisional.count_dropped(&self.context, std::mem::take(blind_deletions));
+        }
         peers.remove(&node);
         peers.extend(report.map(|report| (node, report)));
     }
 
     /// Returns the gaps that other members have named to this node.
     pub(crate) fn named_gaps(&self, view: &View) -> Vec<(SlotSet, GapBounds)> {
-        let peers = &mut lock(&self.gaps.0).peers;
+        let peers = &mut lock(&self.gaps.state).peers;
         peers.retain(|node, _| view.table.get(*node).is_some_and(|it| !it.is_gone()));
-        let may_restore = view.table.level.current >= LEVEL_FIVE;
-        peers.values().filter(|_| may_restore).flat_map(|peer| peer.gaps.clone()).collect()
+        peers.values().flat_map(|peer| peer.gaps.clone()).collect()
     }
 
     /// Removes `slots` from the gaps and from the report, because the other side of a split serves
@@ -169,6 +217,7 @@ impl Roles {
             state.recovered += self.retract(gap, slots);
         }
         if !abandoned.is_empty() {
+            state.revision += 1;
             let dropped = std::mem::take(&mut state.blind_deletions);
             self.provisional.count_dropped(&self.context, dropped);
         }
@@ -200,15 +249,13 @@ impl Roles {
                 }
             }
             if gap.damaged + gap.absent.len() < damaged {
+                state.revision += 1;
                 let dropped = std::mem::take(&mut state.blind_deletions);
                 self.provisional.count_dropped(&self.context, dropped);
                 if gap.is_filled(view.table.facts.replicas) {
                     state.recovered += self.retract(gap, &SlotSet::full());
                 }
             }
-        }
-        if state.own.is_empty() {
-            state.blind_deletions = 0;
         }
         true
     }

@@ -69,7 +69,7 @@ pub(super) struct Roles {
     fence: Fence,
     standing: quorum::SharedStanding,
     bypasses: bypass::Bypasses,
-    gaps: gaps::Gaps,
+    pub(super) gaps: gaps::Gaps,
     pub(super) offers: offers::Offers,
     pub(super) provisional: provisional::ProvisionalWrites,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.

@@ -12,6 +12,7 @@ use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{FigureId, Instant, NodeId, Phase, Quorum, WallMillis};
 use chickadee_peer::membership::service::MemberInfo;
+use chickadee_peer::wire::message::Response;
 use chickadee_peer::wire::split::{ExclusionNotice, Severity, Voter, VoterReport};
 
 use crate::context::NodeContext;
@@ -192,6 +193,7 @@ impl Roles {
         let standing = &mut *lock(&self.standing.machine);
         standing.start_over(self.context.options.me, self.context.clock.now());
         self.run_standing_effects(standing, None);
+        self.provisional.discard();
     }
 
     pub(crate) fn begin_vote(&self) -> VoteStart {
@@ -246,12 +248,10 @@ impl Roles {
     /// obsolete.
     pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
         let now = self.context.clock.now();
-        let own_notice = self.links.link(sender).and_then(|it| it.health.exclusion.notice(now));
         let standing = &mut *lock(&self.standing.machine);
         let context = NoticeContext {
             sender,
-            has_removed_sender: self.fenced().is_none()
-                && own_notice.is_some_and(|it| it.severity == Severity::Removed),
+            is_fenced: self.fenced().is_some(),
             has_copies: !self.own_report().in_sync.is_empty(),
         };
         let is_current = standing.handle_exclusion(notice, context, now);
@@ -264,6 +264,26 @@ impl Roles {
             }
         }
         is_current
+    }
+
+    /// Answers a ping that carries an exclusion notice.
+    pub(crate) fn answer_readmission(
+        &self,
+        sender: NodeId,
+        notice: &ExclusionNotice,
+    ) -> Response<'static> {
+        let is_current = self.handle_exclusion(sender, notice);
+        let rebuttal = lock(&self.standing.machine).rebuttal(notice, self.context.clock.now());
+        let may_rebut = !is_current && self.context.level() >= LEVEL_FIVE;
+        rebuttal.filter(|_| may_rebut).map_or(Response::Present(is_current), Response::Excluded)
+    }
+
+    /// Handles a member's answer that it has had a majority while this node excluded it.
+    pub(crate) fn handle_rebuttal(&self, sender: NodeId, notice: &ExclusionNotice) {
+        let is_rival = lock(&self.standing.machine).is_rival(sender);
+        if is_rival {
+            self.handle_exclusion(sender, notice);
+        }
     }
 
     /// Prepares the end of a fence. If the node yields, `give_up` must give up its copies. Returns

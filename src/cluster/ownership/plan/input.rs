@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Phase, SlotSet};
 use chickadee_peer::wire::message::SlotReport;
 use chickadee_store::SlotHeader;
@@ -73,7 +74,8 @@ impl Ownership {
         stored: &SlotSet,
         plan: &mut Plan,
     ) {
-        let gaps = self.roles.named_gaps(view);
+        let mut gaps = self.roles.named_gaps(view);
+        gaps.retain(|_| view.table.level.current >= LEVEL_FIVE);
         let mut due = self.roles.offers.update(&self.context.store, &gaps);
         // Any active member may have started a slot without this node's copy.
         let is_unheard = |node: NodeId| {

@@ -72,7 +72,7 @@ impl Claim {
     pub(super) fn handle_comparisons(&mut self, comparisons: &[CopyComparison]) {
         for &CopyComparison { copy, is_equal, is_own_term } in comparisons {
             let PeerCopy { node, slot, held } = copy;
-            self.attempt.held_elsewhere.insert(slot);
+            *self.attempt.other_copies.entry(slot).or_default() += 1;
             if is_equal {
                 self.lone.remove(slot);
             }

@@ -22,6 +22,8 @@ use crate::roles::reports::PeerReport;
 pub(crate) enum Effect {
     /// Record that a member answered a ping, which ends its exclusion.
     NoteAnswered(NodeId),
+    /// Handle the answer of an excluded member that it has had a majority too.
+    NoteRebuttal(NodeId, ExclusionNotice),
     /// Read how many calls each of these members has answered so far, for `handle_answer_counts`. A
     /// higher count than before shows that the member has answered in between.
     CountAnswers(Vec<NodeId>),

@@ -218,7 +218,10 @@ impl Round {
                 if let Some(pinged) = pinged.get_mut(&node) {
                     pinged.handle_own(answer.is_ok());
                 }
-                if answer.is_ok() {
+                if let Ok(answer) = &answer {
+                    if let Some(Response::Excluded(notice)) = Response::decode(answer) {
+                        self.effects.push_back(Effect::NoteRebuttal(node, notice));
+                    }
                     self.effects.push_back(Effect::NoteAnswered(node));
                 }
                 self.end_pings();

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chickadee_base::hlc;
+use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Slot, WallMillis};
 use chickadee_peer::wire::message::SlotReport;
 
@@ -120,7 +121,10 @@ impl Recovery {
             peers: &self.roles.reports().peers(),
             is_overdue: self.roles.warm_restart().has_run_for(wait, self.context.clock.now()),
         };
-        evidence.fate()
+        // Slots that have started without this node decide by themselves which keys may return.
+        let is_awaited =
+            self.context.level() >= LEVEL_FIVE && !self.roles.named_gaps(&view).is_empty();
+        if is_awaited { Some(SnapshotFate::Usable) } else { evidence.fate() }
     }
 
     /// Waits until an outdated snapshot can be judged.

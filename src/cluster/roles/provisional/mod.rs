@@ -11,7 +11,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{BodyRef, Db, Key, Slot, SlotSet};
@@ -51,8 +50,8 @@ struct Journal {
     slots: BTreeMap<Slot, SlotJournal>,
     /// The slots that were restored from a snapshot with provisional writes.
     tainted: SlotSet,
-    /// When the last journal was closed, and its slots with writes that were not listed.
-    closed: (u64, SlotSet),
+    /// The clock at which the split of the last closed journal was noticed.
+    last_split: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -157,6 +156,20 @@ impl ProvisionalWrites {
         }
     }
 
+    /// Records that the split of the last closed journal had not ended.
+    pub(crate) fn resume_last_split(&self) {
+        let last_split = lock(&self.journal).last_split;
+        self.note_excluded_at(last_split.unwrap_or(u64::MAX));
+    }
+
+    /// Forgets all listed writes, which belong to another cluster.
+    pub(crate) fn discard(&self) {
+        lock(&self.journal).slots.clear();
+        *lock(&self.inherited) = SavedJournal::default();
+        lock(&self.outbox).clear();
+        self.revision.fetch_add(1, Ordering::Release);
+    }
+
     /// Records that the copies of `slots` may have provisional writes of an earlier run.
     pub(crate) fn taint(&self, slots: &SlotSet) {
         lock(&self.journal).tainted.union_with(slots);
@@ -191,16 +204,6 @@ impl ProvisionalWrites {
         endangered.saturating_sub(std::mem::replace(&mut listed.reported, endangered))
     }
 
-    /// Returns whether the write of a string at `clock` may have depended on the key's state.
-    pub(crate) fn may_be_conditional(&self, slot: Slot, clock: u64) -> bool {
-        let journal = lock(&self.journal);
-        if self.is_open() {
-            return journal.slots.get(&slot).is_some_and(|listed| listed.other_writes > 0);
-        }
-        let (closed_at, unlisted) = &journal.closed;
-        clock > *closed_at || unlisted.contains(slot)
-    }
-
     /// Lists a key that was set or deleted unconditionally. Beyond the capacity, counts the write
     /// as one that cannot be carried over.
     pub(crate) fn list(&self, store: &Store, slot: Slot, db: Db, name: &[u8]) {
@@ -233,7 +236,7 @@ impl ProvisionalWrites {
         lock(&self.journal).noticed_clock.take_if(|_| !self.is_open());
     }
 
-    fn send(&self, context: &NodeContext, SavedJournal { writes, other_writes }: SavedJournal) {
+    fn send(&self, context: &NodeContext, SavedJournal { writes, other_writes, .. }: SavedJournal) {
         lock(&self.outbox).extend(writes);
         self.count_dropped(context, other_writes.values().sum());
     }
@@ -245,9 +248,8 @@ impl ProvisionalWrites {
             started_empty.subtract(&lock(&self.journal).bases.keys().copied().collect());
             let protected = self.take(&context.store, &started_empty, CarryPurpose::Protect);
             lock(&self.outbox).extend(protected.writes);
-            let unlisted = protected.other_writes.into_keys().collect();
-            let closed = (hlc::reading_at(context.wall()), unlisted);
-            *lock(&self.journal) = Journal { closed, ..Journal::default() };
+            let journal = &mut *lock(&self.journal);
+            *journal = Journal { last_split: journal.noticed_clock, ..Journal::default() };
             self.revision.fetch_add(1, Ordering::Release);
         }
     }

@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{Slot, SlotSet};
+use chickadee_base::types::{Slot, SlotSet, Trailer};
 use chickadee_peer::wire::split::CarriedWrite;
 use chickadee_store::Store;
 use serde::{Deserialize, Serialize};
 
 use super::{CarryPurpose, PendingCarry, ProvisionalWrites};
 use crate::context::NodeContext;
+use crate::roles::gaps::Gap;
 
 /// Provisional writes that no longer depend on the store. This is a stored format.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -22,12 +23,14 @@ pub struct SavedJournal {
     pub(super) writes: Vec<PendingCarry>,
     /// The number of writes that cannot be carried over.
     pub(super) other_writes: BTreeMap<Slot, u64>,
+    /// The slots that await the keys of absent voters. Older releases skip them.
+    pub(crate) gaps: Trailer<Vec<Gap>>,
 }
 
 impl SavedJournal {
     /// Returns whether there is no write to save.
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.other_writes.is_empty()
+        self.writes.is_empty() && self.other_writes.is_empty() && self.gaps.0.is_none()
     }
 
     fn count(&mut self, slot: Slot, writes: u64) {
@@ -39,6 +42,7 @@ impl SavedJournal {
         Self {
             writes: self.writes.extract_if(.., |it| slots.contains(it.slot)).collect(),
             other_writes: self.other_writes.extract_if(.., |it, _| slots.contains(*it)).collect(),
+            gaps: Trailer(None),
         }
     }
 }
@@ -52,8 +56,10 @@ impl ProvisionalWrites {
     /// Returns the number of provisional writes in each slot, without their keys.
     pub(crate) fn summary(&self) -> SavedJournal {
         let inherited = lock(&self.inherited);
-        let mut summary =
-            SavedJournal { writes: Vec::new(), other_writes: inherited.other_writes.clone() };
+        let mut summary = SavedJournal {
+            other_writes: inherited.other_writes.clone(),
+            ..SavedJournal::default()
+        };
         inherited.writes.iter().for_each(|write| summary.count(write.slot, 1));
         drop(inherited);
         for (slot, listed) in &lock(&self.journal).slots {

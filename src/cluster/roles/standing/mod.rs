@@ -86,8 +86,7 @@ pub(crate) enum StandingEffect {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NoticeContext {
     pub(crate) sender: NodeId,
-    /// Whether this node is not fenced, and has itself excluded the sender as removed.
-    pub(crate) has_removed_sender: bool,
+    pub(crate) is_fenced: bool,
     /// Whether this node has a copy in sync. One that has just started has nothing to give up.
     pub(crate) has_copies: bool,
 }
@@ -382,13 +381,37 @@ impl Standing {
         true
     }
 
+    /// Returns the answer to an obsolete notice, if this node has had a majority all along. It
+    /// makes a rival yield, even one that this node has never seen.
+    pub(crate) fn rebuttal(
+        &self,
+        notice: &ExclusionNotice,
+        now: Instant,
+    ) -> Option<ExclusionNotice> {
+        let has_served = self.state == StandingState::Serving && self.age(now) > notice.duration;
+        (has_served && notice.severity > Severity::Bypassed).then(|| ExclusionNotice {
+            age: notice.duration.saturating_add(ABSENCE_MAX),
+            duration: notice.duration,
+            severity: Severity::Removed,
+            by: &self.mandate - &notice.by,
+        })
+    }
+
+    /// Returns whether a node may be in another majority.
+    pub(crate) fn is_rival(&self, node: NodeId) -> bool {
+        self.rivals.contains_key(&node)
+    }
+
     fn is_obsolete(&self, notice: &ExclusionNotice, context: NoticeContext, now: Instant) -> bool {
         let Some(confirmed_at) = self.confirmed_at else { return false };
+        let is_of_other_voters = !context.is_fenced
+            && notice.by.is_disjoint(&self.side)
+            && !notice.by.is_subset(&self.mandate);
         // A side that counts would share a witness with this node's majority.
         let is_from_outside = self.state == StandingState::Serving
             && !self.side.is_empty()
             && !self.side.contains(&context.sender)
-            && (notice.severity == Severity::Bypassed || context.has_removed_sender);
+            && (notice.severity == Severity::Bypassed || is_of_other_voters);
         is_from_outside || now.saturating_since(confirmed_at) < notice.age
     }
 

@@ -227,7 +227,10 @@ impl Voters {
         }
         let is_tie = silent.len() * 2 == voters;
         let breaks_ties = census.breaks_ties && voters > 2;
-        let has_tie_breaker = self.counted().next().is_some_and(|first| !silent.contains(&first));
+        // The others no longer count a stopping node, so for them there is no tie.
+        let own = census.members.get(&self.me).map(|own| own.phase);
+        let has_tie_breaker = !matches!(own, Some(Phase::Paused | Phase::Leaving))
+            && self.counted().next().is_some_and(|first| !silent.contains(&first));
         let quorum = if silent.len() * 2 < voters {
             return None;
         } else if is_tie && breaks_ties && has_tie_breaker && self.agreed.is_some() {

@@ -26,6 +26,9 @@ use crate::wire::member::{
     Ancestry, Heritage, Join, Levels, MemberRequest, MembershipState, NameHolder,
 };
 
+/// The age up to which a cluster yields to a node that is in no running cluster.
+const STARTER_CREDIBLE_MILLIS: u64 = 24 * 60 * 60 * 1_000;
+
 impl MembershipTask {
     pub(super) fn is_stopping(&self) -> bool {
         matches!(self.core.identity().phase, Phase::Paused | Phase::Leaving)
@@ -84,7 +87,11 @@ impl MembershipTask {
         let other = join.heritage.0.as_ref().map_or(&unknown, |it| &it.ancestry);
         let is_abandoned = ours.has_abandoned(theirs.id);
         let may_yield = theirs.is_to_seed && self.level.own().speak(join.protocol);
-        let is_found = theirs.id.is_some()
+        // A disk that was left over long ago must not end the cluster that has been rebuilt since.
+        let age = ours.founding.as_ref().map(|it| self.parts.clock.wall().saturating_since(it.at));
+        let is_credible = join.formed || age.is_none_or(|age| age < STARTER_CREDIBLE_MILLIS);
+        let is_found = is_credible
+            && theirs.id.is_some()
             && !is_abandoned
             && (self.lineage.is_found_alone(theirs) || ours.yields_to(other, &self.own.name));
         if other.has_abandoned(own_id) || (may_yield && is_found) {

@@ -160,10 +160,14 @@ impl Fleet {
     pub(super) fn wait(&mut self, delay: Delay) {
         self.delay = delay;
         let running: Vec<usize> = self.running().map(|(index, _)| index).collect();
-        running.iter().for_each(|host| self.gossip(*host));
+        for host in &running {
+            self.gossip(*host);
+        }
         let steps = [Delay::Rounds, Delay::Deaths, Delay::RingGrace];
         for step in steps.into_iter().filter(|step| *step <= delay) {
-            running.iter().for_each(|host| self.run_timers(*host, step));
+            for host in &running {
+                self.run_timers(*host, step);
+            }
             for host in running.repeat(ROUNDS) {
                 self.run_round(host, step);
             }
@@ -202,10 +206,9 @@ impl Fleet {
         let [from, to] = self.hosts.get_disjoint_mut([sender, receiver]).unwrap();
         let Some((severity, at)) = from.exclusions.remove(&to.id) else { return };
         let age = now.saturating_since(at);
-        let own = to.exclusions.get(&from.id).filter(|_| !to.is_fenced);
         let context = NoticeContext {
             sender: from.id,
-            has_removed_sender: own.is_some_and(|it| it.0 == Severity::Removed),
+            is_fenced: to.is_fenced,
             has_copies: to.standing.since.is_some(),
         };
         let notice = ExclusionNotice { age, duration: age, severity, by: [from.id].into() };

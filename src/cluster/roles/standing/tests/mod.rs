@@ -81,8 +81,7 @@ impl Subject {
         let age = Duration::from_millis(1_500);
         let notice =
             ExclusionNotice { age, duration: age, severity: Severity::Removed, by: ids(by) };
-        let context =
-            NoticeContext { sender: NodeId(by[0]), has_removed_sender: true, has_copies: true };
+        let context = NoticeContext { sender: NodeId(by[0]), is_fenced: false, has_copies: true };
         self.standing.handle_exclusion(&notice, context, self.now);
         matches!(self.standing.state(), StandingState::Yielding(_))
     }
