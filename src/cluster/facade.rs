@@ -295,6 +295,12 @@ impl ClusterState {
         self.roles.expect_voters(voters);
     }
 
+    /// Drops all primary roles for good, so that the final snapshot misses no write.
+    #[doc(hidden)]
+    pub fn resign(&self) {
+        self.roles.resign();
+    }
+
     /// Gives up all copies, because this node's cluster has formed in ignorance of another.
     #[doc(hidden)]
     pub fn start_over(&self) {

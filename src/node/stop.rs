@@ -130,6 +130,7 @@ impl NodeState {
         self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
         self.close_clients().await;
+        self.shared.resign();
         let deadline = self.clock.now() + left;
         let saved = self.save_final_snapshot(slots, left).await;
         let left = deadline.saturating_since(self.clock.now());

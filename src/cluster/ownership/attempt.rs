@@ -57,6 +57,6 @@ impl Ownership {
 
     /// Returns whether this node is fenced, or has been since the attempt started.
     pub(super) fn is_fenced_since(&self, attempt: &ClaimAttempt) -> bool {
-        self.roles.fence().reason().is_some() || self.roles.fence().count() != attempt.fences
+        !self.roles.fence().allows_role(attempt.fences)
     }
 }

@@ -173,9 +173,12 @@ impl Ownership {
                 continue;
             }
             promoted.insert(slot);
-            let gap = if kept.contains(slot) { &mut restored } else { &mut empty };
+            // A snapshot omits empty slots, so it also covers those that have no damage.
+            let is_lost = is_hollow || damage.lost.contains(slot);
+            let is_covered = kept.contains(slot) || !(is_lost || damage.rolled_back.contains(slot));
+            let gap = if is_covered { &mut restored } else { &mut empty };
             gap.slots.insert(slot);
-            if is_hollow || damage.lost.contains(slot) {
+            if is_lost {
                 gap.lost.insert(slot);
             } else if damage.rolled_back.contains(slot) {
                 gap.rolled_back.insert(slot);

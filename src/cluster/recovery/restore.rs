@@ -123,6 +123,8 @@ impl CopyTransfer {
         }
         let mut shard = self.context.store.lock(slot);
         let header = shard.header(slot);
+        // The transactions that were unfinished in this copy are not completed.
+        self.roles.provisional.count_dropped(&self.context, header.has_ledger().into());
         let flushed_at = header.floors().map(|(_, floor)| floor.clock).max();
         // The snapshot from which the slot started has keys that were removed without a tombstone.
         let removed_at = flushed_at.unwrap_or(0).max(header.forgotten);

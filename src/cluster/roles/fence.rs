@@ -77,6 +77,8 @@ struct FenceState {
     /// The number of threads that are dropping roles. A fence must not be lifted before all are
     /// done.
     dropping: usize,
+    /// Whether the node is about to exit, and takes no role again.
+    has_resigned: bool,
 }
 
 fn millis(now: Instant) -> u64 {
@@ -101,6 +103,12 @@ impl Fence {
     /// Returns why the node is fenced, if it is.
     pub(crate) fn reason(&self) -> Option<FenceReason> {
         lock(&self.state).reason
+    }
+
+    /// Returns whether the node may take a role in an attempt that began after `count` fences.
+    pub(crate) fn allows_role(&self, count: u64) -> bool {
+        let state = lock(&self.state);
+        state.reason.is_none() && state.count == count && !state.has_resigned
     }
 
     fn set(&self, why: FenceReason) {
@@ -194,6 +202,23 @@ impl Roles {
         self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
         let _shows_that_the_node_runs = self.context.running_clock.now();
         self.observers.waits.expire_wakeups();
+    }
+
+    /// Drops the roles that a stopping node could not hand over. Its replicas still take writes.
+    pub(crate) fn resign(&self) {
+        lock(&self.fence.state).has_resigned = true;
+        let mut had_roles = false;
+        self.context.store.each_header(|slot, header| {
+            if header.copy.is_primary() {
+                had_roles = header.copy.fence();
+                self.hints.clear_if(slot, self.context.options.me);
+            }
+        });
+        if had_roles {
+            self.links.disown_queued_writes();
+            self.observers.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
+            self.reports.changed();
+        }
     }
 
     /// Fences the node: drops all its primary roles. The fence is lifted once the other members

@@ -226,7 +226,10 @@ impl Fleet {
         for key in 0..KEYS / 2 {
             command(self.node(1), &[b"DEL", key.to_string().as_bytes()]).await;
         }
-        self.restart_after(50 * MINUTE, &[1]).await;
+        // Tombstones stay for an hour while a voter is missing.
+        for _ in 0..2 {
+            self.restart_after(35 * MINUTE, &[1]).await;
+        }
         let has_forgotten =
             |node: &Node| node.cluster().store().totals(node.inner.clock.wall()).tombstones == 0;
         until("no tombstone is left", || self.nodes.iter().flatten().all(has_forgotten)).await;
@@ -344,6 +347,7 @@ async fn without_a_former_member_the_snapshot_is_set_aside_and_can_be_restored()
     fleet.ready().await;
     assert_eq!(fleet.keys().await, [0; 0]);
     assert_eq!(fleet.file(0, "snapshot-unused-1").as_ref(), Some(&snapshot));
+    assert!(fleet.node(0).cluster().give_up_former_members());
     let is_alone = || NodeFile::read(&fleet.storages[0]).unwrap().unwrap().members.is_empty();
     until("the node file forgets the missing member", is_alone).await;
     fleet.stop(&[0]).await;

@@ -122,8 +122,12 @@ impl Recovery {
             is_overdue: self.roles.warm_restart().has_run_for(wait, self.context.clock.now()),
         };
         // Slots that have started without this node decide by themselves which keys may return.
-        let is_awaited =
-            self.context.level() >= LEVEL_FIVE && !self.roles.named_gaps(&view).is_empty();
+        let is_awaited = self.context.level() >= LEVEL_FIVE
+            && self
+                .roles
+                .named_gaps(&view)
+                .iter()
+                .any(|(_, gap)| gap.complete_until < snapshot.clock);
         if is_awaited { Some(SnapshotFate::Usable) } else { evidence.fate() }
     }
 

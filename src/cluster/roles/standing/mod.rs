@@ -276,11 +276,7 @@ impl Standing {
             self.since = Some(began);
         }
         self.tally = tally;
-        self.update_rivals(
-            census,
-            attendance,
-            has_majority && !(had_majority && self.has_had_majority()),
-        );
+        self.update_rivals(census, attendance, has_majority);
         if has_majority || !self.exclusions.is_pending && attendance.alive_elsewhere.is_empty() {
             self.side = attendance.present.keys().copied().collect();
         }
@@ -318,19 +314,20 @@ impl Standing {
         );
     }
 
-    fn update_rivals(&mut self, census: &Census, attendance: &Attendance, has_regained: bool) {
+    fn update_rivals(&mut self, census: &Census, attendance: &Attendance, has_majority: bool) {
+        let is_silent = |node: NodeId| census.is_gone(node) || attendance.silent.contains(&node);
         let is_absent = |node: &&NodeId| {
-            census.members.get(node).is_none_or(|it| it.is_gone() && it.phase != Phase::Paused)
+            is_silent(**node) && census.members.get(node).is_none_or(|it| it.phase != Phase::Paused)
         };
         let absent: Vec<NodeId> = self.mandate.iter().filter(is_absent).copied().collect();
         let has_tie_breaker = absent.first() == self.mandate.first();
         let may_serve = absent.len() * 2 + usize::from(has_tie_breaker) > self.mandate.len();
         // After a restart, even a single unseen voter may have outlived the others.
         let is_unseen = |node: &NodeId| !census.members.contains_key(node);
-        let own = absent.iter().filter(|node| has_regained && (may_serve || is_unseen(node)));
+        let own = absent.iter().filter(|node| has_majority && (may_serve || is_unseen(node)));
         let reported = attendance.reports.values().flat_map(|report| &report.rivals);
         for (node, rival) in own.map(|node| (node, &Rival::Outnumbered)).chain(reported) {
-            if self.rivals.len() < RIVALS_MAX && census.is_gone(*node) {
+            if self.rivals.len() < RIVALS_MAX && is_silent(*node) {
                 let known = self.rivals.entry(*node).or_insert(*rival);
                 *known = (*known).max(*rival);
             }
@@ -363,6 +360,10 @@ impl Standing {
         }
         if !context.has_copies {
             return true;
+        }
+        if self.state == StandingState::Serving {
+            // The majority has been interrupted, although no round has shown that.
+            self.since = Some(now);
         }
         self.exclusions.count += 1;
         self.exclusions.is_by_majority = notice.severity > Severity::Bypassed;
