@@ -97,7 +97,8 @@ impl MembershipTask {
     pub(super) fn is_sought_by(&self, join: &Join) -> bool {
         let Some(theirs) = join.affiliation.0.filter(|it| it.id.is_some()) else { return true };
         let is_new_seed = theirs.is_to_seed && self.facts.revision == 0;
-        is_new_seed || self.lineage.id().is_some() || self.knows(join.identity.node)
+        let was_member = self.lineage.id().is_some() || self.knows(join.identity.node);
+        is_new_seed || (was_member && !self.is_renamed)
     }
 
     /// Handles the answer that the node at `peer` is in `cluster`. Returns how that delays the

@@ -136,6 +136,8 @@ pub(super) struct MembershipTask {
     names: watch::Sender<HostNameTable>,
     /// The other members of the cluster that this node was in before its start.
     pub(super) last_known: BTreeSet<NodeId>,
+    /// Whether those know it by another name. Only its own seeds then lead it to them.
+    pub(super) is_renamed: bool,
     pub(super) former: FormerMembers,
     pub(super) mismatch: Option<Mismatch>,
     pub(super) keys: VersionedKeys,
@@ -256,6 +258,7 @@ impl MembershipTask {
             ids,
             names,
             last_known: nodes.clone(),
+            is_renamed: !options.asks_last_known,
             former: FormerMembers { nodes, until: now },
             mismatch: None,
             keys: options.keys,

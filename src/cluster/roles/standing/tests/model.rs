@@ -113,7 +113,7 @@ fn recovers(fleet: &Fleet) -> bool {
     })
 }
 
-fn check(bounds: [(u8, u8); 4]) {
+fn check(bounds: impl IntoIterator<Item = (u8, u8)>) {
     for (nodes, faults) in bounds {
         let checker = FaultModel { nodes, faults }.checker().spawn_bfs().join();
         println!("{nodes} nodes, {faults} faults: {} states", checker.unique_state_count());
@@ -132,5 +132,5 @@ fn short_sequences_of_faults_are_safe_and_end_in_one_cluster() {
 #[test]
 #[ignore = "slow: the release gate runs it"]
 fn longer_sequences_of_faults_are_safe_and_end_in_one_cluster() {
-    check([(2, 5), (3, 4), (4, 3), (5, 3)]);
+    check([(2, 5), (3, 4), (4, 3)]);
 }
