@@ -91,6 +91,9 @@ pub(super) struct Message {
     pub(super) items: Bytes,
     /// The request that carries the items.
     pub(super) request: Bytes,
+    /// The count of missed writes and repairs when it left the queue. A repair that ends later has
+    /// its records behind this message, also if that is first sent as a shipment.
+    pub(super) dirty_changes: u64,
 }
 
 /// A group to be queued for the replicas.
@@ -297,7 +300,7 @@ impl Link {
     /// Builds a message from the waiting groups of a queue. An empty queue becomes idle instead.
     pub(super) fn take(&self, queue: usize) -> Option<Message> {
         let Batch { items, request } = self.queues.take(queue)?;
-        Some(Message { queue, items, request })
+        Some(Message { queue, items, request, dirty_changes: self.dirty_slots().changes() })
     }
 
     /// Keeps this thread's next groups out of the message that it has begun.

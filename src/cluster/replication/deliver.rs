@@ -108,7 +108,7 @@ impl Replicator {
         let mut budget = if is_paused() { timeout / 4 } else { timeout };
         let started = self.context.clock.now();
         let mut pause = Duration::from_millis(5);
-        let missed = link.dirty_slots().changes();
+        let missed = message.dirty_changes;
         let compressed = self.replication.compressed_batch(link.node, &message.items);
         let request = compressed.as_ref().unwrap_or(&message.request);
         // The terms of one side of a split must not depose the primaries of the other.
