@@ -9,8 +9,9 @@ use bytes::{Buf, BufMut};
 use chickadee_base::types::{Db, Slot};
 use smallvec::SmallVec;
 
+use super::encoding::take_bytes;
 use super::message::{RUN_ALL, RUN_ALL_ONCE, SlotOperation};
-use super::raw::{Args, Raw};
+use super::raw::Args;
 
 /// The size of a part's length prefix.
 const HEAD: usize = 4;
@@ -53,37 +54,48 @@ impl<'a> SlotOperation<'a> {
         free.put_u64_le(self.reply_limit);
         out.extend_from_slice(&head);
         for arg in self.args.iter() {
-            out.put_u32_le(u32::try_from(arg.len()).unwrap_or(u32::MAX));
+            out.extend_from_slice(&u32::try_from(arg.len()).unwrap_or(u32::MAX).to_le_bytes());
             out.extend_from_slice(arg);
         }
     }
 
     /// Returns the size of the operation in a bundle.
+    #[inline]
     pub fn part_len(&self) -> usize {
-        let add = |sum: usize, arg: &&[u8]| sum.saturating_add(HEAD).saturating_add(arg.len());
+        // The arguments are in memory, so their sum cannot overflow.
+        let add = |sum: usize, arg: &&[u8]| sum.wrapping_add(HEAD).wrapping_add(arg.len());
         self.args.iter().fold(HEAD + RUN_HEAD, add)
     }
 
     /// Decodes the operation in a part; `None` if it is malformed.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the operation")]
     pub fn read(part: &'a [u8]) -> Option<Self> {
-        let (mut head, rest) = part.split_at_checked(RUN_HEAD)?;
+        let (head, mut rest) = part.split_first_chunk()?;
+        let run = Self::without_args(head)?;
+        let mut args = SmallVec::new();
+        while !rest.is_empty() {
+            args.push(next_part(&mut rest)?);
+        }
+        Some(Self { args: Args::Own(args), ..run })
+    }
+
+    #[inline]
+    fn without_args(head: &[u8; RUN_HEAD]) -> Option<Self> {
+        let mut head = head.as_slice();
         let command = head.get_u16_le();
         let db = Db::new(head.get_u8())?;
         let flags = head.get_u8();
-        let term = head.get_u16_le();
-        let slot = Slot::new(head.get_u16_le())?;
-        let resp3 = flags & 1 != 0;
-        let failover = flags & 2 != 0;
-        let reply_limit = head.get_u64_le();
-        let mut args = SmallVec::new();
-        let mut left = rest.len();
-        for arg in parts(rest) {
-            left = left.saturating_sub(arg.len()).saturating_sub(HEAD);
-            args.push(arg);
-        }
-        let args = Args::Own(args);
-        (left == 0).then_some(Self { command, db, resp3, failover, term, slot, reply_limit, args })
+        Some(Self {
+            command,
+            db,
+            resp3: flags & 1 != 0,
+            failover: flags & 2 != 0,
+            term: head.get_u16_le(),
+            slot: Slot::new(head.get_u16_le())?,
+            reply_limit: head.get_u64_le(),
+            args: Args::Borrowed(&[]),
+        })
     }
 }
 
@@ -97,25 +109,26 @@ pub(super) const fn wants_lookup(part: &[u8]) -> bool {
 /// a request that is a bundle of exactly one operation. [`SlotOperation::first_key`] does the same
 /// for an operation outside a bundle.
 pub fn only_key(request: &[u8]) -> Option<(Slot, Db, &[u8])> {
-    let ((RUN_ALL | RUN_ALL_ONCE, Raw(bundle)), _) = postcard::take_from_bytes(request).ok()?
-    else {
-        return None;
-    };
-    let mut parts = parts(bundle);
-    let run = SlotOperation::read(parts.next().filter(|_| parts.next().is_none())?)?;
-    Some((run.slot, run.db, run.args.get(1)?))
+    let (&(RUN_ALL | RUN_ALL_ONCE), mut fields) = request.split_first()? else { return None };
+    let mut bundle = take_bytes(&mut fields)?;
+    let (head, args) = next_part(&mut bundle).filter(|_| bundle.is_empty())?.split_first_chunk()?;
+    let run = SlotOperation::without_args(head)?;
+    Some((run.slot, run.db, parts(args).nth(1)?))
 }
 
 /// Iterates over the parts. Stops early if the bundle is malformed.
-pub fn parts(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = bytes;
-    std::iter::from_fn(move || {
-        let (length, after) = rest.split_first_chunk::<HEAD>()?;
-        let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-        let (part, after) = after.split_at_checked(length)?;
-        rest = after;
-        Some(part)
-    })
+#[inline]
+pub fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || next_part(&mut bytes))
+}
+
+#[inline]
+fn next_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, after) = rest.split_first_chunk::<HEAD>()?;
+    let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
+    let (part, after) = after.split_at_checked(length)?;
+    *rest = after;
+    Some(part)
 }
 
 /// Appends the run time of the operation at `position`: `position u16 | microseconds u32`.
@@ -135,7 +148,28 @@ pub fn run_times(part: &[u8]) -> impl Iterator<Item = (usize, Duration)> {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::CallId;
+
     use super::*;
+    use crate::wire::message::{BundleReceipts, HEAD_MAX, Request};
+    use crate::wire::raw::Raw;
+
+    #[test]
+    fn the_header_and_the_receipts_of_a_bundle_have_the_bytes_of_their_request() {
+        let bundle = &[7; 300][..];
+        let call = CallId { series: u64::MAX, number: 128, lag: u32::MAX };
+        let receipts = BundleReceipts { call, chained: vec![0, 127, u16::MAX] };
+        let expected = Request::RunAllOnce(Raw(bundle), receipts.clone()).encode();
+        let mut bytes = [&[0; HEAD_MAX], bundle].concat();
+        let start = Request::run_all_once_in_place(&mut bytes, &receipts);
+        assert_eq!(bytes.get(start..), Some(&*expected));
+        assert_eq!(Request::decode_run_all_once(&expected), Some((bundle, receipts)));
+        for end in 0..expected.len() {
+            assert_eq!(Request::decode_run_all_once(&expected.slice(..end)), None);
+        }
+        assert_eq!(Request::decode_run_all(&expected), None);
+        assert_eq!(Request::decode_run_all(&Request::RunAll(Raw(bundle)).encode()), Some(bundle));
+    }
 
     #[test]
     fn an_operation_round_trips_and_a_truncated_argument_is_rejected() {

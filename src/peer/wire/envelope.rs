@@ -11,6 +11,7 @@ use serde::Serialize;
 use smallvec::SmallVec;
 
 use super::bundle;
+use super::encoding::append;
 use super::message::{EXECUTED, HEAD_MAX, Request, Response, SlotOperation};
 use super::operation::{OperationContext, OperationReply, ReceiptRequest, ReplyDetails, ReplyForm};
 use super::raw::{Args, Raw};
@@ -60,8 +61,8 @@ impl<'a> Envelope<'a> {
     #[inline]
     pub fn of(request: Request<'a>) -> Option<Self> {
         match request {
-            Request::Run(run) => Self::untyped(run, false),
-            Request::RunLong(run) => Some(Self { is_long: true, ..Self::untyped(run, false)? }),
+            Request::Run(run) => Self::untyped(run),
+            Request::RunLong(run) => Some(Self { is_long: true, ..Self::untyped(run)? }),
             Request::Execute { context, is_long, run } => Self::typed(run, context, is_long),
             _ => None,
         }
@@ -75,11 +76,15 @@ impl<'a> Envelope<'a> {
     /// Decodes a part of a bundle; `None` if it is malformed, or its command is unknown.
     #[inline]
     pub fn of_part(part: &'a [u8]) -> Option<Self> {
-        let Some(rest) = part.strip_prefix(&CONTEXT_MARKER) else {
-            return Self::untyped(SlotOperation::read(part)?, bundle::wants_lookup(part));
+        let typed = part.strip_prefix(&CONTEXT_MARKER);
+        let (context, rest) = match typed {
+            None => (OperationContext::plain(bundle::wants_lookup(part)), part),
+            Some(fields) => postcard::take_from_bytes(fields).ok()?,
         };
-        let (context, rest) = postcard::take_from_bytes(rest).ok()?;
-        Self::typed(SlotOperation::read(rest)?, context, false)
+        // With the row known first, the operation is decoded into its final place.
+        let row = table::by_wire(u16::from_le_bytes(*rest.first_chunk()?))?;
+        let is_typed = typed.is_some();
+        Some(Self { row, run: SlotOperation::read(rest)?, context, is_long: false, is_typed })
     }
 
     fn typed(run: SlotOperation<'a>, context: OperationContext, is_long: bool) -> Option<Self> {
@@ -89,9 +94,9 @@ impl<'a> Envelope<'a> {
 
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "a call copies the operation twice")]
-    fn untyped(run: SlotOperation<'a>, wants_lookup: bool) -> Option<Self> {
+    fn untyped(run: SlotOperation<'a>) -> Option<Self> {
         let row = table::by_wire(run.command)?;
-        let context = OperationContext::plain(wants_lookup);
+        let context = OperationContext::plain(false);
         Some(Self { row, run, context, is_long: false, is_typed: false })
     }
 
@@ -168,7 +173,7 @@ pub fn put_part(out: &mut Vec<u8>, run: &SlotOperation<'_>, context: &OperationC
         run.put_with(context.wants_lookup, out);
     } else {
         out.extend_from_slice(&CONTEXT_MARKER);
-        out.extend_from_slice(&encoded(context));
+        append(out, context).expect("a context is plain data");
         run.put(out);
     }
 }

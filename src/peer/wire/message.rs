@@ -66,6 +66,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clients::{ClientAnswer, ClientRequest};
 use super::comparison::{CompareAnswer, CompareRequest};
+use super::encoding::{append, put_varint, put_varint_before, take_bytes, take_varint};
 use super::forwarding::{ForwardAnswer, ForwardRequest};
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
@@ -123,6 +124,8 @@ const READ_HEAD: [u8; 4] = [38, 1, 6, 0];
 pub(super) const RUN_ALL: u8 = 2;
 /// The number of [`Request::RunAllOnce`].
 pub(super) const RUN_ALL_ONCE: u8 = 39;
+/// The variant number of [`Response::All`] on the wire.
+pub(super) const ALL: u8 = 2;
 /// The variant number of [`Response::Executed`] on the wire.
 pub(super) const EXECUTED: u8 = 31;
 
@@ -802,31 +805,51 @@ impl Request<'_> {
     /// Turns the items after the reserved bytes into a `Replicate`. Returns the offset of the
     /// message.
     pub fn replicate_in_place(bytes: &mut [u8]) -> usize {
-        let length = bytes.len().saturating_sub(HEAD_MAX);
-        put_head(bytes, &(1_u8, length))
+        put_head(bytes, [1])
     }
 
     /// Turns the bundle after the reserved bytes into a `RunAll`. Returns the offset of the
     /// message.
     pub fn run_all_in_place(bytes: &mut [u8]) -> usize {
-        let length = bytes.len().saturating_sub(HEAD_MAX);
-        put_head(bytes, &(RUN_ALL, length))
+        put_head(bytes, [RUN_ALL.into()])
+    }
+
+    /// Returns the bundle of a `RunAll`. Any other request is not decoded.
+    #[inline]
+    #[doc(hidden)]
+    pub fn decode_run_all(bytes: &[u8]) -> Option<&[u8]> {
+        take_bytes(&mut bytes.strip_prefix(&[RUN_ALL])?)
     }
 
     /// Returns the fields of a `RunAllOnce`. Any other request is not decoded.
     #[doc(hidden)]
     pub fn decode_run_all_once(bytes: &[u8]) -> Option<(&[u8], BundleReceipts)> {
-        let (RUN_ALL_ONCE, fields) = postcard::take_from_bytes(bytes).ok()? else { return None };
-        postcard::from_bytes(fields).ok().map(|(Raw(bundle), receipts)| (bundle, receipts))
+        let rest = &mut bytes.strip_prefix(&[RUN_ALL_ONCE])?;
+        let bundle = take_bytes(rest)?;
+        let call = CallId {
+            series: take_varint(rest)?,
+            number: take_varint(rest)?,
+            lag: take_varint(rest)?,
+        };
+        let mut chained = Vec::new();
+        for _ in 0..take_varint::<usize>(rest)? {
+            chained.push(take_varint(rest)?);
+        }
+        Some((bundle, BundleReceipts { call, chained }))
     }
 
     /// Like [`Self::run_all_in_place`], for a `RunAllOnce`.
     #[doc(hidden)]
     pub fn run_all_once_in_place(bytes: &mut Vec<u8>, receipts: &BundleReceipts) -> usize {
-        let length = bytes.len().saturating_sub(HEAD_MAX);
-        *bytes = postcard::to_extend(receipts, std::mem::take(bytes))
-            .expect("encoding integers into a `Vec` cannot fail");
-        put_head(bytes, &(RUN_ALL_ONCE, length))
+        let start = put_head(bytes, [RUN_ALL_ONCE.into()]);
+        let BundleReceipts { call, chained } = receipts;
+        for field in [call.series, call.number, call.lag.into(), chained.len() as u64] {
+            put_varint(bytes, field);
+        }
+        for position in chained {
+            put_varint(bytes, u64::from(*position));
+        }
+        start
     }
 }
 
@@ -834,37 +857,32 @@ impl Response<'_> {
     /// Turns the reply after the reserved bytes into a `Reply`, or a `ReplyUnder` if `term` is not
     /// 0. Returns the offset of the message.
     pub fn reply_in_place(term: u16, bytes: &mut [u8]) -> usize {
-        let length = bytes.len().saturating_sub(HEAD_MAX);
         match term {
-            0 => put_head(bytes, &(0_u8, length)),
-            _ => put_head(bytes, &(1_u8, term, length)),
+            0 => put_head(bytes, [0]),
+            _ => put_head(bytes, [1, term]),
         }
     }
 
     /// Turns the bundle after the reserved bytes into an `All`. Returns the offset of the message.
     pub fn all_in_place(bytes: &mut [u8]) -> usize {
-        let length = bytes.len().saturating_sub(HEAD_MAX);
-        put_head(bytes, &(2_u8, length))
+        put_head(bytes, [ALL.into()])
     }
 }
 
-/// Writes the variant number and the length directly before the payload. Returns their offset.
-fn put_head(bytes: &mut [u8], head: &impl Serialize) -> usize {
-    let mut encoded = [0; HEAD_MAX];
+/// Writes `fields` and the length directly before the payload. Returns their offset.
+#[inline]
+fn put_head<const N: usize>(bytes: &mut [u8], fields: [u16; N]) -> usize {
     // This fits, because no payload reaches 2^35 bytes.
-    let head = postcard::to_slice(head, &mut encoded).unwrap_or_default();
-    let start = HEAD_MAX.saturating_sub(head.len());
-    if let Some(free) = bytes.get_mut(start..HEAD_MAX) {
-        free.copy_from_slice(head);
-    }
-    start
+    let length = bytes.len().saturating_sub(HEAD_MAX);
+    let start = put_varint_before(bytes, HEAD_MAX, length as u64);
+    fields.into_iter().rfold(start, |end, field| put_varint_before(bytes, end, field.into()))
 }
 
 /// Encodes a message whose payload is known to have at least about `bytes` bytes.
 fn encode(message: &impl Serialize, bytes: usize) -> Bytes {
-    let out = Vec::with_capacity(bytes.saturating_add(128));
+    let mut out = Vec::with_capacity(bytes.saturating_add(128));
     // Serialising plain data into memory cannot fail; an empty payload would read as unsupported.
-    postcard::to_extend(message, out).map(Bytes::from).unwrap_or_default()
+    append(&mut out, message).map(|()| out.into()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! - `hello`, `frame`: the transport's handshake, and the framing of opaque payloads.
 //! - `message`: the requests and responses in those payloads. `raw` has their byte string types.
+//! - `encoding`: the integers and byte strings of which messages consist.
 //! - `operation`: the context of an operation, and the details of its reply.
 //! - `envelope`: an operation with its context, as a request or as a part of a bundle.
 //! - `bundle`: several operations in one request.
@@ -25,6 +26,7 @@ pub mod bundle;
 pub mod clients;
 pub mod comparison;
 pub mod compressed;
+mod encoding;
 pub mod envelope;
 pub mod forwarding;
 pub mod frame;

@@ -150,18 +150,28 @@ impl Serialize for OperationContext {
             accepts_replica,
             receipt,
         } = self;
-        let fields = || {
-            let writer = writer.iter().map(|tag| ContextField::Writer(tag.0));
-            writer
-                .chain(rights.iter().map(|rights| ContextField::Rights(rights.as_deref().map(Raw))))
-                .chain(wants_lookup.then_some(ContextField::Lookup))
-                .chain(trace.map(ContextField::Trace))
-                .chain(wants_ledger_age.then_some(ContextField::LedgerAge))
-                .chain(receipt.map(ContextField::Receipt))
-                .chain(accepts_replica.then_some(ContextField::AcceptsReplica))
+        let flags = [
+            writer.is_some(),
+            *wants_lookup,
+            trace.is_some(),
+            *wants_ledger_age,
+            receipt.is_some(),
+            *accepts_replica,
+        ];
+        let count = flags.into_iter().map(usize::from).sum::<usize>().saturating_add(rights.len());
+        let mut list = serializer.serialize_seq(Some(count))?;
+        let mut put = |field: Option<ContextField<'_>>| {
+            field.map_or(Ok(()), |field| list.serialize_element(&field))
         };
-        let mut list = serializer.serialize_seq(Some(fields().count()))?;
-        fields().try_for_each(|field| list.serialize_element(&field))?;
+        put(writer.map(|tag| ContextField::Writer(tag.0)))?;
+        for rights in rights {
+            put(Some(ContextField::Rights(rights.as_deref().map(Raw))))?;
+        }
+        put(wants_lookup.then_some(ContextField::Lookup))?;
+        put(trace.map(ContextField::Trace))?;
+        put(wants_ledger_age.then_some(ContextField::LedgerAge))?;
+        put(receipt.map(ContextField::Receipt))?;
+        put(accepts_replica.then_some(ContextField::AcceptsReplica))?;
         list.end()
     }
 }

@@ -1,12 +1,16 @@
 //! Byte strings that pass through serde as one piece, not byte by byte.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::Deref;
 
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
+
+/// The most arguments for which space is reserved on the word of a message's length field.
+const RESERVED_ARGS_MAX: usize = 1024;
 
 /// Borrowed bytes inside a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,24 +78,23 @@ impl Serialize for Args<'_> {
 
 impl<'de: 'a, 'a> Deserialize<'de> for Args<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct List;
-        impl<'de> Visitor<'de> for List {
-            type Value = Args<'de>;
+        struct List<'a>(PhantomData<Args<'a>>);
+        impl<'de: 'a, 'a> Visitor<'de> for List<'a> {
+            type Value = Args<'a>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a list of byte strings")
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Args<'de>, A::Error> {
-                let mut args = SmallVec::new();
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Args<'a>, A::Error> {
+                let mut args =
+                    SmallVec::with_capacity(list.size_hint().unwrap_or(0).min(RESERVED_ARGS_MAX));
                 while let Some(Raw(arg)) = list.next_element()? {
                     args.push(arg);
                 }
                 Ok(Args::Own(args))
             }
         }
-        deserializer.deserialize_seq(List).map(|args: Args<'de>| {
-            Args::Own(args.iter().copied().map(|arg| -> &'a [u8] { arg }).collect())
-        })
+        deserializer.deserialize_seq(List(PhantomData))
     }
 }
