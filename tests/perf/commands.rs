@@ -15,7 +15,7 @@ use harness::deployment::Deployment;
 use harness::load::Load;
 use harness::options::{self, Options};
 use harness::table::Table;
-use harness::{alternate, median, peers};
+use harness::{alternate, geometric_mean, median, peers};
 use support::now;
 use support::resp::Client;
 
@@ -216,18 +216,11 @@ fn ratio(sides: &[Deployment; 2], template: &str, options: &Options) -> f64 {
     median(costs[0].iter().zip(&costs[1]).map(|(own, other)| own / other))
 }
 
-fn geometric_mean(ratios: &[f64]) -> f64 {
-    let count: f64 = ratios.iter().map(|_| 1.0).sum();
-    (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / count).exp()
-}
-
 fn main() -> ExitCode {
     options::run("commands [-- FAMILY...]", |options| {
         let names: Vec<&str> = FAMILIES.iter().map(|family| family.name).collect();
         let selected = options.parts(&names)?;
-        let peers = peers::find()?;
-        let valkey = peers.iter().find(|peer| peer.name.starts_with("Valkey"));
-        let valkey = valkey.ok_or("this benchmark needs Valkey")?;
+        let valkey = &peers::valkey()?;
         let setups = [(1, 1), (3, 2)].map(|(nodes, copies)| {
             [Deployment::chickadee(&options.program, nodes, &[]), Deployment::peer(valkey, copies)]
         });

@@ -43,7 +43,7 @@ fn compare_with_peers(options: &Options) -> Result<(), String> {
 fn compare_three_nodes(options: &Options) -> Result<(), String> {
     let mut sides = vec![Deployment::chickadee(&options.program, 3, &[])];
     sides.extend(peers::find()?.iter().map(|peer| Deployment::peer(peer, 2)));
-    sides.extend(Deployment::baseline(options, 3));
+    sides.extend(Deployment::baseline(options, 3, &[]));
     fill(&sides, SET);
     let comparison = Comparison::begin("three nodes", &sides, options);
     for template in [SET, GET] {
@@ -80,7 +80,7 @@ fn compare_large_values(options: &Options) -> Result<(), String> {
 fn compare_clusters(options: &Options) -> Result<(), String> {
     let mut sides = vec![Deployment::chickadee(&options.program, 3, &[])];
     sides.extend(peers::find()?.iter().map(Deployment::peer_cluster));
-    sides.extend(Deployment::baseline(options, 3));
+    sides.extend(Deployment::baseline(options, 3, &[]));
     let comparison = Comparison::begin("cluster clients", &sides, options);
     compare_pipelines(&comparison, &sides, Routes::by_slot, SET, KEYS, Load::PIPELINED.commands);
     Ok(())

@@ -184,7 +184,8 @@ impl Client {
     }
 }
 
-fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
+/// Encodes a command.
+pub(crate) fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut request = format!("*{}\r\n", args.len()).into_bytes();
     for arg in args {
         let arg = arg.as_ref();

@@ -1,5 +1,5 @@
 //! The server processes of one *side* of a benchmark, and the CPU time and memory that they use. A
-//! side is either Chickadee or a *peer*, which here means Redis or Valkey.
+//! side is either Chickadee or a *peer*, which here means Redis, Valkey or twemproxy.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ use crate::support::{Cluster, Node, free_port, wait_for};
 pub(crate) struct Deployment {
     /// The name in tables.
     pub(crate) name: String,
-    /// The address that all clients connect to.
+    /// The address for clients that all use the same process.
     pub(crate) address: SocketAddr,
     processes: Processes,
 }
@@ -27,9 +27,10 @@ pub(crate) struct Deployment {
 enum Processes {
     Chickadee(Cluster),
     Peer(Vec<PeerProcess>),
+    Proxied { proxies: Vec<PeerProcess>, shards: Vec<Deployment> },
 }
 
-/// A Redis or Valkey server without persistence.
+/// A Redis or Valkey server without persistence, or a proxy.
 struct PeerProcess {
     child: Child,
     address: SocketAddr,
@@ -43,6 +44,35 @@ impl PeerProcess {
         let mut command = Command::new(&peer.program);
         command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--repl-diskless-sync-delay", "0"]).args(arguments);
+        Self::spawn(peer, command, address, folder)
+    }
+
+    /// Starts a twemproxy that spreads the keys over the shards.
+    fn start_proxy(proxy: &Peer, shards: &[Deployment]) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        // A shard is placed by its name, so the distribution does not depend on the ports.
+        let server =
+            |(number, shard): (usize, &Deployment)| format!("{}:1 s{number}", shard.address);
+        let servers: Vec<String> = shards.iter().enumerate().map(server).collect();
+        let settings = serde_json::json!({ "pool": {
+            "listen": address.to_string(),
+            "redis": true,
+            "hash": "murmur",
+            "distribution": "ketama",
+            "preconnect": true,
+            "servers": servers,
+        }});
+        let settings = serde_yaml_ng::to_string(&settings).expect("the settings are plain values");
+        fs::write(folder.path().join("pool.yml"), settings).expect("the folder is writable");
+        let mut command = Command::new(&proxy.program);
+        command.args(["--conf-file", "pool.yml", "--output", "log", "--pid-file", "pid"]);
+        command.args(["--stats-addr", "127.0.0.1", "--stats-port", &free_port().to_string()]);
+        Self::spawn(proxy, command, address, folder)
+    }
+
+    /// Runs the command in `folder`, and waits until it listens at `address`.
+    fn spawn(peer: &Peer, mut command: Command, address: SocketAddr, folder: TempDir) -> Self {
         let child = command.current_dir(&folder).stdout(Stdio::null()).spawn();
         let mut process =
             Self { child: child.expect("the server starts"), address, _folder: folder };
@@ -109,6 +139,19 @@ impl Deployment {
         Self { name: peer.name.clone(), address, processes: Processes::Peer(processes) }
     }
 
+    /// Starts `count` proxies in front of as many primaries, each with a replica.
+    pub(crate) fn behind_proxies(proxy: &Peer, server: &Peer, count: usize) -> Self {
+        let shards: Vec<_> = (0..count).map(|_| Self::peer(server, 2)).collect();
+        let proxies: Vec<_> =
+            (0..count).map(|_| PeerProcess::start_proxy(proxy, &shards)).collect();
+        let address = proxies[0].address;
+        Self {
+            name: proxy.name.clone(),
+            address,
+            processes: Processes::Proxied { proxies, shards },
+        }
+    }
+
     /// Starts a Redis Cluster of three primaries, each with a replica.
     pub(crate) fn peer_cluster(peer: &Peer) -> Self {
         let buses = [(); 6].map(|()| free_port().to_string());
@@ -155,16 +198,16 @@ impl Deployment {
         sides
     }
 
-    /// Starts the baseline program with its default settings, if the options name one.
-    pub(crate) fn baseline(options: &Options, nodes: usize) -> Option<Self> {
-        let cluster = Self::chickadee(options.baseline.as_ref()?, nodes, &[]);
+    /// Starts the baseline program, if the options name one.
+    pub(crate) fn baseline(options: &Options, nodes: usize, settings: &[&str]) -> Option<Self> {
+        let cluster = Self::chickadee(options.baseline.as_ref()?, nodes, settings);
         Some(Self { name: "baseline".to_owned(), ..cluster })
     }
 
     /// Like [`Self::side_by_side`], followed by the baseline.
     pub(crate) fn with_baseline(options: &Options, peers: &[Peer], copies: usize) -> Vec<Self> {
         let mut sides = Self::side_by_side(&options.program, peers, copies);
-        sides.extend(Self::baseline(options, copies));
+        sides.extend(Self::baseline(options, copies, &[]));
         sides
     }
 
@@ -172,7 +215,7 @@ impl Deployment {
     pub(crate) fn nodes(&self) -> &[Node] {
         match &self.processes {
             Processes::Chickadee(cluster) => &cluster.nodes,
-            Processes::Peer(_) => &[],
+            Processes::Peer(_) | Processes::Proxied { .. } => &[],
         }
     }
 
@@ -180,7 +223,18 @@ impl Deployment {
     pub(crate) const fn cluster_mut(&mut self) -> Option<&mut Cluster> {
         match &mut self.processes {
             Processes::Chickadee(cluster) => Some(cluster),
-            Processes::Peer(_) => None,
+            Processes::Peer(_) | Processes::Proxied { .. } => None,
+        }
+    }
+
+    /// Returns the addresses over which ordinary clients can be spread.
+    pub(crate) fn client_addresses(&self) -> Vec<SocketAddr> {
+        match &self.processes {
+            Processes::Chickadee(cluster) => {
+                cluster.nodes.iter().map(|node| node.address("client")).collect()
+            }
+            Processes::Peer(_) => vec![self.address],
+            Processes::Proxied { proxies, .. } => proxies.iter().map(|it| it.address).collect(),
         }
     }
 
@@ -188,6 +242,10 @@ impl Deployment {
         match &self.processes {
             Processes::Chickadee(cluster) => cluster.nodes.iter().map(Node::pid).collect(),
             Processes::Peer(processes) => processes.iter().map(|it| it.child.id()).collect(),
+            Processes::Proxied { proxies, shards } => {
+                let proxies = proxies.iter().map(|it| it.child.id());
+                proxies.chain(shards.iter().flat_map(Self::pids)).collect()
+            }
         }
     }
 

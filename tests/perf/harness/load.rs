@@ -21,7 +21,7 @@ pub(crate) const CLIENTS: u32 = 50;
 /// The program that generates the load.
 const GENERATOR: &str = "redis-benchmark";
 /// The time that servers get to finish the replication in flight.
-const DRAIN_TIME: Duration = Duration::from_millis(40);
+pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(40);
 /// The number of commands that [`fill`] sends in one write.
 const FILL_PIPELINE: usize = 1_000;
 

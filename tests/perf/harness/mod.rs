@@ -7,6 +7,7 @@
 //! - `delay`: puts a delay between nodes.
 //! - `load`: sends commands, and measures their CPU time.
 //! - `pipelines`: sends commands with `WAIT`, or as a cluster client.
+//! - `exchanges`: sends commands to all nodes or proxies, and checks each reply.
 //! - `comparison`: alternates between the sides, and computes ratios.
 //! - `table`: prints results as Markdown.
 //! - `chart`: draws results as SVG.
@@ -17,6 +18,7 @@ pub(crate) mod chart;
 pub(crate) mod comparison;
 pub(crate) mod delay;
 pub(crate) mod deployment;
+pub(crate) mod exchanges;
 pub(crate) mod load;
 pub(crate) mod options;
 pub(crate) mod peers;
@@ -40,6 +42,11 @@ pub(crate) fn median(rounds: impl IntoIterator<Item = f64>) -> f64 {
     let mut sorted: Vec<f64> = rounds.into_iter().collect();
     sorted.sort_by(f64::total_cmp);
     sorted[sorted.len() / 2]
+}
+
+pub(crate) fn geometric_mean(ratios: &[f64]) -> f64 {
+    let count: f64 = ratios.iter().map(|_| 1.0).sum();
+    (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / count).exp()
 }
 
 /// Runs `measure` on each side in each round, and returns the results by side.

@@ -10,7 +10,7 @@ use crate::support::{PROGRAM, program_at};
 
 const VARIABLES: &str = "\
 BENCH_PROGRAM=PATH  measures this program instead of the one that Cargo built
-BENCH_BASELINE=PATH compares with this Chickadee program too (redis, copies, latency)
+BENCH_BASELINE=PATH compares with this Chickadee program too (redis, copies, sharded, latency)
 BENCH_CHART=PATH    writes a chart as SVG (copies, part peers)
 BENCH_SHORT=1       runs fewer and shorter rounds
 BENCH_ROUNDS=N      runs this odd number of rounds

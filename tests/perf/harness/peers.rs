@@ -38,16 +38,18 @@ const RELEASES: [Release; 3] = [
         installed: Server::Redis8,
         install: "micromamba create -c conda-forge -p ~/redis8 redis-server=8",
     },
-    Release {
-        product: "Valkey",
-        major: "9",
-        variable: "BENCH_VALKEY9",
-        installed: Server::Valkey,
-        install: "micromamba create -c conda-forge -p ~/valkey9 valkey-server=9",
-    },
+    VALKEY,
 ];
 
-/// An installed Redis or Valkey server to compare Chickadee with.
+const VALKEY: Release = Release {
+    product: "Valkey",
+    major: "9",
+    variable: "BENCH_VALKEY9",
+    installed: Server::Valkey,
+    install: "micromamba create -c conda-forge -p ~/valkey9 valkey-server=9",
+};
+
+/// An installed server or proxy to compare Chickadee with.
 pub(crate) struct Peer {
     /// The product and its version, such as `Valkey 9.1.0`.
     pub(crate) name: String,
@@ -103,4 +105,31 @@ pub(crate) fn find() -> Result<Vec<Peer>, String> {
         return Err("there is no server to compare with".to_owned());
     }
     Ok(peers)
+}
+
+/// Returns Valkey, or an error that says how to install it.
+pub(crate) fn valkey() -> Result<Peer, String> {
+    let Release { major, variable, install, .. } = VALKEY;
+    VALKEY.find()?.ok_or_else(|| {
+        format!(
+            "this benchmark needs Valkey {major}: install it with `{install}`, and set \
+             `{variable}` to the path of its server"
+        )
+    })
+}
+
+/// Returns twemproxy, or an error that says how to install it.
+pub(crate) fn twemproxy() -> Result<Peer, String> {
+    let identify = |folder: PathBuf| {
+        let program = absolute(folder.join("nutcracker")).ok()?;
+        let output = Command::new(&program).arg("--version").output().ok()?;
+        let text = String::from_utf8_lossy(&output.stderr);
+        let version = text.strip_prefix("This is nutcracker-")?.split_whitespace().next()?;
+        Some(Peer { name: format!("twemproxy {version}"), program })
+    };
+    let path = env::var_os("PATH").unwrap_or_default();
+    // Debian installs it outside the `PATH` of an ordinary user.
+    env::split_paths(&path).chain(["/usr/sbin".into()]).find_map(identify).ok_or_else(|| {
+        "this benchmark needs twemproxy: install it with `apt-get install nutcracker`".to_owned()
+    })
 }
