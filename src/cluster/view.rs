@@ -27,6 +27,17 @@ pub struct Placed {
     pub standing: Liveness,
     /// The replication link to the member; `None` for this node itself.
     pub(super) link: Option<Arc<Link>>,
+    is_active: bool,
+}
+
+impl Placed {
+    /// Returns whether the member is another node that is active and answers.
+    #[inline]
+    pub(super) fn is_serving_peer(&self) -> bool {
+        self.is_active
+            && self.standing != Liveness::Gone
+            && self.link.as_ref().is_some_and(|link| !link.health.is_unresponsive())
+    }
 }
 
 /// The members and the placement, as this node knows them at one moment.
@@ -190,6 +201,9 @@ impl View {
                 node: member.node,
                 standing: table.get(member.node).map_or(Liveness::Gone, liveness_of),
                 link: links.get(&member.node).cloned(),
+                is_active: table
+                    .get(member.node)
+                    .is_some_and(|it| it.identity.phase == Phase::Active),
             })
             .collect();
         let mut is_present = Xxh3Default::new();

@@ -16,7 +16,6 @@ use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::runtime::tasks::{BoxFuture, lock};
-use chickadee_base::types::Slot;
 use chickadee_peer::Answer;
 use chickadee_peer::wire::bundle::{parts, put, run_times};
 use chickadee_peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
@@ -47,17 +46,6 @@ const _: () =
     assert!(BUNDLE_MAX + BUNDLE_PART_MAX + PART_CONTEXT_MAX + RECEIPTS_MAX <= LANE_PAYLOAD_MAX);
 
 impl Coordinator {
-    /// Returns the target for a slot. A node for which a bundle is open has just been checked.
-    pub(super) fn route_in_batch(&self, call: &CommandCall<'_>, slot: Slot) -> Target {
-        if let Some(bundles) = call.bundles.filter(|_| !call.order.is_empty())
-            && let Some((node, term)) = self.roles.hints().get(slot)
-            && lock(&bundles.0).open.iter().any(|bundle| bundle.to == node)
-        {
-            return Target { node: Some(node), term, failover: false };
-        }
-        self.roles.route(slot)
-    }
-
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
     pub(super) fn add_to_bundle(
         &self,

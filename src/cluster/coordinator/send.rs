@@ -1,6 +1,7 @@
 //! Starts an operation on one slot: locally, at the slot's primary, or after earlier commands of
 //! the connection have finished.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -69,15 +70,13 @@ impl Coordinator {
             Predecessors::Nothing if self.roles.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
-            Predecessors::Nothing => {
-                if !row.is_write()
-                    && call.order.accepts_replicas()
-                    && let Some(started) = self.read_nearby(call, context, &run, reply.reborrow())
-                {
-                    return started;
+            Predecessors::Nothing if !row.is_write() && call.order.accepts_replicas() => {
+                match self.read_nearby(call, context, &run, reply.reborrow()) {
+                    ControlFlow::Break(started) => return started,
+                    ControlFlow::Continue(primary) => primary,
                 }
-                self.route_in_batch(call, slot)
             }
+            Predecessors::Nothing => self.roles.route(slot),
             Predecessors::Sent(Route { node, term }) => {
                 Target { node: Some(node), term, failover: false }
             }
@@ -103,11 +102,11 @@ impl Coordinator {
                 }
             }
         }
-        self.send_to_primary(call, context, run, target, before)
+        self.send_to_primary(call, context, slot, target, before)
     }
 
-    /// Starts a read at this node's replica, or at one in its zone. Returns `None` if the primary
-    /// has to answer.
+    /// Starts a read at this node's replica, or at one in its zone. Continues with the primary if
+    /// that has to answer.
     #[inline(never)]
     fn read_nearby<R: ReplyForm>(
         self: &Arc<Self>,
@@ -115,16 +114,22 @@ impl Coordinator {
         context: &OperationContext,
         run: &SlotOperation<'_>,
         reply: ReplyTo<'_>,
-    ) -> Option<StartResult<R>> {
+    ) -> ControlFlow<StartResult<R>, Target> {
         let CommandCall { row, now, place, .. } = *call;
         let reader = &self.executor.replica_reader;
-        if reader.try_read(Operation { row, run, context, now, place }, reply) {
-            return Some(StartResult::Done);
+        let operation = Operation { row, run, context, now, place };
+        if reader.read_if_leased(operation, reply) {
+            return ControlFlow::Break(StartResult::Done);
         }
-        let target =
-            reader.replica_in_zone(row, run.slot).filter(|_| call.order.expects_no_follower())?;
+        let view = self.context.view.load();
+        reader.request_lease(&view, operation);
+        let replica = reader.replica_in_zone(&view, row, run.slot);
+        let Some(target) = replica.filter(|_| call.order.expects_no_follower()) else {
+            return ControlFlow::Continue(self.roles.route_in(&view, run.slot));
+        };
         let context = OperationContext { accepts_replica: true, ..context.clone() };
-        Some(self.send_to_primary(call, &context, run.clone(), target, Predecessors::Nothing))
+        let started = self.send_to_primary(call, &context, run.slot, target, Predecessors::Nothing);
+        ControlFlow::Break(started)
     }
 
     /// Sends an operation to `target`, or makes it wait for `before`, the connection's earlier
@@ -134,11 +139,11 @@ impl Coordinator {
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
-        mut run: SlotOperation<'_>,
+        slot: Slot,
         target: Target,
         before: Predecessors,
     ) -> StartResult<R> {
-        let slot = run.slot;
+        let mut run = operation_of(call, slot);
         let row = call.row;
         (run.failover, run.term) = (target.failover, target.term);
         if let Some(place) = self.add_to_bundle(call, context, &run, target.route()) {

@@ -52,21 +52,28 @@ impl ReplicaReader {
 
     /// Returns a replica in this node's zone, if no other copy is as near. The choice depends only
     /// on the placement, because a second replica could be behind the first.
-    pub(crate) fn replica_in_zone(&self, row: &CommandSpec, slot: Slot) -> Option<Target> {
-        let view = self.context.view.load();
+    pub(crate) fn replica_in_zone(
+        &self,
+        view: &View,
+        row: &CommandSpec,
+        slot: Slot,
+    ) -> Option<Target> {
         let placement = &view.placement;
         let zone_of = |index: u16| placement.members().get(usize::from(index)).map(|it| it.zone);
+        let set = placement.replicas(slot);
+        if set.iter().all(|index| zone_of(*index) == Some(0)) {
+            return None;
+        }
         let me = placement.index_of(view.me)?;
         let zone = zone_of(me).filter(|zone| *zone != 0)?;
-        let set = placement.replicas(slot);
         let near = placement.node(*set.iter().find(|index| zone_of(**index) == Some(zone))?);
         let (primary, term) = self.roles.hints().get(slot)?;
         let is_useful = near != primary
             && !set.contains(&me)
             && term != 0
             && self.suits_replicas(row)
-            && self.has_leases(&view)
-            && placement.replica_set(slot).all(|node| self.roles.is_serving(&view, node));
+            && self.has_leases(view)
+            && placement.replica_set(slot).all(|node| self.roles.is_serving(view, node));
         is_useful.then_some(Target { node: Some(near), term, failover: false })
     }
 
@@ -78,20 +85,45 @@ impl ReplicaReader {
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
     ) -> bool {
-        let Operation { row, run, context, .. } = operation;
-        if !self.suits_replicas(row) || context.receipt.is_some_and(|it| it.is_chained) {
-            return false;
+        let is_served = self.read_if_leased(operation, reply);
+        if !is_served {
+            self.request_lease(&self.context.view.load(), operation);
         }
-        let terms = self.leases.terms(run.slot);
+        is_served
+    }
+
+    /// Like [`Self::try_read`], but leaves [`Self::request_lease`] to the caller.
+    #[inline]
+    pub(crate) fn read_if_leased(
+        self: &Arc<Self>,
+        operation: Operation<'_, '_>,
+        reply: ReplyTo<'_>,
+    ) -> bool {
+        let slot = operation.run.slot;
+        let terms = self.leases.terms(slot).filter(|_| self.may_use_lease(operation));
         let is_served = terms.is_some_and(|terms| self.read_under(terms, operation, reply));
-        let may_get_lease = || {
-            let view = self.context.view.load();
-            view.placement.holds(view.me, run.slot) && self.has_leases(&view)
-        };
-        if (is_served || may_get_lease()) && self.leases.want(run.slot) {
+        if is_served && self.leases.want(slot) {
             self.start_renewals();
         }
         is_served
+    }
+
+    /// Requests a lease, if this node could answer such an operation under it.
+    #[inline]
+    pub(crate) fn request_lease(self: &Arc<Self>, view: &View, operation: Operation<'_, '_>) {
+        let slot = operation.run.slot;
+        if view.placement.holds(view.me, slot)
+            && self.may_use_lease(operation)
+            && self.has_leases(view)
+            && self.leases.want(slot)
+        {
+            self.start_renewals();
+        }
+    }
+
+    #[inline]
+    fn may_use_lease(&self, Operation { row, context, .. }: Operation<'_, '_>) -> bool {
+        self.suits_replicas(row) && !context.receipt.is_some_and(|it| it.is_chained)
     }
 
     fn read_under(

@@ -38,12 +38,22 @@ impl Roles {
     /// stopping. While the primary is unresponsive, returns the first responsive member of the
     /// replica set, for a failover.
     pub(crate) fn route(&self, slot: Slot) -> Target {
-        let view = self.context.view.load();
-        let primary = self.route_to_primary(&view, slot);
+        self.route_in(&self.context.view.load(), slot)
+    }
+
+    /// Like [`Self::route`], for a caller that has loaded the view.
+    #[inline]
+    pub(crate) fn route_in(&self, view: &View, slot: Slot) -> Target {
+        if let Some((node, term)) = self.hints().get(slot)
+            && view.replica_set(slot).any(|it| it.node == node && it.is_serving_peer())
+        {
+            return Target { node: Some(node), term, failover: false };
+        }
+        let primary = self.route_to_primary(view, slot);
         let heir = primary
             .node
             .filter(|_| !primary.failover)
-            .and_then(|node| self.successor_of(&view, node, slot));
+            .and_then(|node| self.successor_of(view, node, slot));
         heir.map_or(primary, |node| Target { node: Some(node), ..Target::default() })
     }
 
