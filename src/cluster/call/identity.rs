@@ -75,6 +75,7 @@ impl Drop for OpenCall {
         let mut all = lock(&self.ids.0);
         if let Some(series) = all.get_mut(&self.to)
             && series.id == self.id.series
+            && series.open.pop_front_if(|oldest| *oldest == self.id.number).is_none()
             && let Ok(position) = series.open.binary_search(&self.id.number)
         {
             series.open.remove(position);

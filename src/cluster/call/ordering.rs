@@ -122,6 +122,8 @@ pub struct CommandOrder {
     changed: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
+    /// Whether there are any. It is written under their lock.
+    has_lock_waits: AtomicBool,
     /// The time of [`Self::note_resumed`] in microseconds, or 0 once it was taken.
     resumed_at: AtomicU64,
 }
@@ -146,7 +148,7 @@ const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
 struct OrderEntries {
     /// The entries, in command order.
     all: Vec<OrderEntry>,
-    /// The index of each slot's last entry.
+    /// The index of each slot's last entry. It stays empty until there are two entries.
     last: HashTable<u32>,
     /// The number of batches for which a read in an early bundle is still expected to be followed
     /// by a write on its slot.
@@ -308,12 +310,19 @@ impl CommandOrder {
         if waits.len() < LOCK_WAITS_MAX {
             let args = std::iter::once(row.name.as_bytes().to_vec()).chain(shown).collect();
             waits.push(LockWait { waited, args });
+            self.has_lock_waits.store(true, Ordering::Relaxed);
         }
     }
 
     /// Returns the commands that have waited for a lock since the last call.
+    #[inline]
     pub fn take_lock_waits(&self) -> Vec<LockWait> {
-        std::mem::take(&mut lock(&self.lock_waits))
+        if !self.has_lock_waits.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let mut waits = lock(&self.lock_waits);
+        self.has_lock_waits.store(false, Ordering::Relaxed);
+        std::mem::take(&mut waits)
     }
 
     /// Records the end of a wait that does not make a command slow: for data, or for the earlier
@@ -406,7 +415,12 @@ impl CommandOrder {
             waker: None,
         };
         places.all.push(place);
-        places.note_last(slot, at);
+        if at == 1 {
+            places.note_last(0);
+        }
+        if at > 0 {
+            places.note_last(at);
+        }
         self.open.store(self.len() + 1, Ordering::Release);
         drop(places);
         OrderGuard { order: Arc::clone(self), index: at, outcome: CommandOutcome::NotRun }
@@ -423,7 +437,7 @@ impl CommandOrder {
     ) -> Vec<u16> {
         let mut chained = Vec::new();
         let mut places = lock(&self.entries);
-        if !is_early && places.all.len() == places.last.len() {
+        if !is_early && places.all.len() == places.last.len().max(1) {
             // No slot has two commands.
             return chained;
         }
@@ -455,10 +469,14 @@ impl OrderEntries {
     }
 
     fn last_of(&self, slot: Slot) -> Option<u32> {
+        if self.last.is_empty() {
+            return self.all.first().filter(|only| only.slot == slot).map(|_| 0);
+        }
         self.last.find(hash(slot), |known| self.at(*known).slot == slot).copied()
     }
 
-    fn note_last(&mut self, slot: Slot, at: u32) {
+    fn note_last(&mut self, at: u32) {
+        let slot = self.at(at).slot;
         let Self { all, last, .. } = self;
         let slot_of = |known: &u32| all[*known as usize].slot;
         let is_same = |known: &u32| slot_of(known) == slot;
