@@ -32,7 +32,7 @@ pub(super) struct CommandSplitter {
 }
 
 /// Arguments that outlive their request.
-pub(super) struct OwnedArgs {
+pub(crate) struct OwnedArgs {
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
@@ -82,7 +82,7 @@ impl CommandSplitter {
 }
 
 impl OwnedArgs {
-    pub(super) fn of(args: &[&[u8]]) -> Self {
+    pub(crate) fn of(args: &[&[u8]]) -> Self {
         let bytes = args.concat();
         let mut end = 0;
         let ends = args.iter().map(|arg| {
@@ -93,7 +93,7 @@ impl OwnedArgs {
     }
 
     /// Returns all arguments.
-    pub(super) fn into_args(self) -> Vec<Bytes> {
+    pub(crate) fn into_args(self) -> Vec<Bytes> {
         let bytes = Bytes::from(self.bytes);
         let mut start = 0;
         self.ends.iter().map(|end| bytes.slice(std::mem::replace(&mut start, *end)..*end)).collect()

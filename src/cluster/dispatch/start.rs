@@ -25,6 +25,7 @@ use crate::call::outcome::run_to_reply;
 use crate::call::owned_call::OwnedCall;
 use crate::call::plan::{KeySpan, Plan, Port, plan};
 use crate::call::{CommandCall, StartResult, args_len, error_reply};
+use crate::coordinator::split::OwnedArgs;
 use crate::program::scripts::{NEEDS_SOURCE, travels_by_hash};
 use crate::script::coordinator::{ScriptProbe, SourceLookup, row_with_text};
 use crate::transient_memory::MEMORY_BUSY;
@@ -41,6 +42,19 @@ fn with_source<'a>(args: &[&'a [u8]], source: &'a [u8]) -> SmallVec<[&'a [u8]; 8
 fn must_widen(details: &ReplyDetails, port: Port) -> bool {
     details.outcome == OperationOutcome::NeedsManySlots
         && plan(KeySpan::ManySlots, port) != Plan::CrossSlot
+}
+
+/// Copies a script's call for a second run. That is rare, so its arguments are split only then.
+fn keep_for_rerun(
+    call: &CommandCall<'_>,
+    context: &OperationContext,
+) -> impl FnOnce() -> OwnedCall + use<> {
+    let args = OwnedArgs::of(call.args);
+    let mut owned = OwnedCall::of(&CommandCall { args: &[], ..*call }, context);
+    move || {
+        owned.command.args = args.into_args();
+        owned
+    }
 }
 
 impl Dispatcher {
@@ -148,7 +162,7 @@ impl Dispatcher {
                     ReplyTo::detailed(out, details),
                 );
                 if let StartResult::Waiting(first) = started {
-                    return self.await_one_slot(first, OwnedCall::of(call, context));
+                    return self.await_one_slot(first, call, context);
                 }
                 if !must_widen(details, call.port) {
                     return started.convert();
@@ -171,15 +185,18 @@ impl Dispatcher {
     fn await_one_slot<R: ReplyForm>(
         self: &Arc<Self>,
         first: BoxFuture<'static, OperationReply>,
-        owned: OwnedCall,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
     ) -> StartResult<R> {
+        let port = call.port;
+        let rerun = keep_for_rerun(call, context);
         let dispatcher = Arc::clone(self);
         StartResult::Waiting(Box::pin(async move {
             let reply = first.await;
-            if !must_widen(&reply.details, owned.port) {
+            if !must_widen(&reply.details, port) {
                 return reply.into();
             }
-            Box::pin(dispatcher.resume_script(owned, ScriptProbe::Keys(KeySpan::ManySlots)))
+            Box::pin(dispatcher.resume_script(rerun(), ScriptProbe::Keys(KeySpan::ManySlots)))
                 .await
                 .into()
         }))
@@ -262,16 +279,18 @@ impl Dispatcher {
             let started = self.coordinator.route_operation(&by_hash, context, slot, reply);
             if let StartResult::<OperationReply>::Waiting(first) = started {
                 let dispatcher = Arc::clone(self);
-                let mut owned = OwnedCall::of(call, context);
+                let port = call.port;
+                let rerun = keep_for_rerun(call, context);
                 return StartResult::Waiting(Box::pin(async move {
                     let reply = first.await;
                     let span = if needs_source(&reply.bytes) {
                         KeySpan::OneSlot(slot)
-                    } else if must_widen(&reply.details, owned.port) {
+                    } else if must_widen(&reply.details, port) {
                         KeySpan::ManySlots
                     } else {
                         return reply;
                     };
+                    let mut owned = rerun();
                     owned.command.row = row_with_text(owned.command.row);
                     if let Some(place) = owned.command.args.get_mut(1) {
                         *place = text;
