@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::{Bytes, BytesMut};
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::types::Instant;
 use chickadee_command::table::parse::keys;
@@ -15,7 +16,7 @@ use super::Coordinator;
 use super::merge::ReplyMerger;
 use super::pending_parts::PendingParts;
 use super::split::{CommandPart, CommandSplitter, OwnedArgs};
-use crate::call::bundle::Bundles;
+use crate::call::bundle::{Bundles, INITIAL_CAPACITY};
 use crate::call::operation::ReplyTo;
 use crate::call::ordering::OrderGuard;
 use crate::call::outcome::unknown_outcome;
@@ -43,6 +44,28 @@ struct FanOut {
     /// The start time, if the command is a read that must see either all of a transaction's writes
     /// or none.
     began: Option<Instant>,
+}
+
+/// The buffers for the replies of the parts that run on this node.
+#[derive(Default)]
+struct LocalReplies {
+    current: Vec<u8>,
+    /// The rest of an allocation that short replies share.
+    shared: BytesMut,
+}
+
+impl LocalReplies {
+    /// Takes the current reply. A long one is not copied.
+    fn take(&mut self) -> Bytes {
+        if self.current.len() > INITIAL_CAPACITY / 4 {
+            return std::mem::take(&mut self.current).into();
+        }
+        if self.shared.capacity() < self.current.len() {
+            self.shared = BytesMut::with_capacity(INITIAL_CAPACITY);
+        }
+        self.shared.extend_from_slice(&self.current);
+        self.shared.split().freeze()
+    }
 }
 
 impl Coordinator {
@@ -100,6 +123,7 @@ impl Coordinator {
     fn start_parts(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: &mut FanOut) {
         let FanOut { parts, merged, in_flight, written, context, .. } = fan_out;
         let mut next = NextParts::new();
+        let mut local = LocalReplies::default();
         while !can_skip_rest(call.row, merged) {
             self.prepare_parts(call, parts, FAN_OUT_MAX - in_flight.len(), &mut next);
             if next.is_empty() {
@@ -108,14 +132,14 @@ impl Coordinator {
             for (CommandPart { slot, args, positions }, place) in next.drain(..) {
                 let reply_limit = merged.reply_limit();
                 let call = CommandCall { args: &args, place: place.as_ref(), reply_limit, ..*call };
-                let mut reply = Vec::new();
+                local.current.clear();
                 let mut details = ReplyDetails::default();
-                let to = ReplyTo::detailed(&mut reply, &mut details);
+                let to = ReplyTo::detailed(&mut local.current, &mut details);
                 match self.route_operation(&call, context, slot, to) {
                     StartResult::Done => merged
-                        .add_detailed(&positions, OperationReply { bytes: reply.into(), details }),
+                        .add_detailed(&positions, OperationReply { bytes: local.take(), details }),
                     StartResult::Written(awaited) => {
-                        merged.add(&positions, reply.into());
+                        merged.add(&positions, local.take());
                         written.push(awaited);
                     }
                     StartResult::Waiting(reply) => in_flight.push(positions, reply),
