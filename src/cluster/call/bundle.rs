@@ -64,9 +64,8 @@ impl Bundles {
 
 #[derive(Default)]
 pub(crate) struct BundleList {
-    /// The unsent bundles: at most one for each node.
-    pub(crate) open: Vec<Bundle>,
-    pub(crate) sent: Vec<BundleCall>,
+    /// The unanswered bundles. At most one for each node is *open*: it has not been sent.
+    pub(crate) all: Vec<Bundle>,
     /// The bundles that are awaited through their futures.
     pub(crate) futures: Vec<SentBundle>,
     /// The number of the next bundle.
@@ -79,9 +78,11 @@ pub(crate) struct Bundle {
     pub(crate) number: u32,
     pub(crate) to: NodeId,
     /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
-    /// header.
+    /// header. They move to the call.
     pub(crate) request: PooledBuffer,
     pub(crate) members: SmallVec<[BundledCommand; 1]>,
+    /// The call, once the bundle is sent.
+    pub(crate) sent: Option<BundleCall>,
 }
 
 /// A command of a bundle.
@@ -118,14 +119,11 @@ pub struct BundlePosition {
 
 /// The call that carries a bundle.
 pub(crate) struct BundleCall {
-    pub(crate) number: u32,
-    pub(crate) to: NodeId,
     pub(crate) request: Bytes,
     /// The range of the encoded operations in `request`.
     pub(crate) operations: Range<usize>,
     /// The positions of the commands whose receipts are chained, in ascending order.
     pub(crate) chained: Vec<u16>,
-    pub(crate) members: SmallVec<[BundledCommand; 1]>,
     /// The number of calls that the node had answered when this one was made.
     pub(crate) answers: u64,
     pub(crate) call: Call,

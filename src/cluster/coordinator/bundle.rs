@@ -7,8 +7,10 @@
 //!
 //! A command that was not executed is retried outside any bundle, as if it had been sent alone.
 
+use std::future::poll_fn;
+use std::mem;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -17,11 +19,10 @@ use chickadee_base::resp::Proto;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::runtime::tasks::{BoxFuture, lock};
 use chickadee_peer::Answer;
-use chickadee_peer::wire::bundle::{parts, put, run_times};
+use chickadee_peer::wire::bundle::{parts, put, run_times, take_answers, take_part};
 use chickadee_peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
 use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
 use chickadee_peer::wire::operation::{OperationContext, ReplyForm};
-use chickadee_peer::wire::raw::Raw;
 use futures_util::FutureExt;
 use smallvec::SmallVec;
 
@@ -61,16 +62,22 @@ impl Coordinator {
         }
         let turn = call.order.join_as(run.slot, Some(route), call.row.is_write());
         let mut gathered = lock(&bundles.0);
-        let BundleList { open, sent, next, .. } = &mut *gathered;
-        let index = open.iter().position(|bundle| bundle.to == route.node).unwrap_or_else(|| {
-            let number = *next;
-            *next = next.wrapping_add(1);
+        let BundleList { all, next, .. } = &mut *gathered;
+        let open = all.iter_mut().rfind(|it| it.to == route.node && it.sent.is_none());
+        let bundle = if let Some(open) = open {
+            open
+        } else {
+            let number = mem::replace(next, next.wrapping_add(1));
             let mut request = PooledBuffer::with_capacity(INITIAL_CAPACITY);
             request.extend_from_slice(&[0; HEAD_MAX]);
-            open.push(Bundle { number, to: route.node, request, members: SmallVec::new() });
-            open.len() - 1
-        });
-        let bundle = open.get_mut(index)?;
+            all.push_mut(Bundle {
+                number,
+                to: route.node,
+                request,
+                members: SmallVec::new(),
+                sent: None,
+            })
+        };
         put(&mut bundle.request, |out| put_part(out, run, context));
         if bundle.members.len() == 1 {
             bundle.members.reserve_exact(READ_AHEAD_MAX - 1);
@@ -78,15 +85,14 @@ impl Coordinator {
         bundle.members.push(BundledCommand { row: call.row, turn });
         let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
         if bundle.request.len() >= BUNDLE_MAX {
-            sent.push(self.send_bundle(open.remove(index), true));
+            self.send_bundle(bundle, true);
         }
         Some(place)
     }
 
     /// Sends the connection's open bundles.
     pub(crate) fn send_open(&self, bundles: &Bundles) {
-        let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
-        sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle, true)));
+        lock(&bundles.0).all.iter_mut().for_each(|bundle| self.send_bundle(bundle, true));
     }
 
     /// Sends the connection's open bundles, and returns all bundles that were sent since the last
@@ -103,16 +109,12 @@ impl Coordinator {
         context: &mut Context<'_>,
         sink: ReplySink<'_>,
     ) -> Poll<()> {
-        let BundleList { open, sent, slow_log, .. } = &mut *lock(&bundles.0);
-        if !open.is_empty() {
-            sent.extend(open.drain(..).map(|bundle| self.send_bundle(bundle, false)));
-        }
-        sent.retain_mut(|bundle| {
-            let Poll::Ready(answer) = bundle.call.poll_unpin(context) else { return true };
-            self.split_answer(bundle, &answer, slow_log.as_ref(), sink);
-            false
+        let BundleList { all, slow_log, .. } = &mut *lock(&bundles.0);
+        all.retain_mut(|bundle| {
+            self.send_bundle(bundle, false);
+            self.poll_bundle(bundle, context, slow_log.as_ref(), sink).is_pending()
         });
-        if sent.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        if all.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Like [`Self::send_bundles`], for replies of any form.
@@ -120,18 +122,14 @@ impl Coordinator {
         self: &Arc<Self>,
         bundles: &Bundles,
     ) -> Vec<SentBundle<R>> {
-        let BundleList { open, sent, .. } = &mut *lock(&bundles.0);
-        if open.is_empty() && sent.is_empty() {
-            return Vec::new();
-        }
-        let calls =
-            sent.drain(..).chain(open.drain(..).map(|bundle| self.send_bundle(bundle, false)));
-        calls.map(|call| self.await_bundle(call)).collect()
+        lock(&bundles.0).all.drain(..).map(|bundle| self.await_bundle(bundle)).collect()
     }
 
-    /// Sends a bundle. `is_early` says that its connection may pipeline more commands behind it.
-    fn send_bundle(&self, bundle: Bundle, is_early: bool) -> BundleCall {
-        let Bundle { number, to, mut request, members } = bundle;
+    /// Sends a bundle if it is open. `is_early` says that its connection may pipeline more commands
+    /// behind it.
+    #[inline]
+    fn send_bundle(&self, bundle: &mut Bundle, is_early: bool) {
+        let Bundle { to, ref mut request, ref members, sent: None, .. } = *bundle else { return };
         let turns = members.iter().map(|member| (member.row, &member.turn));
         let chained = members
             .first()
@@ -141,73 +139,74 @@ impl Coordinator {
         let end = request.len();
         let receipts = identity.as_ref().map(|open| BundleReceipts { call: open.id, chained });
         let start = match &receipts {
-            Some(receipts) => Request::run_all_once_in_place(&mut request, receipts),
-            None => Request::run_all_in_place(&mut request),
+            Some(receipts) => Request::run_all_once_in_place(request, receipts),
+            None => Request::run_all_in_place(request),
         };
         let chained = receipts.map(|receipts| receipts.chained).unwrap_or_default();
         let operations = HEAD_MAX - start..end - start;
-        let mut request = Bytes::from_owner(request);
+        let mut request = Bytes::from_owner(mem::take(request));
         request.advance(start);
         let answers = self.links.answers_of(to);
         let call = self.calls.call(to, &request, false, Duration::ZERO);
-        BundleCall { number, to, request, operations, chained, members, answers, call, identity }
+        bundle.sent = Some(BundleCall { request, operations, chained, answers, call, identity });
     }
 
-    fn await_bundle<R: ReplyForm>(self: &Arc<Self>, mut bundle: BundleCall) -> SentBundle<R> {
+    fn await_bundle<R: ReplyForm>(self: &Arc<Self>, mut bundle: Bundle) -> SentBundle<R> {
+        self.send_bundle(&mut bundle, false);
         let number = bundle.number;
         let coordinator = Arc::clone(self);
-        let replies = Box::pin(async move {
-            let answer = (&mut bundle.call).await;
-            let mut replies = Vec::with_capacity(bundle.members.len());
-            coordinator
-                .split_answer(&mut bundle, &answer, None, &mut |_, reply| replies.push(reply));
-            replies
-        });
+        let mut replies = Vec::with_capacity(bundle.members.len());
+        let replies = Box::pin(poll_fn(move |context| {
+            let mut sink = |_, reply| replies.push(reply);
+            ready!(coordinator.poll_bundle(&mut bundle, context, None, &mut sink));
+            Poll::Ready(mem::take(&mut replies))
+        }));
         SentBundle { number, replies }
     }
 
-    /// Splits a bundle's answer into one result per command: its reply, or a retry if it got none.
-    fn split_answer<R: ReplyForm>(
+    /// Polls the call of a bundle that was sent. Splits its answer into one result per command: its
+    /// reply, or a retry if it got none.
+    #[inline]
+    fn poll_bundle<R: ReplyForm>(
         self: &Arc<Self>,
-        bundle: &mut BundleCall,
-        answer: &Answer,
+        bundle: &mut Bundle,
+        context: &mut Context<'_>,
         slow_log: Option<&RunTimeSink>,
         sink: &mut dyn FnMut(BundlePosition, BundleReply<R>),
-    ) {
+    ) -> Poll<()> {
+        let sent = bundle.sent.as_mut().expect("a bundle is sent before it is polled");
+        let mut answer = ready!(sent.call.poll_unpin(context));
         let to = bundle.to;
-        self.calls.note_call(to, bundle.answers, answer);
-        let response = answer.as_ref().ok().and_then(|bytes| match Response::decode(bytes) {
-            Some(Response::All(Raw(answers))) => Some(answers),
-            _ => None,
-        });
-        let mut answers = parts(response.unwrap_or_default());
-        let runs = parts(&bundle.request[bundle.operations.clone()]);
+        self.calls.note_call(to, sent.answers, &answer);
+        let mut answers = answer.as_mut().ok().and_then(take_answers).unwrap_or_default();
+        let operations = &sent.request[sent.operations.clone()];
+        let mut runs = parts(operations).zip(0_u16..);
         let mut shared_identity = None;
         let mut served = 0;
-        for ((mut member, run), index) in bundle.members.drain(..).zip(runs).zip(0_u16..) {
+        for (mut member, index) in bundle.members.drain(..).zip(0_u16..) {
             let position = BundlePosition { bundle: bundle.number, index: index.into() };
-            let part = answers.next().unwrap_or_default();
-            if let Ok(bytes) = answer
-                && let Some(reply) = part_reply(bytes, part)
-            {
-                served += 1;
-                member.turn.set_outcome(if member.row.is_write() {
-                    CommandOutcome::Served
-                } else {
-                    CommandOutcome::Read
-                });
-                sink(position, BundleReply::Reply(reply));
-                continue;
-            }
-            let tried = failure_of(answer, part);
+            let tried = match part_reply(take_part(&mut answers).unwrap_or_default()) {
+                Err(part) => failure_of(&answer, &part),
+                Ok(reply) => {
+                    served += 1;
+                    member.turn.set_outcome(if member.row.is_write() {
+                        CommandOutcome::Served
+                    } else {
+                        CommandOutcome::Read
+                    });
+                    sink(position, BundleReply::Reply(reply));
+                    continue;
+                }
+            };
+            let (run, _) = runs.find(|(_, at)| *at == index).unwrap_or_default();
             let Some(envelope) = Envelope::of_part(run) else {
                 sink(position, BundleReply::Reply(not_sent(Proto::Resp2).into()));
                 continue;
             };
             let target = Target { node: Some(to), term: envelope.run.term, failover: false };
             let mut command = self.proxied_command(&envelope, |_| member.turn);
-            if member.row.is_write() || bundle.chained.binary_search(&index).is_ok() {
-                shared_identity = shared_identity.or_else(|| bundle.identity.take().map(Arc::new));
+            if member.row.is_write() || sent.chained.binary_search(&index).is_ok() {
+                shared_identity = shared_identity.or_else(|| sent.identity.take().map(Arc::new));
                 command.identity = shared_identity.clone().map(|call| (call, index));
             }
             // A wait for a lock has its own entry in the slow log.
@@ -215,10 +214,11 @@ impl Coordinator {
             let retry = Box::pin(command.retry(Some((target, tried))).map(R::from));
             sink(position, BundleReply::Retry(self.timed(retry, run, slow_log)));
         }
-        if let Some((times, slow_log)) = answers.next().zip(slow_log) {
-            log_run_times(times, &bundle.request[bundle.operations.clone()], slow_log);
+        if let Some((times, slow_log)) = parts(&answers).next().zip(slow_log) {
+            log_run_times(times, operations, slow_log);
         }
         self.context.metrics.cluster.proxied_ok.increment(served);
+        Poll::Ready(())
     }
 
     /// Makes the retry of the operation in `part` report its duration.

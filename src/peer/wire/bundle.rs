@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 use chickadee_base::types::{Db, Slot};
 use smallvec::SmallVec;
 
 use super::encoding::take_bytes;
-use super::message::{RUN_ALL, RUN_ALL_ONCE, SlotOperation};
+use super::message::{ALL, RUN_ALL, RUN_ALL_ONCE, SlotOperation};
 use super::raw::Args;
 
 /// The size of a part's length prefix.
@@ -131,6 +131,26 @@ fn next_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(part)
 }
 
+/// Takes the parts out of an encoded `Response::All`. Leaves any other response unchanged.
+#[inline]
+pub fn take_answers(response: &mut Bytes) -> Option<Bytes> {
+    let mut rest = response.strip_prefix(&[ALL])?;
+    let length = take_bytes(&mut rest)?.len();
+    let start = response.len().saturating_sub(rest.len()).saturating_sub(length);
+    let mut answers = std::mem::take(response);
+    answers.advance(start);
+    answers.truncate(length);
+    Some(answers)
+}
+
+/// Takes the first part. The last one takes over the buffer, so a single part shares it with none.
+#[inline]
+pub fn take_part(rest: &mut Bytes) -> Option<Bytes> {
+    let length = parts(rest).next()?.len();
+    rest.advance(HEAD);
+    Some(rest.split_to(length))
+}
+
 /// Appends the run time of the operation at `position`: `position u16 | microseconds u32`.
 #[cold]
 pub fn put_run_time(out: &mut Vec<u8>, position: usize, took: Duration) {
@@ -151,8 +171,20 @@ mod tests {
     use chickadee_base::types::CallId;
 
     use super::*;
-    use crate::wire::message::{BundleReceipts, HEAD_MAX, Request};
+    use crate::wire::message::{BundleReceipts, HEAD_MAX, Request, Response};
     use crate::wire::raw::Raw;
+
+    #[test]
+    fn the_only_part_of_an_answer_owns_its_buffer() {
+        let mut response = Response::All(Raw(b"\x03\0\0\0one")).encode();
+        let mut answers = take_answers(&mut response).unwrap();
+        let part = take_part(&mut answers).unwrap();
+        assert!(part == "one" && part.is_unique());
+        assert_eq!(take_part(&mut answers), None);
+        let mut refusal = Response::MemoryBusy.encode();
+        assert_eq!(take_answers(&mut refusal), None);
+        assert_eq!(Response::decode(&refusal), Some(Response::MemoryBusy));
+    }
 
     #[test]
     fn the_header_and_the_receipts_of_a_bundle_have_the_bytes_of_their_request() {

@@ -4,7 +4,7 @@
 //! is an `Execute`, and only its reply travels with details.
 //! In a bundle, a request for hits and misses is only a flag, because almost every read has one.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use chickadee_command::transaction::has_script;
 use chickadee_command::{CommandSpec, table};
 use serde::Serialize;
@@ -201,16 +201,19 @@ pub fn decode_reply(response: &Bytes) -> Option<(OperationReply, u16)> {
     }
 }
 
-/// Returns the reply in `part`, a slice of a bundle's `answer`, if it has one.
+/// Returns the reply in a part of a bundle's answer. The error is the part, if it has none.
 #[inline]
-pub fn part_reply<R: ReplyForm>(answer: &Bytes, part: &[u8]) -> Option<R> {
-    match part.split_first()? {
-        (&REPLY, reply) => Some(answer.slice_ref(reply).into()),
-        (&DETAILED_REPLY, rest) => {
-            let (details, reply) = postcard::take_from_bytes(rest).ok()?;
-            Some(OperationReply { bytes: answer.slice_ref(reply), details }.into())
+pub fn part_reply<R: ReplyForm>(mut part: Bytes) -> Result<R, Bytes> {
+    match part.split_first() {
+        Some((&REPLY, _)) => {
+            part.advance(1);
+            Ok(part.into())
         }
-        _ => None,
+        Some((&DETAILED_REPLY, rest)) => {
+            let Ok((details, reply)) = postcard::take_from_bytes(rest) else { return Err(part) };
+            Ok(OperationReply { bytes: part.slice_ref(reply), details }.into())
+        }
+        _ => Err(part),
     }
 }
 

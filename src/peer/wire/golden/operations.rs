@@ -170,7 +170,7 @@ fn the_parts_of_a_bundle_carry_contexts_and_details() {
         let answer = Bytes::from(answer);
         assert_eq!(answer, format!("{answer_head}:1\r\n"));
         let reply = OperationReply { bytes: ":1\r\n".into(), details };
-        assert_eq!(part_reply(&answer, &answer), Some(reply));
+        assert_eq!(part_reply(answer), Ok(reply));
     }
 }
 
