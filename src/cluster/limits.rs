@@ -37,10 +37,8 @@ pub(crate) const READ_LEASE_MARGIN: Duration = Duration::from_millis(25);
 
 /// Maximum bytes of a bundle: the commands that are sent to one node together.
 pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
-/// Maximum bytes of one command in a bundle.
-pub(crate) const BUNDLE_PART_MAX: usize = 4 * 1024;
-
-const _: () = assert!(BUNDLE_MAX + 2 * BUNDLE_PART_MAX < LANE_PAYLOAD_MAX);
+/// Maximum bytes of one command in a bundle. One above [`BUNDLE_MAX`] is alone there.
+pub(crate) const BUNDLE_PART_MAX: usize = LANE_PAYLOAD_MAX - 1024;
 
 // --- replication, syncs and repair --------------------------------------------------------------
 

@@ -41,10 +41,13 @@ use crate::roles::route::Target;
 /// The most bytes that a request for receipts adds: two for each operation of at least twenty.
 const RECEIPTS_MAX: usize = BUNDLE_MAX / 8;
 
-// A bundle can exceed `BUNDLE_MAX` by one operation, and must still fit the ordered lane. Otherwise
-// it would be sent separately, and later commands could overtake it.
-const _: () =
-    assert!(BUNDLE_MAX + BUNDLE_PART_MAX + PART_CONTEXT_MAX + RECEIPTS_MAX <= LANE_PAYLOAD_MAX);
+/// The most bytes that a bundle of one operation adds to it: a header, a context and a call's id.
+const OVERHEAD_MAX: usize = HEAD_MAX + PART_CONTEXT_MAX + 32;
+
+// A bundle must fit the ordered lane. Otherwise it would be sent separately, and later commands
+// could overtake it.
+const _: () = assert!(BUNDLE_MAX + OVERHEAD_MAX + RECEIPTS_MAX <= LANE_PAYLOAD_MAX);
+const _: () = assert!(BUNDLE_PART_MAX + OVERHEAD_MAX <= LANE_PAYLOAD_MAX);
 
 impl Coordinator {
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
@@ -57,18 +60,23 @@ impl Coordinator {
     ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
-        if !may_be_bundled(call.row) || run.part_len() > BUNDLE_PART_MAX {
+        let length = run.part_len();
+        if !may_be_bundled(call.row) || length > BUNDLE_PART_MAX {
             return None;
         }
         let turn = call.order.join_as(run.slot, Some(route), call.row.is_write());
         let mut gathered = lock(&bundles.0);
         let BundleList { all, next, .. } = &mut *gathered;
-        let open = all.iter_mut().rfind(|it| it.to == route.node && it.sent.is_none());
+        let mut open = all.iter_mut().rfind(|it| it.to == route.node && it.sent.is_none());
+        if let Some(full) = open.take_if(|it| it.request.len() + length > BUNDLE_MAX) {
+            self.send_bundle(full, true);
+        }
         let bundle = if let Some(open) = open {
             open
         } else {
             let number = mem::replace(next, next.wrapping_add(1));
-            let mut request = PooledBuffer::with_capacity(INITIAL_CAPACITY);
+            let mut request =
+                PooledBuffer::with_capacity(INITIAL_CAPACITY.max(length + OVERHEAD_MAX));
             request.extend_from_slice(&[0; HEAD_MAX]);
             all.push_mut(Bundle {
                 number,
@@ -83,11 +91,7 @@ impl Coordinator {
             bundle.members.reserve_exact(READ_AHEAD_MAX - 1);
         }
         bundle.members.push(BundledCommand { row: call.row, turn });
-        let place = BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 };
-        if bundle.request.len() >= BUNDLE_MAX {
-            self.send_bundle(bundle, true);
-        }
-        Some(place)
+        Some(BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 })
     }
 
     /// Sends the connection's open bundles.

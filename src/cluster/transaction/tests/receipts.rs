@@ -49,7 +49,7 @@ impl Cluster {
         transfer.pull_slots(NodeId(HOME as u128), &slots, &SlotSet::new()).await.1.unwrap();
     }
 
-    /// Sends commands on the home's key in one bundle, and returns their replies.
+    /// Sends commands on the home's key in bundles, and returns their replies.
     async fn pipeline(&self, commands: &[&str]) -> Vec<Bytes> {
         let cache = &self.nodes[0];
         let order = Arc::default();
@@ -62,14 +62,14 @@ impl Cluster {
             let call = CommandCall { bundles: Some(&bundles), ..alone };
             assert!(matches!(cache.start(&call, &mut Vec::new()), StartResult::Bundled(_)));
         }
-        let replies = cache.send_bundles(&bundles).remove(0).replies.await;
+        let replies = join_all(cache.send_bundles(&bundles).into_iter().map(|it| it.replies)).await;
         let finish = |reply| async {
             match reply {
                 BundleReply::Reply(reply) => reply,
                 BundleReply::Retry(retry) => retry.await,
             }
         };
-        join_all(replies.into_iter().map(finish)).await
+        join_all(replies.into_iter().flatten().map(finish)).await
     }
 }
 
@@ -178,4 +178,12 @@ async fn scripts_and_commits_run_once_wherever_they_are_interrupted() {
             assert!(cluster.has_values(["1", other]).await, "{case}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_writes_travel_in_bundles_and_keep_their_order() {
+    let cluster = settled().await;
+    let [medium, large] = [10_000, 30_000].map(|bytes| format!("rpush {}", "v".repeat(bytes)));
+    let replies = cluster.pipeline(&["rpush a", &medium, &medium, &large, "llen"]).await;
+    assert_eq!(replies, [":1\r\n", ":2\r\n", ":3\r\n", ":4\r\n", ":4\r\n"]);
 }
