@@ -37,8 +37,8 @@ impl Links {
         self.by_node.store(links);
     }
 
-    /// Returns how many answers this node has received from a member. A caller compares two counts
-    /// to detect whether the member has answered in between.
+    /// Returns a count that grows with a member's next answer. A caller compares two counts to
+    /// detect whether the member has answered in between.
     pub(super) fn answers_of(&self, node: NodeId) -> u64 {
         self.by_node.load().get(&node).map_or(0, |link| link.health.answers())
     }

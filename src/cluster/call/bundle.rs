@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::runtime::tasks::{BoxFuture, lock};
-use chickadee_base::types::NodeId;
+use chickadee_base::types::{NodeId, WallMillis};
 use chickadee_command::{CommandSpec, Runs};
 use chickadee_peer::Call;
 use smallvec::SmallVec;
@@ -77,6 +77,7 @@ pub(crate) struct BundleList {
 pub(crate) struct Bundle {
     pub(crate) number: u32,
     pub(crate) to: NodeId,
+    pub(crate) opened_at: WallMillis,
     /// The encoded operations, preceded by `HEAD_MAX` bytes that are reserved for the request's
     /// header. They move to the call.
     pub(crate) request: PooledBuffer,
@@ -124,7 +125,7 @@ pub(crate) struct BundleCall {
     pub(crate) operations: Range<usize>,
     /// The positions of the commands whose receipts are chained, in ascending order.
     pub(crate) chained: Vec<u16>,
-    /// The number of calls that the node had answered when this one was made.
+    /// The count of the node's answers when this call was made.
     pub(crate) answers: u64,
     pub(crate) call: Call,
     /// The id under which the receiver stores receipts.

@@ -81,6 +81,7 @@ impl Coordinator {
             all.push_mut(Bundle {
                 number,
                 to: route.node,
+                opened_at: call.now,
                 request,
                 members: SmallVec::new(),
                 sent: None,
@@ -150,7 +151,8 @@ impl Coordinator {
         let operations = HEAD_MAX - start..end - start;
         let mut request = Bytes::from_owner(mem::take(request));
         request.advance(start);
-        let answers = self.links.answers_of(to);
+        let answers =
+            self.links.links().get(&to).map_or(0, |link| link.health.answers_at(bundle.opened_at));
         let call = self.calls.call(to, &request, false, Duration::ZERO);
         bundle.sent = Some(BundleCall { request, operations, chained, answers, call, identity });
     }

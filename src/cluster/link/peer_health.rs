@@ -14,7 +14,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
 
+use chickadee_base::types::WallMillis;
+
 use crate::link::exclusion::Exclusion;
+
+/// The bit of `PeerHealth::answers` that asks for the next answer to be counted.
+const WATCHED: u64 = 1;
 
 /// The liveness of a member, as routing and replication see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +44,11 @@ enum Reachability {
 pub(crate) struct PeerHealth {
     liveness: AtomicU8,
     reach: AtomicU8,
+    /// Twice the number of counted answers, plus [`WATCHED`]. Counting all answers would make every
+    /// command of every thread write here.
     answers: AtomicU64,
+    /// The time of the latest [`Self::answers_at`].
+    watched_at: AtomicU64,
     pub(crate) exclusion: Exclusion,
 }
 
@@ -65,16 +74,33 @@ impl PeerHealth {
         self.reach.load(Relaxed) != Reachability::Answering as u8 || self.exclusion.is_set()
     }
 
-    /// Returns the number of the peer's answers, so that a caller can detect any answer during its
-    /// wait.
+    /// Returns a number that grows with the peer's next answer, so that a caller can detect any
+    /// answer during its wait.
     pub(crate) fn answers(&self) -> u64 {
-        self.answers.load(Relaxed)
+        let mut answers = self.answers.load(Relaxed);
+        if answers & WATCHED == 0 {
+            answers = self.answers.fetch_or(WATCHED, Relaxed);
+        }
+        answers >> 1
+    }
+
+    /// Like [`Self::answers`], but writes only once in a millisecond. The number may therefore not
+    /// grow until the peer answers after a call of a later millisecond.
+    pub(crate) fn answers_at(&self, now: WallMillis) -> u64 {
+        if self.watched_at.load(Relaxed) == now.0 {
+            return self.answers.load(Relaxed) >> 1;
+        }
+        self.watched_at.store(now.0, Relaxed);
+        self.answers()
     }
 
     /// Records an answer from the peer.
     pub(crate) fn record_answer(&self) {
-        self.answers.fetch_add(1, Relaxed);
-        if !self.exclusion.is_set() {
+        let answers = self.answers.load(Relaxed);
+        if answers & WATCHED != 0 {
+            self.answers.fetch_max(answers + 1, Relaxed);
+        }
+        if self.reach.load(Relaxed) != Reachability::Answering as u8 && !self.exclusion.is_set() {
             self.reach.store(Reachability::Answering as u8, Relaxed);
         }
     }
@@ -101,6 +127,20 @@ impl PeerHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_answer_after_a_reading_is_counted() {
+        let health = PeerHealth::default();
+        for count in 0..3 {
+            assert_eq!([health.answers(), health.answers()], [count; 2]);
+            health.record_answer();
+            health.record_answer();
+        }
+        for (now, count) in [(1, 3), (1, 4), (2, 4), (2, 5)] {
+            assert_eq!(health.answers_at(WallMillis(now)), count);
+            health.record_answer();
+        }
+    }
 
     #[test]
     fn a_peer_is_waited_for_until_a_round_finds_it_unreachable() {
