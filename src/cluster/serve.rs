@@ -15,7 +15,9 @@ use chickadee_store::Access;
 
 use crate::call::operation::ExecutionResult;
 use crate::context::MemberPort;
-use crate::executor::shipment::BundleTurn;
+use crate::executor::pending_answer::PendingAnswer;
+use crate::executor::proxied::OperationAnswer;
+use crate::executor::shipment::Turn;
 use crate::keyspace::explain::explain_local;
 use crate::publisher::commands::serve_channels;
 use crate::recovery::repair::{answer_list, digests, fetch_records};
@@ -36,21 +38,24 @@ impl PeerService {
     }
 
     /// Executes an operation. `request` is its encoded form.
-    fn run(&self, decoded: Request<'_>, request: &[u8], budget: Duration) -> ServerAnswer {
+    fn run(&self, decoded: Request<'_>, request: &[u8], budget: Duration) -> PendingAnswer {
         self.cache.shared.primary.peer_operations.add(1);
         let Some(envelope) = &Envelope::of(decoded) else {
-            return respond_now(&Response::Unsupported);
+            return PendingAnswer::Other(respond_now(&Response::Unsupported));
         };
         if envelope.is_long {
-            return self.run_long(Bytes::copy_from_slice(request));
+            return PendingAnswer::Other(self.run_long(Bytes::copy_from_slice(request)));
         }
         let (executed, reply) = self.cache.services.executor.execute_for_peer(envelope);
-        match executed {
+        PendingAnswer::Other(match executed {
+            ExecutionResult::Waiting(awaited) => {
+                return PendingAnswer::Operation(OperationAnswer::new(awaited, reply, envelope));
+            }
             ExecutionResult::NotPrimary(_) if envelope.run.failover && envelope.row.is_write() => {
                 self.run_in_failover(envelope.run.slot, Bytes::copy_from_slice(request), budget)
             }
             executed => self.cache.services.executor.respond(executed, reply, envelope),
-        }
+        })
     }
 
     /// Runs a script that takes longer than the timeout of a normal call.
@@ -173,34 +178,44 @@ fn respond_now(response: &Response<'_>) -> ServerAnswer {
     ServerAnswer::Now(response.encode())
 }
 
-impl Serve for PeerService {
+impl PeerService {
+    /// Executes a request. Calls `before_writes` first if its answer can carry its records.
     #[expect(clippy::too_many_lines, reason = "one arm for each request")]
-    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
+    fn execute(
+        &self,
+        from: Caller,
+        request: &[u8],
+        budget: Duration,
+        before_writes: &mut dyn FnMut(),
+    ) -> PendingAnswer {
         let Some(decoded) = Request::decode(request) else {
-            return respond_now(&Response::Unsupported);
+            return PendingAnswer::Other(respond_now(&Response::Unsupported));
         };
         let ClusterHandle { shared, services } = &self.cache;
         let ClusterState { context, ownership, observers, .. } = &**shared;
         let executor = &services.executor;
         if needs_standing(&decoded) {
             if let Some(notice) = shared.roles.refuse_excluded(from.node) {
-                return respond_now(&Response::Excluded(notice));
+                return PendingAnswer::Other(respond_now(&Response::Excluded(notice)));
             } else if shared.roles.is_left_behind(from.node) {
-                return respond_now(&Response::Unsupported);
+                return PendingAnswer::Other(respond_now(&Response::Unsupported));
             }
         }
-        match decoded {
+        PendingAnswer::Other(match decoded {
             Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
-                self.run(decoded, request, budget)
+                before_writes();
+                return self.run(decoded, request, budget);
             }
-            Request::RunAll(Raw(bundle)) => executor.execute_bundle(bundle, None),
+            Request::RunAll(Raw(bundle)) => executor.run_bundle(bundle, None).into_answer(executor),
             Request::RunAllOnce(Raw(bundle), receipts) => {
-                executor.execute_bundle(bundle, Some(&receipts))
+                before_writes();
+                return PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts)));
             }
             Request::Round(round, reading) => {
+                before_writes();
                 executor.programs.observe_reading(&reading);
                 shared.primary.peer_operations.add(1);
-                executor.serve_round(&round)
+                return PendingAnswer::Round(executor.execute_round(&round));
             }
             Request::WaitForLock { id, slot, request } => executor.serve_lock(id, slot, request),
             Request::Forward(request) => services.transactor.serve_forward(from.node, request),
@@ -297,7 +312,13 @@ impl Serve for PeerService {
                     async move { Response::Member(answer.await).encode() },
                 ))
             }
-        }
+        })
+    }
+}
+
+impl Serve for PeerService {
+    fn serve(&self, from: Caller, request: &[u8], budget: Duration) -> ServerAnswer {
+        self.execute(from, request, budget, &mut || {}).into_answer(&self.cache.services.executor)
     }
 
     fn prepare(&self, requests: &mut dyn Iterator<Item = &[u8]>) {
@@ -309,7 +330,7 @@ impl Serve for PeerService {
     }
 
     fn open_session(self: Arc<Self>, from: Caller) -> Option<Box<dyn LaneSession>> {
-        let turn = BundleTurn::new(&self.cache.services.executor, from.node);
+        let turn = Turn::new(&self.cache.services.executor, from.node);
         Some(Box::new(PeerSession { service: self, from, turn }))
     }
 
@@ -348,16 +369,23 @@ impl Serve for PeerService {
 struct PeerSession {
     service: Arc<PeerService>,
     from: Caller,
-    turn: BundleTurn,
+    turn: Turn,
 }
 
 impl LaneSession for PeerSession {
     fn serve(&mut self, id: u64, request: &[u8], budget: Duration) -> Option<ServerAnswer> {
-        // Every bundle with a write has this form.
-        match Request::decode_run_all_once(request) {
-            Some((bundle, receipts)) => self.turn.execute(id, bundle, &receipts),
-            None => Some(self.service.serve(self.from, request, budget)),
+        let executor = &self.service.cache.services.executor;
+        // Most requests are bundles, which have a faster decoder.
+        if let Some(bundle) = Request::decode_run_all(request) {
+            return Some(executor.run_bundle(bundle, None).into_answer(executor));
         }
+        let answer = if let Some((bundle, receipts)) = Request::decode_run_all_once(request) {
+            self.turn.expect_writes();
+            PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts)))
+        } else {
+            self.service.execute(self.from, request, budget, &mut || self.turn.expect_writes())
+        };
+        self.turn.keep(id, answer)
     }
 
     fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Shipment>> {

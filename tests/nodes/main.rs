@@ -47,6 +47,7 @@ mod script_errors;
 mod scripts;
 mod sentinel;
 mod service;
+mod shipments;
 mod slow_log;
 mod stops;
 mod strangers;

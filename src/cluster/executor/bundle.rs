@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
+use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::types::{Slot, WallMillis, WriteId};
@@ -27,7 +27,7 @@ use crate::transient_memory::MemoryPermit;
 
 /// The answer to a bundle, under construction.
 #[derive(Default)]
-pub(super) struct BundleAnswer {
+pub(crate) struct BundleAnswer {
     /// The encoded answer, after space reserved for its header.
     out: PooledBuffer,
     /// The transient memory of long replies. Each reply has its own permit. One permit for all
@@ -42,19 +42,12 @@ pub(super) struct BundleAnswer {
     /// key locks, because no ticket could be issued. Later commands of the bundle on such a slot
     /// are refused too, so that they do not overtake that command.
     refused: Vec<Slot>,
+    has_receipts: bool,
 }
 
 impl SlotExecutor {
     /// Executes the operations of a bundle.
-    pub(crate) fn execute_bundle(
-        self: &Arc<Self>,
-        bundle: &[u8],
-        receipts: Option<&BundleReceipts>,
-    ) -> ServerAnswer {
-        self.run_bundle(bundle, receipts).into_answer(self, receipts.is_some())
-    }
-
-    pub(super) fn run_bundle(
+    pub(crate) fn run_bundle(
         self: &Arc<Self>,
         bundle: &[u8],
         receipts: Option<&BundleReceipts>,
@@ -62,7 +55,8 @@ impl SlotExecutor {
         let store = &self.context.store;
         let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
         out.resize(HEAD_MAX, 0);
-        let mut answering = BundleAnswer { out, ..BundleAnswer::default() };
+        let mut answering =
+            BundleAnswer { out, has_receipts: receipts.is_some(), ..BundleAnswer::default() };
         let mut runs = parts(bundle).peekable();
         let mut number = 0;
         let mut run_times = Vec::new();
@@ -117,7 +111,7 @@ impl SlotExecutor {
         place: Option<&KeyPlace>,
         answering: &mut BundleAnswer,
     ) {
-        let BundleAnswer { out, permits, written, numbers, refused } = answering;
+        let BundleAnswer { out, permits, written, numbers, refused, .. } = answering;
         let mut permit = None;
         put(out, |out| {
             let Some(envelope) = one.filter(|one| may_be_bundled(one.row)) else {
@@ -181,39 +175,32 @@ impl BundleAnswer {
         &self.written
     }
 
-    pub(super) fn fits_lane(&self) -> bool {
-        self.out.len() <= LANE_PAYLOAD_MAX
-    }
-
-    /// Returns the answer as it will be if all writes are acknowledged.
-    pub(super) fn provisional(&mut self) -> &[u8] {
+    /// Returns the answer as it will be if all writes are acknowledged; `None` if it awaits none.
+    pub(super) fn provisional(&mut self) -> Option<&[u8]> {
+        self.written.first()?;
         let start = Response::all_in_place(&mut self.out);
-        &self.out[start..]
+        self.out.get(start..)
     }
 
-    pub(super) fn into_answer(
-        self,
-        executor: &Arc<SlotExecutor>,
-        has_receipts: bool,
-    ) -> ServerAnswer {
+    pub(crate) fn into_answer(self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
         if self.written.is_empty() {
             return ServerAnswer::Now(self.finish(executor));
         }
         let executor = Arc::clone(executor);
         ServerAnswer::Later(Box::pin(async move {
             acknowledgements(&self.written).await;
-            self.conclude(&executor, has_receipts)
+            self.conclude(&executor)
         }))
     }
 
     /// Returns the answer, after the wait for the acknowledgements.
-    fn conclude(mut self, executor: &Arc<SlotExecutor>, has_receipts: bool) -> Bytes {
+    fn conclude(mut self, executor: &Arc<SlotExecutor>) -> Bytes {
         if self.written.iter().all(|awaited| awaited.verdict() == Some(Verdict::Enough)) {
             return self.finish(executor);
         }
         // The other replies may depend on a write that does not survive, so none is sent.
         let may_be_lost = |it: &PendingWrite| matches!(it.verdict(), None | Some(Verdict::Deposed));
-        if has_receipts && self.written.iter().any(may_be_lost) {
+        if self.has_receipts && self.written.iter().any(may_be_lost) {
             return Response::Unconfirmed.encode();
         }
         let unknown = |(awaited, (number, proto)): (&PendingWrite, &(usize, _))| {

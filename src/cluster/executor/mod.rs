@@ -1,6 +1,7 @@
 //! Executes all that reaches this node as a primary, and sends the resulting replication.
 //!
 //! - `local`: the entry point of an operation; `proxied` and `bundle` take those of other nodes.
+//! - `pending_answer`, `shipment`: the answers to those nodes, and the records that they carry.
 //! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
 //! - `estimate`: tells whether a `MULTI` needs a draft too.
 //! - `participant`, `grant`: the primary's half of a transaction.
@@ -18,7 +19,8 @@ mod inquiry;
 mod joint_commit;
 mod local;
 pub(super) mod participant;
-mod proxied;
+pub(super) mod pending_answer;
+pub(super) mod proxied;
 pub(super) mod queue;
 mod script;
 pub(super) mod shipment;

@@ -43,6 +43,8 @@ pub(crate) struct PendingRound {
     positions: Vec<(usize, Slot)>,
     /// The delivery of the slots' earlier messages, which the transaction's must not overtake.
     delivery: Option<BoxFuture<'static, ()>>,
+    /// The encoded responses, once a shipment has asked for them.
+    encoded: Option<bytes::Bytes>,
 }
 
 /// One request that is being executed.
@@ -105,16 +107,30 @@ impl SlotExecutor {
         }
         pending.responses
     }
+}
+
+impl PendingRound {
+    pub(super) fn awaited(&self) -> &[PendingWrite] {
+        &self.awaited
+    }
+
+    /// Returns the answer as it will be if all writes are acknowledged; `None` if it also waits for
+    /// messages.
+    pub(super) fn provisional(&mut self, executor: &SlotExecutor) -> Option<&[u8]> {
+        if self.encoded.is_none() && self.delivery.is_none() {
+            self.encoded = Some(executor.encode_responses(self.responses.clone()));
+        }
+        self.encoded.as_deref()
+    }
 
     /// Answers the round of another node.
-    pub(crate) fn serve_round(self: &Arc<Self>, round: &Round) -> ServerAnswer {
-        let pending = self.execute_round(round);
-        if pending.awaited.is_empty() && pending.delivery.is_none() {
-            return ServerAnswer::Now(self.encode_responses(pending.responses));
+    pub(super) fn into_answer(self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
+        if self.awaited.is_empty() && self.delivery.is_none() {
+            return ServerAnswer::Now(executor.encode_responses(self.responses));
         }
-        let executor = Arc::clone(self);
+        let executor = Arc::clone(executor);
         ServerAnswer::Later(Box::pin(async move {
-            executor.encode_responses(executor.confirm_round(pending).await)
+            executor.encode_responses(executor.confirm_round(self).await)
         }))
     }
 }

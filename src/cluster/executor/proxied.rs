@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
+use chickadee_base::resp::Proto;
 use chickadee_command::Id;
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::envelope::{Envelope, RESPONSE_HEAD};
@@ -14,6 +15,7 @@ use super::SlotExecutor;
 use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::call::outcome::unknown_outcome;
 use crate::call::proto_of;
+use crate::link::quorum::PendingWrite;
 use crate::primary::execute::Disposition;
 use crate::transient_memory::MemoryPermit;
 
@@ -110,18 +112,39 @@ impl SlotExecutor {
             Disposition::Refuse(response) => Some(ServerAnswer::Now(response.encode())),
             Disposition::Park => None,
             Disposition::Reply(Some(awaited)) => {
-                let executor = Arc::clone(self);
-                let proto = proto_of(&envelope.run);
-                let encode = envelope.error_encoder();
-                let deadline = executor.context.clock.now() + awaited.timeout();
-                Some(ServerAnswer::Later(Box::pin(async move {
-                    awaited.decided(|| executor.context.clock.now() >= deadline).await;
-                    let error = unknown_outcome(&executor.context, &awaited, proto);
-                    error.map_or(reply, |error| {
-                        encode(OperationReply::new(OperationOutcome::Unknown, error))
-                    })
-                })))
+                Some(OperationAnswer::new(awaited, reply, envelope).into_answer(self))
             }
         }
+    }
+}
+
+/// The response to an operation whose write awaits acknowledgements.
+pub(crate) struct OperationAnswer {
+    pub(super) awaited: PendingWrite,
+    pub(super) reply: Bytes,
+    proto: Proto,
+    encode_error: fn(OperationReply) -> Bytes,
+}
+
+impl OperationAnswer {
+    pub(crate) fn new(awaited: PendingWrite, reply: Bytes, envelope: &Envelope<'_>) -> Self {
+        Self {
+            awaited,
+            reply,
+            proto: proto_of(&envelope.run),
+            encode_error: envelope.error_encoder(),
+        }
+    }
+
+    pub(super) fn into_answer(self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
+        let Self { awaited, reply, proto, encode_error } = self;
+        let executor = Arc::clone(executor);
+        let deadline = executor.context.clock.now() + awaited.timeout();
+        ServerAnswer::Later(Box::pin(async move {
+            awaited.decided(|| executor.context.clock.now() >= deadline).await;
+            unknown_outcome(&executor.context, &awaited, proto).map_or(reply, |error| {
+                encode_error(OperationReply::new(OperationOutcome::Unknown, error))
+            })
+        }))
     }
 }

@@ -11,39 +11,41 @@ use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::types::NodeId;
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::shipment::Shipment;
-use chickadee_peer::wire::message::BundleReceipts;
+use smallvec::SmallVec;
 
 use super::SlotExecutor;
-use super::bundle::BundleAnswer;
-use crate::link::quorum::AckCounter;
+use super::pending_answer::PendingAnswer;
+use crate::link::quorum::{AckCounter, PendingWrite};
 use crate::link::{Link, Message};
 
-/// The bundles with writes that one coordinator has sent in the current turn.
-pub(crate) struct BundleTurn {
+type Messages = SmallVec<[(Arc<Link>, Message); 1]>;
+
+/// The requests with writes that one coordinator has sent in the current turn.
+pub(crate) struct Turn {
     executor: Arc<SlotExecutor>,
     coordinator: NodeId,
     has_begun: bool,
-    kept: Vec<(u64, BundleAnswer)>,
+    kept: Vec<(u64, PendingAnswer)>,
 }
 
-impl BundleTurn {
+impl Turn {
     pub(crate) fn new(executor: &Arc<SlotExecutor>, coordinator: NodeId) -> Self {
         Self { executor: Arc::clone(executor), coordinator, has_begun: false, kept: Vec::new() }
     }
 
-    /// Executes a bundle. Keeps its answer if that waits for replicas.
-    pub(crate) fn execute(
-        &mut self,
-        id: u64,
-        bundle: &[u8],
-        receipts: &BundleReceipts,
-    ) -> Option<ServerAnswer> {
+    /// Holds the records for the coordinator until the turn ends. Call this before each request
+    /// that may write.
+    pub(crate) fn expect_writes(&mut self) {
         if !std::mem::replace(&mut self.has_begun, true) {
             self.executor.replicator.hold_queues(self.coordinator);
         }
-        let answer = self.executor.run_bundle(bundle, Some(receipts));
-        if answer.written().is_empty() {
-            return Some(answer.into_answer(&self.executor, true));
+    }
+
+    /// Keeps an answer that may travel with held records, and returns any other.
+    #[inline]
+    pub(crate) fn keep(&mut self, id: u64, answer: PendingAnswer) -> Option<ServerAnswer> {
+        if !self.has_begun || !self.executor.replicator.holds_queues() {
+            return Some(answer.into_answer(&self.executor));
         }
         self.kept.push((id, answer));
         None
@@ -58,8 +60,9 @@ impl BundleTurn {
             return None;
         }
         let executor = &self.executor;
-        let mut messages = Vec::new();
-        let mut carried: Vec<*const AckCounter> = Vec::with_capacity(self.kept.len());
+        let mut messages = Messages::new();
+        let mut carried: SmallVec<[*const AckCounter; 8]> =
+            SmallVec::with_capacity(self.kept.len());
         for (link, queue) in executor.replicator.release_queues(self.coordinator) {
             let Some(message) = link.take(queue) else { continue };
             if message.request.len() <= LANE_PAYLOAD_MAX {
@@ -70,24 +73,24 @@ impl BundleTurn {
             }
         }
         carried.sort_unstable();
-        let is_carried = |acks| carried.binary_search(&acks).is_ok();
+        let is_carried = |write: &PendingWrite| {
+            write.awaiting_last_copy().is_some_and(|acks| carried.binary_search(&acks).is_ok())
+        };
         let others = self.kept.extract_if(.., |(_, answer)| {
-            !answer.fits_lane()
-                || !answer
-                    .written()
-                    .iter()
-                    .all(|it| it.awaiting_last_copy().is_some_and(is_carried))
+            messages.is_empty()
+                || !answer.awaited().iter().all(is_carried)
+                || answer.provisional(executor).is_none_or(|it| it.len() > LANE_PAYLOAD_MAX)
         });
-        answers.extend(others.map(|(id, answer)| (id, answer.into_answer(executor, true))));
+        answers.extend(others.map(|(id, answer)| (id, answer.into_answer(executor))));
 
-        let writes: usize = self.kept.iter().map(|(_, answer)| answer.written().len()).sum();
+        let writes: usize = self.kept.iter().map(|(_, answer)| answer.awaited().len()).sum();
         let Some(&(id, _)) = self.kept.first() else {
             for (link, message) in messages {
                 executor.replicator.resume(link, message);
             }
             return None;
         };
-        Some(Box::new(BundleShipment {
+        Some(Box::new(TurnShipment {
             executor: Arc::clone(executor),
             id,
             messages,
@@ -97,16 +100,16 @@ impl BundleTurn {
     }
 }
 
-struct BundleShipment {
+struct TurnShipment {
     executor: Arc<SlotExecutor>,
     id: u64,
-    messages: Vec<(Arc<Link>, Message)>,
-    answers: Vec<(u64, BundleAnswer)>,
+    messages: Messages,
+    answers: Vec<(u64, PendingAnswer)>,
     /// Whether the messages include writes whose replies are not among `answers`.
     is_awaited: bool,
 }
 
-impl Shipment for BundleShipment {
+impl Shipment for TurnShipment {
     fn id(&self) -> u64 {
         self.id
     }
@@ -121,7 +124,7 @@ impl Shipment for BundleShipment {
 
     fn answers(&mut self, put: &mut dyn FnMut(u64, &[u8])) {
         for (id, answer) in &mut self.answers {
-            put(*id, answer.provisional());
+            put(*id, answer.provisional(&self.executor).expect("no other answer is shipped"));
         }
     }
 
@@ -147,6 +150,6 @@ impl Shipment for BundleShipment {
         for (link, message) in messages {
             executor.replicator.resume(link, message);
         }
-        answers.into_iter().map(|(id, answer)| (id, answer.into_answer(&executor, true))).collect()
+        answers.into_iter().map(|(id, answer)| (id, answer.into_answer(&executor))).collect()
     }
 }

@@ -40,7 +40,8 @@ impl Delivery {
                 ReplicationOp::Record(_)
                 | ReplicationOp::Changed(_)
                 | ReplicationOp::Renamed(_)
-                | ReplicationOp::Receipt(_) => {
+                | ReplicationOp::Receipt(_)
+                | ReplicationOp::Cancelled(_) => {
                     number.is_some_and(|number| copy.expects(first.term, number))
                 }
                 _ => false,

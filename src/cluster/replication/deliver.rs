@@ -64,6 +64,11 @@ impl Replicator {
         self.drive(previous.map(|(_, queues)| queues).unwrap_or_default());
     }
 
+    /// Returns whether any queue has been collected since [`Self::hold_queues`].
+    pub(crate) fn holds_queues(&self) -> bool {
+        lock(&self.held).as_ref().is_some_and(|(_, queues)| !queues.is_empty())
+    }
+
     /// Returns the held queues, which the caller must send.
     pub(crate) fn release_queues(&self, peer: NodeId) -> ToDrive {
         lock(&self.held).take_if(|it| it.0 == peer).map(|(_, queues)| queues).unwrap_or_default()

@@ -153,15 +153,13 @@ impl<'a> Envelope<'a> {
     }
 
     /// Returns a function that encodes an error as the response, and outlives the request.
-    pub fn error_encoder(&self) -> impl FnOnce(OperationReply) -> Bytes + use<> {
-        let is_typed = self.is_typed;
-        move |OperationReply { bytes, details }| {
-            let reply = Raw(&bytes);
-            if is_typed {
-                Response::Executed { term: 0, details, reply }.encode()
-            } else {
-                Response::Reply(reply).encode()
+    pub fn error_encoder(&self) -> fn(OperationReply) -> Bytes {
+        if self.is_typed {
+            |OperationReply { bytes, details }| {
+                Response::Executed { term: 0, details, reply: Raw(&bytes) }.encode()
             }
+        } else {
+            |error| Response::Reply(Raw(&error.bytes)).encode()
         }
     }
 }
