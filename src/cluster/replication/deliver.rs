@@ -301,12 +301,14 @@ impl Replication {
 #[cfg(test)]
 mod tests {
     use chickadee_base::types::{BodyRef, NodeId, Phase, Term, Version};
+    use chickadee_peer::memory::MemoryNetwork;
     use chickadee_peer::wire::replication::{join, put_item, put_number};
+    use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
     use chickadee_store::SlotCopy;
 
     use super::*;
     use crate::state::ClusterState;
-    use crate::tests::{node, table};
+    use crate::tests::{cache_beside, node, table};
 
     const TERM: Term = Term { counter: 1, node: 1 };
 
@@ -454,5 +456,38 @@ mod tests {
         link.dirty_slots().clear(slot);
         primary.replication.note_outcomes(&link, changes(), &repaired, &outcomes);
         assert_eq!(primary.gaps(), 1, "a gap that the same message repairs is not counted");
+    }
+
+    /// A replica that reports a gap before every write.
+    struct LaggingReplica;
+
+    impl Serve for LaggingReplica {
+        fn serve(&self, _from: Caller, _request: &[u8], _budget: Duration) -> ServerAnswer {
+            ServerAnswer::Now(Response::Replicated(vec![ApplyOutcome::Gap]).encode())
+        }
+
+        fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_declined_shipment_counts_a_gap_unless_a_repair_follows_it() {
+        for (is_repaired, gaps) in [(true, 0), (false, 1)] {
+            let members = table(&[(0, Phase::Active), (1, Phase::Active)]);
+            let primary = node(Arc::clone(&members));
+            primary.publish(members);
+            let network = MemoryNetwork::new();
+            let _replica = network.join(NodeId(1), Arc::new(LaggingReplica));
+            let cache = cache_beside(Arc::clone(&primary), &network);
+            let link = primary.links.link(NodeId(1)).unwrap();
+            let slot = Slot::from_hash(0);
+            link.dirty_slots().clear(slot);
+            let write = Group::of(&Item { slot, term: TERM, op: record(b"\0a", 5, b"a") });
+            let queue = link.push(OutgoingGroup::unawaited(slot, &write)).unwrap();
+            let shipped = link.take(queue).unwrap();
+            let begun = link.dirty_slots().begin_slot_repair(slot);
+            link.dirty_slots().end_slot_repair(slot, begun, is_repaired);
+            cache.services.replicator.deliver(&link, &shipped).await;
+            assert_eq!(primary.gaps(), gaps);
+        }
     }
 }
