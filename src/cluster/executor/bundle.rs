@@ -21,7 +21,7 @@ use crate::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
 use crate::call::operation::{ExecutionResult, Operation};
 use crate::call::outcome::unknown_outcome;
 use crate::call::proto_of;
-use crate::link::quorum::{PendingWrite, Verdict, acknowledgements};
+use crate::link::quorum::{PendingWrite, Verdict, polled_acknowledgements};
 use crate::primary::execute::Disposition;
 use crate::transient_memory::MemoryPermit;
 
@@ -188,7 +188,7 @@ impl BundleAnswer {
         }
         let executor = Arc::clone(executor);
         ServerAnswer::Later(Box::pin(async move {
-            acknowledgements(&self.written).await;
+            polled_acknowledgements(&self.written, &*executor.context.clock).await;
             self.conclude(&executor)
         }))
     }

@@ -15,7 +15,7 @@ use super::SlotExecutor;
 use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::call::outcome::unknown_outcome;
 use crate::call::proto_of;
-use crate::link::quorum::PendingWrite;
+use crate::link::quorum::{PendingWrite, polled_acknowledgements};
 use crate::primary::execute::Disposition;
 use crate::transient_memory::MemoryPermit;
 
@@ -139,9 +139,8 @@ impl OperationAnswer {
     pub(super) fn into_answer(self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
         let Self { awaited, reply, proto, encode_error } = self;
         let executor = Arc::clone(executor);
-        let deadline = executor.context.clock.now() + awaited.timeout();
         ServerAnswer::Later(Box::pin(async move {
-            awaited.decided(|| executor.context.clock.now() >= deadline).await;
+            polled_acknowledgements(std::slice::from_ref(&awaited), &*executor.context.clock).await;
             unknown_outcome(&executor.context, &awaited, proto).map_or(reply, |error| {
                 encode_error(OperationReply::new(OperationOutcome::Unknown, error))
             })

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use chickadee_base::runtime::clock::{Alarm, timer_now, within};
+use chickadee_base::runtime::clock::{Alarm, Clock, timer_now, within};
 use chickadee_base::runtime::tasks::lock;
 use chickadee_peer::wire::message::ApplyOutcome;
 use tokio::time::{Instant as TimerInstant, Sleep, sleep_until};
@@ -114,16 +114,6 @@ impl PendingWrite {
         self.timeout
     }
 
-    /// Waits until there is a verdict or `is_late` returns `true`. The future has no timer: the
-    /// caller, which waits for many writes, must poll it periodically.
-    pub(crate) async fn decided(&self, is_late: impl Fn() -> bool) {
-        poll_fn(|context| match self.poll(context) {
-            Poll::Pending if !is_late() => Poll::Pending,
-            _ => Poll::Ready(()),
-        })
-        .await;
-    }
-
     /// Like [`acknowledgements`], with a timer that the caller keeps from one batch to the next.
     #[doc(hidden)]
     pub async fn await_all(mut writes: &[Self], alarm: &mut Alarm) {
@@ -169,6 +159,23 @@ pub(crate) async fn acknowledgements(mut of: &[PendingWrite]) {
     let Some(timeout) = of.iter().map(|awaited| awaited.timeout).max() else { return };
     let all = poll_fn(|context| PendingWrite::poll_all(&mut of, context));
     let _timed_out = within(timeout, all).await;
+}
+
+/// Like [`acknowledgements`], without a timer. The caller, which waits for many such futures, must
+/// poll them periodically.
+pub(crate) fn polled_acknowledgements(
+    mut of: &[PendingWrite],
+    clock: &dyn Clock,
+) -> impl Future<Output = ()> {
+    let mut first_poll = None;
+    poll_fn(move |context| {
+        if PendingWrite::poll_all(&mut of, context).is_ready() {
+            return Poll::Ready(());
+        }
+        let now = clock.roughly();
+        let waited = now.saturating_sub(*first_poll.get_or_insert(now));
+        if of.iter().any(|it| waited < it.timeout) { Poll::Pending } else { Poll::Ready(()) }
+    })
 }
 
 /// A *group*, the replication items of one operation, that a replica could not apply because it
@@ -383,6 +390,16 @@ mod tests {
         let silent = [PendingWrite::new(AckCounter::new(1, 1), Duration::from_secs(2))];
         acknowledgements(&silent).await;
         assert_eq!(silent[0].verdict(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_without_a_timer_ends_at_the_first_poll_after_its_timeout() {
+        let second = Duration::from_secs(1);
+        let clock = crate::tests::clock();
+        let silent = [1, 3].map(|it| PendingWrite::new(AckCounter::new(1, 1), it * second));
+        let mut wait = std::pin::pin!(polled_acknowledgements(&silent, &*clock));
+        assert_eq!(within(2 * second, &mut wait).await, None);
+        assert_eq!(within(2 * second, &mut wait).await, Some(()));
     }
 
     #[test]
