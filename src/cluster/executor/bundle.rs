@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
@@ -45,6 +45,15 @@ pub(crate) struct BundleAnswer {
     has_receipts: bool,
 }
 
+/// The state of a bundle while its operations run.
+struct Progress<'r> {
+    receipts: Option<&'r BundleReceipts>,
+    /// The position of the next operation.
+    number: usize,
+    /// The encoded run times of the slow operations.
+    run_times: Vec<u8>,
+}
+
 impl SlotExecutor {
     /// Executes the operations of a bundle.
     pub(crate) fn run_bundle(
@@ -52,55 +61,81 @@ impl SlotExecutor {
         bundle: &[u8],
         receipts: Option<&BundleReceipts>,
     ) -> BundleAnswer {
-        let store = &self.context.store;
         let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
-        out.resize(HEAD_MAX, 0);
+        out.extend_from_slice(&[0; HEAD_MAX]);
         let mut answering =
             BundleAnswer { out, has_receipts: receipts.is_some(), ..BundleAnswer::default() };
+        let mut progress = Progress { receipts, number: 0, run_times: Vec::new() };
+        let mut runs = parts(bundle);
+        if let (Some(only), None) = (runs.next(), runs.next()) {
+            let mut only = [Envelope::of_part(only)];
+            let place = [self.first_place(only[0].as_ref())];
+            self.execute_parts(&mut only, &place, &mut progress, &mut answering);
+        } else {
+            self.execute_prefetched(bundle, &mut progress, &mut answering);
+        }
+        if !progress.run_times.is_empty() {
+            put(&mut answering.out, |out| out.extend_from_slice(&progress.run_times));
+        }
+        self.primary.peer_operations.add(progress.number);
+        answering
+    }
+
+    #[inline]
+    fn first_place(&self, one: Option<&Envelope<'_>>) -> Option<KeyPlace> {
+        let Envelope { row, run, .. } = one?;
+        Some(self.context.store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
+    }
+
+    #[inline(never)]
+    fn execute_prefetched(
+        self: &Arc<Self>,
+        bundle: &[u8],
+        progress: &mut Progress<'_>,
+        answering: &mut BundleAnswer,
+    ) {
         let mut runs = parts(bundle).peekable();
-        let mut number = 0;
-        let mut run_times = Vec::new();
         let mut next: SmallVec<[Option<Envelope<'_>>; READ_AHEAD_MAX]> = SmallVec::new();
         let mut places: SmallVec<[Option<KeyPlace>; READ_AHEAD_MAX]> = SmallVec::new();
-        let place = |one: &Option<Envelope<'_>>| {
-            let Envelope { row, run, .. } = one.as_ref()?;
-            Some(store.place_in(run.slot, run.db, parse::first_key(row, &run.args)?))
-        };
         while runs.peek().is_some() {
             next.clear();
             for part in runs.by_ref().take(READ_AHEAD_MAX) {
                 next.push(Envelope::of_part(part));
             }
             places.clear();
-            places.extend(next.iter().map(place));
+            places.extend(next.iter().map(|one| self.first_place(one.as_ref())));
             let writes = next.iter().flatten().filter(|one| one.row.is_write()).count();
             answering.written.reserve(writes);
             answering.numbers.reserve(writes);
-            if places.len() > 1 {
-                store.warm(places.iter().flatten().map(KeyPlace::spot), Access::of(writes > 0));
-            }
-            let now = self.context.clock.wall();
-            let mut began = self.context.clock.roughly();
-            for (one, place) in next.iter_mut().zip(&places) {
-                if let Some((envelope, receipts)) = one.as_mut().zip(receipts) {
-                    envelope.context.receipt = receipt_request(receipts, number);
-                }
-                self.execute_part(number, now, one.as_ref(), place.as_ref(), &mut answering);
-                if let Some(envelope) = one {
-                    let ended = self.log_if_slow(envelope, began);
-                    if ended != began {
-                        put_run_time(&mut run_times, number, ended.saturating_sub(began));
-                        began = ended;
-                    }
-                }
-                number += 1;
-            }
+            let spots = places.iter().flatten().map(KeyPlace::spot);
+            self.context.store.warm(spots, Access::of(writes > 0));
+            self.execute_parts(&mut next, &places, progress, answering);
         }
-        if !run_times.is_empty() {
-            put(&mut answering.out, |out| out.extend_from_slice(&run_times));
+    }
+
+    fn execute_parts(
+        self: &Arc<Self>,
+        next: &mut [Option<Envelope<'_>>],
+        places: &[Option<KeyPlace>],
+        Progress { receipts, number, run_times }: &mut Progress<'_>,
+        answering: &mut BundleAnswer,
+    ) {
+        let now = self.context.clock.wall();
+        let mut began = self.context.clock.roughly();
+        for (one, place) in next.iter_mut().zip(places) {
+            if let Some((envelope, receipts)) = one.as_mut().zip(*receipts) {
+                envelope.context.receipt = receipt_request(receipts, *number);
+            }
+            self.execute_part(*number, now, one.as_ref(), place.as_ref(), answering);
+            if let Some(envelope) = one {
+                let ended = self.log_if_slow(envelope, began);
+                if ended != began {
+                    put_run_time(run_times, *number, ended.saturating_sub(began));
+                    began = ended;
+                }
+            }
+            *number += 1;
         }
-        self.primary.peer_operations.add(number);
-        answering
     }
 
     fn execute_part(
@@ -234,10 +269,11 @@ impl BundleAnswer {
         let start = Response::all_in_place(&mut out);
         let permits = permits.into_iter().reduce(MemoryPermit::join);
         let permit = permits.or_else(|| executor.context.transient_memory.charge(out.len()));
-        let bytes = match permit {
+        let mut bytes = match permit {
             Some(permit) => permit.hold(std::mem::take(&mut out)),
             None => Bytes::from_owner(out),
         };
-        bytes.slice(start..)
+        bytes.advance(start);
+        bytes
     }
 }

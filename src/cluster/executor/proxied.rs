@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::resp::Proto;
 use chickadee_command::Id;
@@ -41,11 +41,12 @@ impl SlotExecutor {
         }
         let term = if run.term == 0 { self.context.own_term(run.slot) } else { 0 };
         let start = envelope.response_in_place(term, &details, &mut out);
-        let reply = match permit {
+        let mut reply = match permit {
             Some(room) => room.hold(out),
             None => out.into(),
         };
-        (executed, reply.slice(start..))
+        reply.advance(start);
+        (executed, reply)
     }
 
     /// Executes a peer's operation and appends the reply. A long reply takes transient memory,
