@@ -1,6 +1,6 @@
 //! Dispatches each request of a peer to the module that handles it.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,9 @@ use crate::recovery::repair::{answer_list, digests, fetch_records};
 use crate::remote_clients::serve_clients;
 use crate::replication::compression::decompress_from;
 use crate::state::{ClusterHandle, ClusterState};
+
+/// The usual answer to a batch of writes.
+static ALL_APPLIED: LazyLock<Bytes> = LazyLock::new(|| Response::Replicated(Vec::new()).encode());
 
 /// Serves peers on one thread.
 pub struct PeerService {
@@ -107,13 +110,18 @@ impl PeerService {
 
     /// Applies a batch of a primary's writes.
     fn replicate(&self, primary: NodeId, batch: &[u8]) -> ServerAnswer {
-        let response = self.cache.shared.replication.apply_batch(primary, batch);
+        let response = match self.cache.shared.replication.apply_batch(primary, batch) {
+            Response::Replicated(outcomes) if outcomes.is_empty() => {
+                Bytes::from_static(&ALL_APPLIED)
+            }
+            response => response.encode(),
+        };
         let Some(relieved) = self.cache.services.evictor.evict_after_replication() else {
-            return respond_now(&response);
+            return ServerAnswer::Now(response);
         };
         ServerAnswer::Later(Box::pin(async move {
             relieved.await;
-            response.encode()
+            response
         }))
     }
 

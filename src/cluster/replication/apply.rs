@@ -10,7 +10,8 @@ use chickadee_base::types::{
     ChangeRef, NodeId, RecordRef, RenameRef, Slot, Version, WallMillis, ledger_slot,
 };
 use chickadee_peer::wire::message::{ApplyOutcome, Response};
-use chickadee_peer::wire::replication::{self, Group, Item, ReplicationOp};
+use chickadee_peer::wire::replication::{Item, ItemBuffer, ReplicationOp, append_group};
+use chickadee_peer::wire::snapshot::Reader;
 use chickadee_store::{
     Access, EvictionSink, MergeOutcome, Pins, Remains, RemovedEntry, Shard, SlotCopy, Store,
 };
@@ -21,6 +22,13 @@ use super::receipts::note_discontinuity;
 use crate::fault_injection::Rule;
 use crate::link::group::is_large;
 use crate::locks::renames::preserve_sources;
+
+/// The items of one operation, and its number among the writes of their slot.
+#[derive(Clone, Copy)]
+pub(crate) struct GroupRef<'g> {
+    pub(crate) items: &'g [Item<'g>],
+    pub(crate) number: Option<u32>,
+}
 
 /// The way by which a group has arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,27 +74,29 @@ impl Replication {
         let mut outcomes = Vec::new();
         let mut count = 0;
         let mut records = 0;
-        let mut groups = replication::groups(batch);
+        let mut reader = Reader::new(batch);
         let wall = self.context.clock.wall();
-        let mut next: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
-        loop {
-            next.clear();
-            next.extend(groups.by_ref().take(READ_AHEAD_MAX));
-            if next.is_empty() {
-                break;
-            }
-            let items = next.iter().flatten().flat_map(|group| &group.items);
-            if items.clone().nth(1).is_some() {
-                prefetch(&self.context.store, items);
-            }
-            for group in &next {
-                let group = match group {
-                    Ok(group) => group,
+        let mut decoded = ItemBuffer::new();
+        let mut groups: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
+        while !reader.is_empty() {
+            decoded.clear();
+            groups.clear();
+            while !reader.is_empty() && groups.len() < READ_AHEAD_MAX {
+                let start = decoded.len();
+                match append_group(&mut reader, &mut decoded) {
+                    Ok(number) => groups.push((start..decoded.len(), number)),
                     Err(error) => {
                         log::warn!(node = %from, %error, "replication batch is damaged");
                         return Response::Unsupported;
                     }
-                };
+                }
+            }
+            // Two items are usually one record and its receipt.
+            if decoded.len() > 2 {
+                prefetch(&self.context.store, decoded.iter());
+            }
+            for (range, number) in &groups {
+                let group = GroupRef { items: &decoded[range.clone()], number: *number };
                 if delivery == Delivery::Shipment && !outcomes.is_empty() {
                     break;
                 }
@@ -124,11 +134,11 @@ impl Replication {
         &self,
         from: NodeId,
         wall: WallMillis,
-        group: &Group<'_>,
+        group: GroupRef<'_>,
         delivery: Delivery,
-        outcomes: &mut dyn FnMut(ApplyOutcome),
+        outcomes: &mut impl FnMut(ApplyOutcome),
     ) {
-        let Group { items, number } = group;
+        let GroupRef { items, number } = group;
         let Some(item) = items.first() else { return };
         let mut all = |outcome: ApplyOutcome| items.iter().for_each(|_| outcomes(outcome));
         let slot = item.slot;
@@ -147,7 +157,7 @@ impl Replication {
             return all(ApplyOutcome::Deposed { term, primary });
         }
         if !header.copy.is_in_sync() && !self.is_wanted(slot)
-            || !delivery.admits(&header.copy, item, *number)
+            || !delivery.admits(&header.copy, item, number)
         {
             return all(ApplyOutcome::Unwanted);
         }
@@ -203,9 +213,9 @@ impl Replication {
         &self,
         shard: &mut Shard,
         wall: WallMillis,
-        Group { items, number }: &Group<'_>,
+        GroupRef { items, number }: GroupRef<'_>,
         applied: ApplyOutcome,
-        outcomes: &mut dyn FnMut(ApplyOutcome),
+        outcomes: &mut impl FnMut(ApplyOutcome),
     ) -> bool {
         let Some(&Item { slot, op: first, .. }) = items.first() else { return true };
         let lacks_base = !Rule::Bases.is_broken() && is_base_missing(shard, slot, items);
@@ -232,7 +242,7 @@ impl Replication {
             } else if is_late && may_revive(shard, slot, &item.op) {
                 None
             } else {
-                self.apply_op(shard, wall, slot, item.op)
+                self.apply_op(shard, wall, slot, &item.op)
             };
             if let Some(refused) = refused {
                 lacks_parts |= refused == ApplyOutcome::Partial;
@@ -265,7 +275,7 @@ impl Replication {
                 _ => false,
             };
             if is_of_large {
-                self.apply_op(shard, wall, *slot, *op);
+                self.apply_op(shard, wall, *slot, op);
             }
         }
     }
@@ -285,10 +295,10 @@ impl Replication {
         shard: &mut Shard,
         wall: WallMillis,
         slot: Slot,
-        op: ReplicationOp<'_>,
+        op: &ReplicationOp<'_>,
     ) -> Option<ApplyOutcome> {
         let metrics = &self.context.metrics;
-        match op {
+        match *op {
             ReplicationOp::Record(record @ RecordRef { key, version, .. }) => {
                 shard.clock_mut().observe(wall, version.clock);
                 if record.body.is_tombstone() {

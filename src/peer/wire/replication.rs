@@ -12,6 +12,7 @@
 //! in the numbers shows a replica that it has missed a write.
 
 use bytes::BufMut;
+use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::types::{
     BodyRef, CallId, ChangeRef, Db, PartRef, Receipt, RecordRef, RenameRef, Slot, Term, Version,
     WriteId,
@@ -216,6 +217,7 @@ fn put_call(out: &mut Vec<u8>, CallId { series, number, lag }: CallId) {
     out.put_u32_le(lag);
 }
 
+#[inline]
 fn read_call(reader: &mut Reader<'_>) -> Result<CallId, DecodeError> {
     Ok(CallId { series: reader.u64()?, number: reader.u64()?, lag: reader.u32()? })
 }
@@ -237,32 +239,56 @@ pub fn put_number(batch: &mut Vec<u8>, at: usize, number: u32) {
 
 /// Iterates over the items of a batch. Stops after an error.
 pub fn items(batch: &[u8]) -> impl Iterator<Item = Result<Item<'_>, DecodeError>> {
-    read(batch, |reader| read_item(reader).map(|(item, _)| item))
+    read(batch, read_ungrouped)
+}
+
+fn read_ungrouped<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeError> {
+    read_item(reader).map(|(item, _)| item)
 }
 
 /// Iterates over the groups of a batch. Stops after an error. A group has at least one item, and
 /// all its items have the same slot and term.
 pub fn groups(batch: &[u8]) -> impl Iterator<Item = Result<Group<'_>, DecodeError>> {
     read(batch, |reader| {
-        let (first, mut after) = read_item(reader)?;
         let mut items = SmallVec::new();
-        items.push(first);
-        while after == ItemSuffix::Item {
-            let next;
-            (next, after) = read_item(reader)?;
-            if (next.slot, next.term) != (first.slot, first.term) {
-                return Err(DecodeError::Range);
-            }
-            items.push(next);
-        }
-        let number = match (after, first.op) {
-            (ItemSuffix::Number(number), _) | (_, ReplicationOp::Synced { writes: number, .. }) => {
-                Some(number)
-            }
-            _ => None,
-        };
+        let number = read_group(reader, |item| items.push(item))?;
         Ok(Group { items, number })
     })
+}
+
+/// The items of the groups that are applied together. Most groups have a record and a receipt.
+pub type ItemBuffer<'a> = SmallVec<[Item<'a>; 2 * READ_AHEAD_MAX]>;
+
+/// Appends the items of the next group to `items`, and returns its number.
+pub fn append_group<'a>(
+    reader: &mut Reader<'a>,
+    items: &mut ItemBuffer<'a>,
+) -> Result<Option<u32>, DecodeError> {
+    read_group(reader, |item| items.push(item))
+}
+
+#[inline]
+fn read_group<'a>(
+    reader: &mut Reader<'a>,
+    mut put: impl FnMut(Item<'a>),
+) -> Result<Option<u32>, DecodeError> {
+    let mut first = None;
+    let mut synced = None;
+    loop {
+        let (item, after) = read_item(reader)?;
+        if let (None, ReplicationOp::Synced { writes, .. }) = (first, &item.op) {
+            synced = Some(*writes);
+        }
+        if *first.get_or_insert((item.slot, item.term)) != (item.slot, item.term) {
+            return Err(DecodeError::Range);
+        }
+        put(item);
+        match after {
+            ItemSuffix::Item => {}
+            ItemSuffix::Number(number) => return Ok(Some(number)),
+            ItemSuffix::Nothing => return Ok(synced),
+        }
+    }
 }
 
 fn read<'a, T>(
@@ -303,7 +329,8 @@ enum ItemSuffix {
     Nothing,
 }
 
-#[inline]
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "a call copies the item twice")]
 fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, ItemSuffix), DecodeError> {
     let kind = reader.u8()?;
     let marks = kind & (CONTINUED | NUMBERED);

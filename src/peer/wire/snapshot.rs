@@ -165,6 +165,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a record.
+    #[inline]
     pub fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;
         let version = self.version()?;

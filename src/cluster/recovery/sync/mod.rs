@@ -61,7 +61,7 @@ use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::link::Link;
 use crate::link::group::{Group, is_large};
 use crate::link::peer_health::Liveness;
-use crate::replication::apply::Delivery;
+use crate::replication::apply::{Delivery, GroupRef};
 use crate::replication::compression::sync_items;
 use crate::roles::watermarks;
 
@@ -555,7 +555,7 @@ impl Recovery {
             self.replication.apply(
                 source,
                 self.context.clock.wall(),
-                &group,
+                GroupRef { items: &group.items, number: group.number },
                 Delivery::Request,
                 &mut |applied| outcome = applied,
             );
