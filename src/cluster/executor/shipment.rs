@@ -65,7 +65,7 @@ impl Turn {
             SmallVec::with_capacity(self.kept.len());
         for (link, queue) in executor.replicator.release_queues(self.coordinator) {
             let Some(message) = link.take(queue) else { continue };
-            if message.request.len() <= LANE_PAYLOAD_MAX {
+            if message.batch.request.len() <= LANE_PAYLOAD_MAX {
                 link.each_counter(&message, |acks| carried.push(Arc::as_ptr(acks)));
                 messages.push((link, message));
             } else {
@@ -117,8 +117,8 @@ impl Shipment for TurnShipment {
     fn records(&self, put: &mut dyn FnMut(&[u8])) {
         for (link, message) in &self.messages {
             let compressed: Option<Bytes> =
-                self.executor.replication.compressed_batch(link.node, &message.items);
-            put(compressed.as_ref().unwrap_or(&message.request));
+                self.executor.replication.compressed_batch(link.node, message.batch.items());
+            put(compressed.as_ref().unwrap_or(&message.batch.request));
         }
     }
 

@@ -168,9 +168,9 @@ mod tests {
     fn only_the_slots_of_a_message_wait_for_its_answer() {
         let queues = Queues::new(4);
         assert_eq!([1, 2, 3].map(|slot| push(&queues, slot, 1)), [Some(0), None, None]);
-        assert_eq!(items(&queues.take(0).unwrap().items).count(), 3);
+        assert_eq!(items(queues.take(0).unwrap().items()).count(), 3);
         assert_eq!([1, 5].map(|slot| push(&queues, slot, 2)), [None, Some(1)]);
-        assert_eq!(items(&queues.take(1).unwrap().items).count(), 1);
+        assert_eq!(items(queues.take(1).unwrap().items()).count(), 1);
     }
 
     #[test]
@@ -181,8 +181,8 @@ mod tests {
             1
         );
         let batch = queues.take(0).unwrap();
-        assert!(batch.items.len() > crate::limits::REPLICATION_BATCH_MAX);
-        assert_eq!(items(&batch.items).count(), 10_000);
+        assert!(batch.items().len() > crate::limits::REPLICATION_BATCH_MAX);
+        assert_eq!(items(batch.items()).count(), 10_000);
     }
 
     #[test]
@@ -201,11 +201,11 @@ mod tests {
                 in_flight
                     .extend(push(&queues, draw(12) * 1025, counter).map(|index| (index, None)));
             } else if let Some((index, batch)) = in_flight.remove_entry(&draw(4).into()) {
-                for item in batch.iter().flat_map(|batch| items(&batch.items)).flatten() {
+                for item in batch.iter().flat_map(|batch| items(batch.items())).flatten() {
                     assert!(applied.insert(item.slot, item.term) < Some(item.term));
                     unapplied -= 1;
                 }
-                queues.lock(index).end_batch();
+                queues.lock(index).end_batch(drop);
                 in_flight.extend(queues.take(index).map(|batch| (index, Some(batch))));
             }
         }

@@ -1,6 +1,6 @@
 //! Groups: the changes that one operation made to a slot. A replica applies a group atomically.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::types::{BodyRef, Slot};
 use chickadee_peer::wire::message::{HEAD_MAX, Request};
@@ -84,7 +84,7 @@ impl Group {
 
     /// Returns the encoded size in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.alone.as_ref().map_or_else(|| self.items().len(), |batch| batch.items.len())
+        self.alone.as_ref().map_or_else(|| self.items().len(), |batch| batch.items().len())
     }
 
     /// Returns the encoded items.
@@ -99,10 +99,7 @@ impl Group {
         if let Some(room) = permit.filter(|_| self.bytes() > REPLICATION_BATCH_MAX) {
             let mut bytes = std::mem::take(&mut *self.bytes);
             let start = Request::replicate_in_place(&mut bytes);
-            let bytes = room.hold(bytes);
-            let items = bytes.slice(HEAD_MAX..);
-            let request = bytes.slice(start..);
-            self.alone = Some(Box::new(Batch { items, request }));
+            self.alone = Some(Box::new(Batch::new(room.hold(bytes), start)));
         }
     }
 
@@ -112,9 +109,23 @@ impl Group {
     }
 }
 
-/// A large group in a message of its own.
+/// The groups of one message.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
-    pub(crate) items: Bytes,
+    /// The request that carries the items.
     pub(crate) request: Bytes,
+    /// The offset of the items in `request`.
+    head: usize,
+}
+
+impl Batch {
+    /// Wraps a buffer for which [`Request::replicate_in_place`] has returned `start`.
+    pub(super) fn new(mut request: Bytes, start: usize) -> Self {
+        request.advance(start);
+        Self { request, head: HEAD_MAX - start }
+    }
+
+    pub(crate) fn items(&self) -> &[u8] {
+        &self.request[self.head..]
+    }
 }

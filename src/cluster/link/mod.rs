@@ -24,7 +24,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use assignment::{QueueFull, Queues};
-use bytes::Bytes;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{NodeId, Slot};
 use chickadee_peer::wire::message::ApplyOutcome;
@@ -87,10 +86,7 @@ struct LinkEpoch {
 pub(super) struct Message {
     /// The index of the queue that its groups came from.
     pub(super) queue: usize,
-    /// The items of its groups.
-    pub(super) items: Bytes,
-    /// The request that carries the items.
-    pub(super) request: Bytes,
+    pub(super) batch: Batch,
     /// The count of missed writes and repairs when it left the queue. A repair that ends later has
     /// its records behind this message, also if that is first sent as a shipment.
     pub(super) dirty_changes: u64,
@@ -299,8 +295,8 @@ impl Link {
 
     /// Builds a message from the waiting groups of a queue. An empty queue becomes idle instead.
     pub(super) fn take(&self, queue: usize) -> Option<Message> {
-        let Batch { items, request } = self.queues.take(queue)?;
-        Some(Message { queue, items, request, dirty_changes: self.dirty_slots().changes() })
+        let batch = self.queues.take(queue)?;
+        Some(Message { queue, batch, dirty_changes: self.dirty_slots().changes() })
     }
 
     /// Keeps this thread's next groups out of the message that it has begun.
@@ -310,12 +306,7 @@ impl Link {
 
     /// Visits the counters of the writes that wait for a message in flight.
     pub(super) fn each_counter(&self, message: &Message, visit: impl FnMut(&Arc<AckCounter>)) {
-        self.queues
-            .lock(message.queue)
-            .sent()
-            .iter()
-            .filter_map(|it| it.acks.as_ref())
-            .for_each(visit);
+        self.queues.lock(message.queue).sent().filter_map(|it| it.acks.as_ref()).for_each(visit);
     }
 
     /// Wakes `waker` once a later group or a task waits for the end of a message in flight.
@@ -333,7 +324,7 @@ impl Link {
         if groups.is_empty() {
             return;
         }
-        let alone = groups.iter().filter_map(|group| group.alone.as_ref()).map(|it| &*it.items);
+        let alone = groups.iter().filter_map(|group| group.alone.as_ref()).map(|it| it.items());
         for items in alone.chain([&*bytes]) {
             self.mark_dirty(items);
             self.queued_bytes.fetch_sub(items.len(), Ordering::Release);
@@ -370,11 +361,11 @@ impl Link {
         message: &Message,
         outcomes: Option<&[ApplyOutcome]>,
     ) -> (usize, Vec<UnappliedGroup>) {
-        let items = replication::items(&message.items).flatten();
+        let items = replication::items(message.batch.items()).flatten();
         // Record a drop before the groups count as ended, so that a task that waits for them sees
         // it.
         match outcomes {
-            None => self.mark_dirty(&message.items),
+            None => self.mark_dirty(message.batch.items()),
             Some(all) if all.contains(&ApplyOutcome::MissingBase) => {
                 self.missing_bases.fetch_add(1, Ordering::SeqCst);
                 let lacking =
@@ -383,16 +374,16 @@ impl Link {
             }
             Some(_) => {}
         }
-        self.queued_bytes.fetch_sub(message.items.len(), Ordering::Release);
+        self.queued_bytes.fetch_sub(message.batch.items().len(), Ordering::Release);
         if outcomes.is_some() {
             self.release_undelivered();
         }
         let fences = self.undelivered.fences();
-        let ended = self.queues.lock(message.queue).end_batch();
-        self.drained.notify_waiters();
+        let mut queue = self.queues.lock(message.queue);
+        let is_awaited = queue.is_awaited();
         let mut items = 0;
         let mut lacking = Vec::new();
-        for QueuedGroup { count, acks, .. } in ended {
+        queue.end_batch(|QueuedGroup { count, acks, .. }| {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
             match (outcome, acks) {
@@ -404,6 +395,10 @@ impl Link {
                 (None, Some(acks)) => self.undelivered.add(acks, fences, &self.health),
                 (_, None) => {}
             }
+        });
+        drop(queue);
+        if is_awaited {
+            self.drained.notify_waiters();
         }
         (items, lacking)
     }

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 
-use bytes::Bytes;
 use chickadee_peer::wire::message::{HEAD_MAX, Request};
 
 use super::group::{Batch, Group};
@@ -19,10 +18,10 @@ pub(super) struct Queue {
     waiting: VecDeque<u8>,
     /// The size of the last message, as an estimate for the next.
     last_bytes: usize,
-    /// The groups in `waiting`, in order.
+    /// The groups of the message in flight, and then those in `waiting`.
     groups: VecDeque<QueuedGroup>,
-    /// The groups of the message in flight.
-    sent: Vec<QueuedGroup>,
+    /// The number of groups in the message in flight.
+    sent: usize,
     phase: Phase,
     /// Asks for the answer to the message in flight, if the peer may delay it.
     reminder: Option<Waker>,
@@ -68,7 +67,7 @@ impl Queue {
 
     /// Returns the position before the first waiting group.
     pub(super) fn taken(&self) -> u64 {
-        self.queued - self.groups.len() as u64
+        self.queued - (self.groups.len() - self.sent) as u64
     }
 
     pub(super) fn is_full(&self, shares: usize) -> bool {
@@ -126,9 +125,10 @@ impl Queue {
 
     /// Returns the next message. If no group waits, the queue becomes idle.
     pub(super) fn take_batch(&mut self, shares: usize) -> Option<Batch> {
+        debug_assert_eq!(self.sent, 0, "one message is in flight at a time");
         self.phase = if self.groups.is_empty() { Phase::Idle } else { Phase::Sending };
         if let Some(alone) = self.groups.front_mut()?.alone.take() {
-            self.sent.extend(self.groups.pop_front());
+            self.sent = 1;
             return Some(*alone);
         }
         let mut cut = 0;
@@ -143,11 +143,10 @@ impl Queue {
             cut += group.bytes;
             count += 1;
         }
-        self.sent.extend(self.groups.drain(..count));
+        self.sent = count;
         let mut bytes = self.split_waiting(cut);
         let start = Request::replicate_in_place(&mut bytes);
-        let bytes = Bytes::from(bytes);
-        Some(Batch { items: bytes.slice(HEAD_MAX..), request: bytes.slice(start..) })
+        Some(Batch::new(bytes.into(), start))
     }
 
     /// Removes the first `cut` bytes of the groups, and returns them after space for a header.
@@ -155,8 +154,9 @@ impl Queue {
         self.last_bytes = cut.min(REPLICATION_BATCH_MAX);
         let end = HEAD_MAX + cut;
         if end >= self.waiting.len() {
-            self.waiting.resize(end, 0);
-            return std::mem::take(&mut self.waiting).into();
+            let mut bytes = Vec::from(std::mem::take(&mut self.waiting));
+            bytes.resize(end, 0);
+            return bytes;
         }
         let (front, back) = self.waiting.as_slices();
         let front = &front[..end.min(front.len())];
@@ -168,7 +168,7 @@ impl Queue {
     /// Sets the reminder of the message in flight.
     pub(super) fn set_reminder(&mut self, reminder: &Waker) {
         self.reminder = Some(reminder.clone());
-        if !self.groups.is_empty() || self.awaited > self.ended {
+        if self.groups.len() > self.sent || self.is_awaited() {
             self.remind();
         }
     }
@@ -186,28 +186,34 @@ impl Queue {
         }
     }
 
-    pub(super) fn sent(&self) -> &[QueuedGroup] {
-        &self.sent
+    /// Returns whether a task waits for a group that has not ended.
+    pub(super) const fn is_awaited(&self) -> bool {
+        self.awaited > self.ended
     }
 
-    /// Removes and returns the groups of the message in flight.
-    pub(super) fn end_batch(&mut self) -> Vec<QueuedGroup> {
+    pub(super) fn sent(&self) -> impl Iterator<Item = &QueuedGroup> {
+        self.groups.iter().take(self.sent)
+    }
+
+    /// Removes the groups of the message in flight, and passes each to `end`.
+    pub(super) fn end_batch(&mut self, end: impl FnMut(QueuedGroup)) {
         self.reminder = None;
-        self.ended += self.sent.len() as u64;
-        std::mem::take(&mut self.sent)
+        self.ended += self.sent as u64;
+        (0..std::mem::take(&mut self.sent)).map_while(|_| self.groups.pop_front()).for_each(end);
     }
 
     pub(super) fn clear_waiting(&mut self) -> (Vec<u8>, VecDeque<QueuedGroup>) {
-        self.ended += self.groups.len() as u64;
+        let sent = self.groups.drain(..self.sent).collect();
+        let groups = std::mem::replace(&mut self.groups, sent);
+        self.ended += groups.len() as u64;
         self.waiting.drain(..HEAD_MAX.min(self.waiting.len()));
-        (std::mem::take(&mut self.waiting).into(), std::mem::take(&mut self.groups))
+        (std::mem::take(&mut self.waiting).into(), groups)
     }
 
     /// Removes and returns the acknowledgement counters of all groups. The caller must give them an
     /// outcome.
     pub(super) fn take_counters(&mut self) -> impl Iterator<Item = Arc<AckCounter>> {
-        let groups = self.groups.iter_mut().chain(&mut self.sent);
-        groups.filter_map(|group| group.acks.take())
+        self.groups.iter_mut().filter_map(|group| group.acks.take())
     }
 
     pub(super) fn give_up_waiting(&mut self) {

@@ -83,6 +83,19 @@ fn an_undelivered_write_waits_for_a_quorum_or_a_fence() {
 }
 
 #[test]
+fn a_dropped_queue_keeps_its_message_in_flight() {
+    let link = link();
+    let sent = write(&link);
+    let message = link.take(0).unwrap();
+    let dropped = write(&link);
+    link.drop_queue(0);
+    assert_eq!(link.queued_bytes(), group().bytes());
+    link.end(&message, Some(&[]));
+    assert_eq!([sent.verdict(), dropped.verdict()], [Some(Enough), Some(Short)]);
+    assert!(link.take(0).is_none());
+}
+
+#[test]
 fn a_later_answer_does_not_acknowledge_a_dropped_write() {
     let link = link();
     let abandoned = write(&link);

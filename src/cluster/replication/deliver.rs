@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::runtime::tasks::{self, BoxFuture, lock};
+use chickadee_base::runtime::tasks::{self, lock};
 use chickadee_base::types::{ChangeRef, NodeId, PartRef, Phase, RecordRef, Slot};
 use chickadee_peer::wire::message::{ApplyOutcome, Response};
 use chickadee_peer::wire::replication::{self, Item, ReplicationOp};
@@ -51,7 +51,7 @@ impl Replicator {
                 held.push((link, queue));
                 continue;
             }
-            tasks::spawn("replicate", self.send(link, queue, None));
+            self.send(link, queue, None);
         }
     }
 
@@ -61,7 +61,9 @@ impl Replicator {
         self.replication.links.links().get(&peer).inspect(|link| link.begin_message());
         let previous = lock(&self.held).replace((peer, ToDrive::new()));
         // Turns overlap only on a runtime with several threads.
-        self.drive(previous.map(|(_, queues)| queues).unwrap_or_default());
+        if let Some((_, queues)) = previous {
+            self.drive(queues);
+        }
     }
 
     /// Returns whether any queue has been collected since [`Self::hold_queues`].
@@ -76,7 +78,7 @@ impl Replicator {
 
     /// Sends a message that was taken from its queue, and then the rest of that queue.
     pub(crate) fn resume(self: &Arc<Self>, link: Arc<Link>, message: Message) {
-        tasks::spawn("replicate", self.send(link, message.queue, Some(message)));
+        self.send(link, message.queue, Some(message));
     }
 
     /// Ends a message that an in-sync replica has applied from a shipment.
@@ -90,19 +92,14 @@ impl Replicator {
         }
     }
 
-    /// Sends the contents of a queue until it is empty.
-    fn send(
-        self: &Arc<Self>,
-        link: Arc<Link>,
-        queue: usize,
-        mut first: Option<Message>,
-    ) -> BoxFuture<'static, ()> {
+    /// Starts a task that sends the contents of a queue until it is empty.
+    fn send(self: &Arc<Self>, link: Arc<Link>, queue: usize, mut first: Option<Message>) {
         let replicator = Arc::clone(self);
-        Box::pin(async move {
+        tasks::spawn("replicate", async move {
             while let Some(message) = first.take().or_else(|| link.take(queue)) {
                 replicator.deliver(&link, &message).await;
             }
-        })
+        });
     }
 
     async fn deliver(self: &Arc<Self>, link: &Arc<Link>, message: &Message) {
@@ -114,15 +111,19 @@ impl Replicator {
         let started = self.context.clock.now();
         let mut pause = Duration::from_millis(5);
         let missed = message.dirty_changes;
-        let compressed = self.replication.compressed_batch(link.node, &message.items);
-        let request = compressed.as_ref().unwrap_or(&message.request);
+        let compressed = self.replication.compressed_batch(link.node, message.batch.items());
+        let request = compressed.as_ref().unwrap_or(&message.batch.request);
         // The terms of one side of a split must not depose the primaries of the other.
         let is_across_split = || link.health.exclusion.is_set() || self.roles.is_defeated();
         while !is_across_split() {
             let peers = &self.calls.peers;
             let answer =
                 peers.call_as(CallClass::Replication, link.node, request.clone(), budget).await;
-            self.roles.note_answer(link.node, &answer);
+            if answer.is_ok() {
+                link.health.record_answer();
+            } else {
+                self.roles.note_answer(link.node, &answer);
+            }
             match answer.as_deref().map(Response::decode) {
                 Ok(Some(Response::Excluded(notice))) => {
                     self.roles.handle_exclusion(link.node, &notice);
@@ -131,10 +132,10 @@ impl Replicator {
                 Ok(_) if is_across_split() => break,
                 Ok(Some(Response::Replicated(outcomes))) => {
                     let took = self.context.clock.now().saturating_since(started);
-                    link.waits.record(took, message.request.len());
-                    self.replication.note_outcomes(link, missed, &message.items, &outcomes);
+                    link.waits.record(took, message.batch.request.len());
+                    self.replication.note_outcomes(link, missed, message.batch.items(), &outcomes);
                     let (items, lacking) = link.end(message, Some(&outcomes));
-                    self.resend_full_values(link, &message.items, lacking);
+                    self.resend_full_values(link, message.batch.items(), lacking);
                     if outcomes.is_empty() {
                         self.context.metrics.cluster.replicated_applied.increment(items as u64);
                     }
@@ -268,7 +269,8 @@ impl Replication {
             let mut rest = replication::items(items).flatten().skip(behind);
             rest.any(|item| item.slot == slot && item.op == ReplicationOp::Equal)
         };
-        for (at, (item, outcome)) in replication::items(items).flatten().zip(outcomes).enumerate() {
+        let decoded = replication::items(items).flatten();
+        for (at, (outcome, item)) in outcomes.iter().zip(decoded).enumerate() {
             match outcome {
                 ApplyOutcome::Deposed { term, primary } => {
                     metrics.replicated_deposed.increment(1);
