@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::fault_injection::Rule;
 use crate::limits::SMALL_CLUSTER;
 use crate::link::Link;
+use crate::link::handle::ThreadHandles;
 use crate::link::peer_health::Liveness;
 
 /// A ring member with its liveness and its replication link.
@@ -27,6 +28,7 @@ pub struct Placed {
     pub standing: Liveness,
     /// The replication link to the member; `None` for this node itself.
     pub(super) link: Option<Arc<Link>>,
+    pub(super) handles: ThreadHandles,
     is_active: bool,
 }
 
@@ -201,6 +203,7 @@ impl View {
                 node: member.node,
                 standing: table.get(member.node).map_or(Liveness::Gone, liveness_of),
                 link: links.get(&member.node).cloned(),
+                handles: ThreadHandles::default(),
                 is_active: table
                     .get(member.node)
                     .is_some_and(|it| it.identity.phase == Phase::Active),

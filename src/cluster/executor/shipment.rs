@@ -15,10 +15,11 @@ use smallvec::SmallVec;
 
 use super::SlotExecutor;
 use super::pending_answer::PendingAnswer;
+use crate::link::Message;
+use crate::link::handle::LinkHandle;
 use crate::link::quorum::{AckCounter, PendingWrite};
-use crate::link::{Link, Message};
 
-type Messages = SmallVec<[(Arc<Link>, Message); 1]>;
+type Messages = SmallVec<[(LinkHandle, Message); 1]>;
 
 /// The requests with writes that one coordinator has sent in the current turn.
 pub(crate) struct Turn {

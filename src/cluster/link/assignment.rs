@@ -6,7 +6,7 @@
 //! thread uses, and no order is needed between the messages in flight.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use chickadee_base::runtime::stripe::{Striped, thread_number};
@@ -37,10 +37,17 @@ pub(super) struct Queues {
     cells: Box<[QueueCell]>,
     /// The [`mark`] of each slot's last group.
     last_groups: OnceLock<Box<[AtomicU32]>>,
-    /// One bit for each queue that is not idle.
-    busy: AtomicU64,
-    /// The queue that each thread has opened last.
-    opened: Striped<AtomicUsize>,
+    threads: Striped<ThreadQueues>,
+    /// The number of threads that have a home.
+    homes: AtomicU8,
+}
+
+#[derive(Debug, Default)]
+struct ThreadQueues {
+    /// The queue that the thread has opened last.
+    opened: AtomicUsize,
+    /// The queue at which its search for an idle one begins.
+    home: OnceLock<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +56,9 @@ struct QueueCell {
     queue: Mutex<Queue>,
     /// The [`mark`] up to which no group is waiting or in flight.
     settled: AtomicU32,
+    is_busy: AtomicBool,
+    /// The bytes that are waiting or in flight.
+    bytes: AtomicUsize,
 }
 
 /// Packs a queue's index and a position in it. The position wraps around, so a very old group may
@@ -63,8 +73,8 @@ impl Queues {
         Self {
             cells: (0..count).map(|_| QueueCell::default()).collect(),
             last_groups: OnceLock::new(),
-            busy: AtomicU64::new(0),
-            opened: Striped::default(),
+            threads: Striped::default(),
+            homes: AtomicU8::new(0),
         }
     }
 
@@ -84,10 +94,34 @@ impl Queues {
         (last.wrapping_sub(settled).cast_signed() > 0).then_some(index)
     }
 
+    /// Returns the bytes that are waiting or in flight.
+    pub(super) fn bytes(&self) -> usize {
+        self.cells.iter().map(|cell| cell.bytes.load(Acquire)).sum()
+    }
+
+    /// Records that bytes of a queue were answered or dropped.
+    pub(super) fn release_bytes(&self, index: usize, bytes: usize) {
+        self.cells[index].bytes.fetch_sub(bytes, Release);
+    }
+
+    fn busy_count(&self) -> usize {
+        self.cells.iter().filter(|cell| cell.is_busy.load(Relaxed)).count()
+    }
+
+    /// Returns an idle queue, preferably one that no other thread uses.
+    fn idle(&self) -> Option<usize> {
+        // Reversing the bits puts each new home halfway between two earlier ones.
+        let home = *self.threads.own().home.get_or_init(|| {
+            (usize::from(self.homes.fetch_add(1, Relaxed).reverse_bits()) * self.cells.len())
+                >> u8::BITS
+        });
+        (home..self.cells.len()).chain(0..home).find(|it| !self.cells[*it].is_busy.load(Relaxed))
+    }
+
     /// Returns the factor for a queue's limits. Slots that are written without a pause never leave
     /// their queue, so a few queues may carry all of the link's traffic.
     fn shares(&self) -> usize {
-        match self.busy.load(Relaxed).count_ones() as usize {
+        match self.busy_count() {
             busy @ 1..=FEW_QUEUES => (self.cells.len() / busy).min(SHARES_MAX),
             _ => 1,
         }
@@ -97,13 +131,13 @@ impl Queues {
         if let Some(index) = self.holding(slot) {
             return (index, self.lock(index));
         }
-        let opened = self.opened.own().load(Relaxed);
-        let own = self.cells.get(opened).map(|cell| lock(&cell.queue));
+        let opened = self.threads.own().opened.load(Relaxed);
+        let own = self.cells.get(opened).filter(|cell| cell.is_busy.load(Relaxed));
+        let own = own.map(|cell| lock(&cell.queue));
         if let Some(queue) = own.filter(|queue| queue.is_open(thread, bytes)) {
             return (opened, queue);
         }
-        let idle = self.busy.load(Relaxed).trailing_ones() as usize;
-        let index = if idle < self.cells.len() { idle } else { slot.index() % self.cells.len() };
+        let index = self.idle().unwrap_or_else(|| slot.index() % self.cells.len());
         (index, self.lock(index))
     }
 
@@ -115,10 +149,11 @@ impl Queues {
         if queue.is_full(1) && queue.is_full(self.shares()) {
             return Err(QueueFull(index));
         }
+        self.cells[index].bytes.fetch_add(group.bytes(), Relaxed);
         let was_idle = queue.push(thread, group, acks);
         if was_idle {
-            self.busy.fetch_or(1 << index, Relaxed);
-            self.opened.own().store(index, Relaxed);
+            self.cells[index].is_busy.store(true, Relaxed);
+            self.threads.own().opened.store(index, Relaxed);
         }
         // An empty group only waits for the earlier ones, so no later group has to wait for it.
         if !group.is_empty() {
@@ -130,16 +165,16 @@ impl Queues {
 
     /// Makes this thread begin a new message.
     pub(super) fn close_own(&self) {
-        self.opened.own().store(usize::MAX, Relaxed);
+        self.threads.own().opened.store(usize::MAX, Relaxed);
     }
 
     /// Returns the next message of a queue, whose previous one has ended.
     pub(super) fn take(&self, index: usize) -> Option<Batch> {
         let mut queue = self.lock(index);
         self.cells[index].settled.store(mark(index, queue.taken()), Release);
-        let batch = queue.take_batch(self.shares());
+        let batch = queue.take_batch(|| self.shares());
         if batch.is_none() {
-            self.busy.fetch_and(!(1 << index), Relaxed);
+            self.cells[index].is_busy.store(false, Relaxed);
         }
         batch
     }
@@ -171,6 +206,18 @@ mod tests {
         assert_eq!(items(queues.take(0).unwrap().items()).count(), 3);
         assert_eq!([1, 5].map(|slot| push(&queues, slot, 2)), [None, Some(1)]);
         assert_eq!(items(queues.take(1).unwrap().items()).count(), 1);
+    }
+
+    #[test]
+    fn a_thread_leaves_the_idle_queue_of_another_alone() {
+        let queues = Queues::new(4);
+        // Another thread has its home at the first queue.
+        queues.homes.store(1, Relaxed);
+        let opened = [1, 2, 3, 4].map(|slot| {
+            queues.close_own();
+            push(&queues, slot, 1)
+        });
+        assert_eq!(opened, [2, 3, 0, 1].map(Some));
     }
 
     #[test]

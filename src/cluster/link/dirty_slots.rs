@@ -5,6 +5,10 @@
 //! repaired. During the repair, the bit moves to a second set, so that another dropped write can
 //! mark the slot as dirty again. The slot does not count as clean until the repair has ended.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+
 use chickadee_base::types::{Slot, SlotSet};
 
 use crate::fault_injection::Rule;
@@ -16,7 +20,7 @@ pub(crate) struct DirtySlots {
     repairing: SlotSet,
     /// The dirty or repairing slots whose missing data, as far as is known, is all in flight.
     in_flight: SlotSet,
-    changes: u64,
+    changes: Arc<AtomicU64>,
 }
 
 impl DirtySlots {
@@ -25,7 +29,7 @@ impl DirtySlots {
         if !Rule::DirtyBits.is_broken() {
             self.dirty.insert(slot);
             self.in_flight.remove(slot);
-            self.changes += 1;
+            self.changes.fetch_add(1, SeqCst);
         }
     }
 
@@ -73,8 +77,12 @@ impl DirtySlots {
     /// Returns a counter that grows with each missed write, and each repair that sent records. A
     /// caller compares two readings to detect either in between. Repairs count because a repair can
     /// end while its records are still queued, so a clean slot does not prove that they arrived.
-    pub(crate) const fn changes(&self) -> u64 {
-        self.changes
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(SeqCst)
+    }
+
+    pub(super) fn change_counter(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.changes)
     }
 
     /// Returns whether no slot is dirty or being repaired.
@@ -96,7 +104,7 @@ impl DirtySlots {
     /// Ends the repair of one slot, after any records were queued. `begun` is the result of
     /// `begin_slot_repair`.
     pub(crate) fn end_slot_repair(&mut self, slot: Slot, begun: bool, has_sent: bool) {
-        self.changes += u64::from(has_sent);
+        self.changes.fetch_add(u64::from(has_sent), SeqCst);
         if begun {
             self.repairing.remove(slot);
             self.in_flight.remove(slot);
@@ -115,7 +123,7 @@ impl DirtySlots {
     /// Ends the repair of the dirty slots `begun`. The slots in `left` were not repaired, and
     /// become dirty again.
     pub(crate) fn end_repair(&mut self, begun: &SlotSet, left: &SlotSet) {
-        self.changes += u64::from(!begun.is_empty());
+        self.changes.fetch_add(u64::from(!begun.is_empty()), SeqCst);
         self.repairing.subtract(begun);
         self.in_flight.subtract(begun);
         self.dirty.union_with(left);

@@ -10,6 +10,7 @@ mod assignment;
 mod dirty_slots;
 mod exclusion;
 pub(super) mod group;
+pub(super) mod handle;
 pub(super) mod peer_health;
 mod queue;
 pub(super) mod quorum;
@@ -19,7 +20,7 @@ mod undelivered;
 pub(super) mod waits;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
@@ -36,7 +37,7 @@ use quorum::{AckCounter, UnappliedGroup, outcome};
 use tokio::sync::{Notify, Semaphore};
 
 /// The queues that the caller must start sending, because [`Link::push`] returned them.
-pub(super) type ToDrive = smallvec::SmallVec<[(Arc<Link>, usize); 2]>;
+pub(super) type ToDrive = smallvec::SmallVec<[(handle::LinkHandle, usize); 2]>;
 
 /// The replication queues and state for one peer.
 #[derive(Debug)]
@@ -49,12 +50,13 @@ pub(super) struct Link {
     checkpoint: Mutex<Option<(LinkEpoch, QueueEnds)>>,
     /// The slots in which the peer missed writes.
     dirty_slots: Mutex<DirtySlots>,
+    /// [`DirtySlots::changes`], readable without the lock.
+    dirty_changes: Arc<AtomicU64>,
     /// The peer's health, which decides whether writes are sent to the peer, and whether they wait
     /// for its acknowledgement.
     pub(super) health: PeerHealth,
     pub(super) waits: waits::ReplicaWaits,
     undelivered: undelivered::UndeliveredWrites,
-    queued_bytes: AtomicUsize,
     /// The number of times that queued groups were dropped. A task that waits for a queue compares
     /// it to detect a drop.
     drops: AtomicU64,
@@ -113,15 +115,16 @@ impl<'a> OutgoingGroup<'a> {
 impl Link {
     /// Creates a link with as many queues as the store has shards.
     pub(super) fn new(node: NodeId, shards: usize) -> Self {
+        let dirty_slots = DirtySlots::default();
         Self {
             node,
             queues: Queues::new(shards),
             checkpoint: Mutex::default(),
-            dirty_slots: Mutex::default(),
+            dirty_changes: dirty_slots.change_counter(),
+            dirty_slots: Mutex::new(dirty_slots),
             health: PeerHealth::default(),
             waits: waits::ReplicaWaits::default(),
             undelivered: undelivered::UndeliveredWrites::default(),
-            queued_bytes: AtomicUsize::new(0),
             drops: AtomicU64::new(0),
             missing_bases: AtomicU64::new(0),
             transfers: Semaphore::new(1),
@@ -131,7 +134,7 @@ impl Link {
 
     /// Returns the number of bytes that are queued or in flight.
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queued_bytes.load(Ordering::Acquire)
+        self.queues.bytes()
     }
 
     /// Marks the peer as unreachable, and stops waiting for its acknowledgements.
@@ -194,7 +197,7 @@ impl Link {
     /// Queues a group. Called under the slot's shard lock. Returns a queue if the caller must start
     /// sending it.
     pub(super) fn push(&self, outgoing: OutgoingGroup<'_>) -> Option<usize> {
-        let OutgoingGroup { slot, group, acks } = outgoing;
+        let OutgoingGroup { slot, acks, .. } = outgoing;
         let acks = acks.filter(|acks| {
             let waited_for = self.health.is_waited_for();
             if !waited_for {
@@ -204,13 +207,10 @@ impl Link {
         });
         let mut full = None;
         if self.health.takes_writes() {
-            // Counted first, because another thread may send the group at once.
-            self.queued_bytes.fetch_add(group.bytes(), Ordering::Relaxed);
             match self.queues.push(OutgoingGroup { acks, ..outgoing }) {
                 Ok(idle) => return idle,
                 Err(QueueFull(index)) => full = Some(index),
             }
-            self.queued_bytes.fetch_sub(group.bytes(), Ordering::Relaxed);
         }
         self.set_dirty(slot);
         self.drops.fetch_add(1, Ordering::SeqCst);
@@ -295,8 +295,9 @@ impl Link {
 
     /// Builds a message from the waiting groups of a queue. An empty queue becomes idle instead.
     pub(super) fn take(&self, queue: usize) -> Option<Message> {
+        let dirty_changes = self.dirty_changes.load(Ordering::SeqCst);
         let batch = self.queues.take(queue)?;
-        Some(Message { queue, batch, dirty_changes: self.dirty_slots().changes() })
+        Some(Message { queue, batch, dirty_changes })
     }
 
     /// Keeps this thread's next groups out of the message that it has begun.
@@ -327,7 +328,7 @@ impl Link {
         let alone = groups.iter().filter_map(|group| group.alone.as_ref()).map(|it| it.items());
         for items in alone.chain([&*bytes]) {
             self.mark_dirty(items);
-            self.queued_bytes.fetch_sub(items.len(), Ordering::Release);
+            self.queues.release_bytes(index, items.len());
         }
         for acks in groups.into_iter().filter_map(|group| group.acks) {
             self.undelivered.add(acks, fences, &self.health);
@@ -374,7 +375,7 @@ impl Link {
             }
             Some(_) => {}
         }
-        self.queued_bytes.fetch_sub(message.batch.items().len(), Ordering::Release);
+        self.queues.release_bytes(message.queue, message.batch.items().len());
         if outcomes.is_some() {
             self.release_undelivered();
         }

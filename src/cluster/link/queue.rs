@@ -124,13 +124,14 @@ impl Queue {
     }
 
     /// Returns the next message. If no group waits, the queue becomes idle.
-    pub(super) fn take_batch(&mut self, shares: usize) -> Option<Batch> {
+    pub(super) fn take_batch(&mut self, shares: impl FnOnce() -> usize) -> Option<Batch> {
         debug_assert_eq!(self.sent, 0, "one message is in flight at a time");
         self.phase = if self.groups.is_empty() { Phase::Idle } else { Phase::Sending };
         if let Some(alone) = self.groups.front_mut()?.alone.take() {
             self.sent = 1;
             return Some(*alone);
         }
+        let shares = if self.waiting.len() > REPLICATION_BATCH_MAX { shares() } else { 1 };
         let mut cut = 0;
         let mut count = 0;
         for group in &self.groups {

@@ -21,6 +21,7 @@ use super::queue::queue_for;
 use super::{Replication, Replicator};
 use crate::limits::REPLICATION_TIMEOUT;
 use crate::link::group::{Group, is_large};
+use crate::link::handle::LinkHandle;
 use crate::link::quorum::UnappliedGroup;
 use crate::link::{Link, Message, OutgoingGroup, ToDrive};
 
@@ -77,12 +78,12 @@ impl Replicator {
     }
 
     /// Sends a message that was taken from its queue, and then the rest of that queue.
-    pub(crate) fn resume(self: &Arc<Self>, link: Arc<Link>, message: Message) {
+    pub(crate) fn resume(self: &Arc<Self>, link: LinkHandle, message: Message) {
         self.send(link, message.queue, Some(message));
     }
 
     /// Ends a message that an in-sync replica has applied from a shipment.
-    pub(crate) fn confirm(self: &Arc<Self>, link: Arc<Link>, message: &Message) {
+    pub(crate) fn confirm(self: &Arc<Self>, link: LinkHandle, message: &Message) {
         link.health.record_answer();
         link.waits.record_shipment();
         let (items, _) = link.end(message, Some(&[]));
@@ -93,7 +94,7 @@ impl Replicator {
     }
 
     /// Starts a task that sends the contents of a queue until it is empty.
-    fn send(self: &Arc<Self>, link: Arc<Link>, queue: usize, mut first: Option<Message>) {
+    fn send(self: &Arc<Self>, link: LinkHandle, queue: usize, mut first: Option<Message>) {
         let replicator = Arc::clone(self);
         tasks::spawn("replicate", async move {
             while let Some(message) = first.take().or_else(|| link.take(queue)) {

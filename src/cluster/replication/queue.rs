@@ -13,6 +13,7 @@ use chickadee_store::Shard;
 use super::Replication;
 use crate::fault_injection::Rule;
 use crate::link::group::Group;
+use crate::link::handle::LinkHandle;
 use crate::link::quorum::{AckCounter, PendingWrite};
 use crate::link::{Link, OutgoingGroup, ToDrive};
 use crate::view::View;
@@ -65,19 +66,20 @@ impl Replication {
         }
         let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
         let followers: Vec<Arc<Link>> = self.followers(view, shard, slot).collect();
-        let waiting = view.links(slot).count() + usize::from(!followers.is_empty());
+        let replicas = view.links(slot).count();
+        let waiting = replicas + usize::from(!followers.is_empty());
         let acks = AckCounter::new(needed, count(waiting));
         // If a split can leave all acknowledging copies in a minority, the majority needs the write
         // too.
         if usize::from(needed + 1) * 2 <= view.placement.members().len()
-            && view.links(slot).count() > usize::from(needed)
+            && replicas > usize::from(needed)
             && !Rule::MinorityOfCopies.is_broken()
         {
             acks.await_all_replicas();
         }
         let is_leased = self.hold_for_leases(slot, &acks);
         let outgoing = OutgoingGroup { slot, group: items, acks: Some(&acks) };
-        view.links(slot).for_each(|link| queue_for(link, outgoing, to_drive));
+        queue_for_replicas(view, outgoing, to_drive);
         if !followers.is_empty() {
             let acks = Some(&acks.for_followers(count(followers.len())));
             for link in &followers {
@@ -116,11 +118,19 @@ impl Replication {
         to_drive: &mut ToDrive,
     ) {
         let outgoing = OutgoingGroup::unawaited(slot, group);
-        for link in view.links(slot) {
-            queue_for(link, outgoing, to_drive);
-        }
+        queue_for_replicas(view, outgoing, to_drive);
         for link in self.followers(view, shard, slot) {
             queue_for(&link, outgoing, to_drive);
+        }
+    }
+}
+
+fn queue_for_replicas(view: &View, outgoing: OutgoingGroup<'_>, to_drive: &mut ToDrive) {
+    for placed in view.replica_set(outgoing.slot) {
+        if let Some(link) = &placed.link
+            && let Some(index) = link.push(outgoing)
+        {
+            to_drive.push((placed.handles.own(link), index));
         }
     }
 }
@@ -128,7 +138,7 @@ impl Replication {
 /// Queues a group for one peer.
 pub(super) fn queue_for(link: &Arc<Link>, outgoing: OutgoingGroup<'_>, to_drive: &mut ToDrive) {
     if let Some(index) = link.push(outgoing) {
-        to_drive.push((Arc::clone(link), index));
+        to_drive.push((LinkHandle::new(link), index));
     }
 }
 
@@ -200,7 +210,7 @@ mod tests {
     async fn a_paused_replica_is_waited_for_until_it_has_ended() {
         let (shared, awaited) = write_with_replica_in(Paused);
         assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
-        let queue = (shared.links.link(NodeId(1)).unwrap(), 0);
+        let queue = (LinkHandle::new(&shared.links.link(NodeId(1)).unwrap()), 0);
         let awaited = [awaited.with_timeout(shared.context.options.call_timeout / 2)];
         cache_beside(shared, &MemoryNetwork::new())
             .services
