@@ -297,6 +297,10 @@ const _: () = assert!(CONNECTION_WINDOW as u64 / TRANSFER_RATE_MIN < TRANSFER_ST
 
 // --- key events, blocking commands and tracking -------------------------------------------------
 
+/// The buckets in which awaited keys are counted. With 650 such keys, one other key in a hundred
+/// shares a bucket.
+pub(crate) const AWAITED_BUCKETS: usize = 64 * 1024;
+
 /// Maximum bytes of key events that a node keeps for readers.
 pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
 /// The size in bytes at which a response with key events is full.

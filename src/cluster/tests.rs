@@ -91,6 +91,22 @@ pub(super) fn table(members: &[(u128, Phase)]) -> Arc<MemberTable> {
     table_of(ME, members).into()
 }
 
+/// Checks that `work` does not wait for `mutex`.
+pub(super) fn assert_avoids<T: Send>(mutex: &std::sync::Mutex<T>, work: impl FnOnce()) {
+    let (done, is_done) = std::sync::mpsc::sync_channel(1);
+    let locked = &std::sync::Barrier::new(2);
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let _held = mutex.lock().unwrap();
+            locked.wait();
+            is_done.recv_timeout(Duration::from_secs(30)).expect("the work needs no such lock");
+        });
+        locked.wait();
+        work();
+        done.send(()).unwrap();
+    });
+}
+
 pub(super) fn clock() -> Arc<SimulatedClock> {
     Arc::new(SimulatedClock::new(WallMillis(1_700_000_000_000)))
 }

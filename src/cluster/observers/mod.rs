@@ -3,10 +3,12 @@
 //! - `event_log`: keyspace events, until the nodes have collected them.
 //! - `event_handover`: the expiry events of a slot that changes its primary.
 //! - `wait_queues`: the clients that are blocked on a key.
+//! - `awaited_keys`: the filter that keeps other writes away from those queues.
 //! - `wait_groups`: this node's own blocked clients, grouped by what they wait for.
 //! - `field_expiry`: the deadlines of hash fields.
 //! - `removals`: the counts of expired and evicted entries.
 
+mod awaited_keys;
 pub(super) mod event_handover;
 pub(super) mod event_log;
 pub(super) mod field_expiry;

@@ -33,6 +33,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
+use super::awaited_keys::{AwaitedKeys, QueueChanges};
 use crate::fault_injection::Rule;
 
 /// How long a woken waiter has to run its command before the next one is woken.
@@ -96,9 +97,10 @@ impl WaitCondition {
 
 pub(crate) struct WaitQueues {
     clock: SharedClock,
-    /// The number of queues with a waiting or woken client. If it is 0, writes do not lock
-    /// `queues`.
+    /// The number of queues with a waiting or woken client.
     count: AtomicUsize,
+    /// The keys of those queues. Writes to other keys do not lock `queues`.
+    awaited: AwaitedKeys,
     queues: Mutex<Queues>,
     /// The number of commands of this node's clients that ever had to wait.
     tickets_issued: AtomicU64,
@@ -112,6 +114,7 @@ struct Queues {
     per_node: BTreeMap<NodeId, usize>,
     /// The woken waiters, oldest first, with their wake-up times and queues.
     woken: VecDeque<(Instant, WaiterId, QueueName)>,
+    changes: QueueChanges,
 }
 
 /// The waiters for one key, which take its items in turn.
@@ -148,6 +151,7 @@ impl WaitQueues {
         Arc::new(Self {
             clock,
             count: AtomicUsize::new(0),
+            awaited: AwaitedKeys::default(),
             queues: Mutex::default(),
             tickets_issued: AtomicU64::new(0),
         })
@@ -162,6 +166,11 @@ impl WaitQueues {
     /// Returns whether any client is waiting, or was woken and has not run yet.
     pub(crate) fn has_waiters(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns whether a stored key may have such a client. Call this under the shard lock.
+    pub(crate) fn may_be_awaited(&self, key: &[u8]) -> bool {
+        self.has_waiters() && self.awaited.may_contain(key)
     }
 
     /// Queues a waiter. Call this under the slot's shard lock. `has_data` says for each key whether
@@ -183,13 +192,14 @@ impl WaitQueues {
         }
         let of_node = queues.per_node.entry(ticket.node).or_default();
         if *of_node >= limit && !has_data.contains(&true) {
+            self.update_counts(&mut queues);
             return None;
         }
         *of_node += 1;
         let (sender, call) = oneshot::channel();
         let mut ready = Vec::new();
         for (name, has_data) in wanted.queues.iter().zip(has_data) {
-            let queue = queues.by_name.entry(name.clone()).or_default();
+            let queue = queues.queue_named(name);
             queue.waiting.insert(ticket);
             queue.woken.take_if(|turn| turn.ticket == ticket);
             queue.has_data = *has_data;
@@ -203,7 +213,7 @@ impl WaitQueues {
                 queues.wake(place, WakeReason::DataReady);
             }
         }
-        self.update_count(&queues);
+        self.update_counts(&mut queues);
         drop(queues);
         Some(WaiterHandle { waits: Arc::clone(self), id: place, wakeup: call, is_woken: false })
     }
@@ -237,12 +247,12 @@ impl WaitQueues {
             queues.wake_next(&name, now);
             queues.remove_if_empty(&name);
         }
-        self.update_count(&queues);
+        self.update_counts(&mut queues);
     }
 
     /// Returns whether a woken waiter is about to take an item of a stored key.
     pub(crate) fn has_turn(&self, key: &[u8]) -> bool {
-        lock(&self.queues).turn_at(key).is_some()
+        self.may_be_awaited(key) && lock(&self.queues).turn_at(key).is_some()
     }
 
     /// Returns a receiver that resolves when the current turn at a stored key ends. Returns `None`
@@ -257,7 +267,7 @@ impl WaitQueues {
 
     /// Handles the expiry or eviction of a stored key. Call this under the shard lock.
     pub(crate) fn key_removed(&self, key: &[u8]) {
-        if self.has_waiters() {
+        if self.may_be_awaited(key) {
             self.key_changed(key, None, false);
         }
     }
@@ -273,7 +283,7 @@ impl WaitQueues {
         for place in readers.map(|(place, _)| *place).collect::<Vec<_>>() {
             queues.wake(place, WakeReason::DataReady);
         }
-        self.update_count(&queues);
+        self.update_counts(&mut queues);
     }
 
     /// Wakes the next waiter in each queue whose woken waiter has not run in time.
@@ -288,7 +298,7 @@ impl WaitQueues {
         {
             queues.give_up(&name, place.1, now);
         }
-        self.update_count(&queues);
+        self.update_counts(&mut queues);
     }
 
     /// Wakes all waiters of these slots, because this node is no longer their primary.
@@ -302,7 +312,7 @@ impl WaitQueues {
         for place in all.map(|(place, _)| *place).collect::<Vec<_>>() {
             queues.wake(place, WakeReason::NotPrimary);
         }
-        self.update_count(&queues);
+        self.update_counts(&mut queues);
     }
 
     /// Removes a waiter, whether or not it was woken.
@@ -318,15 +328,24 @@ impl WaitQueues {
         for name in wanted.iter().flat_map(|(wanted, _)| &wanted.queues) {
             queues.remove_if_empty(name);
         }
-        self.update_count(&queues);
+        self.update_counts(&mut queues);
     }
 
-    fn update_count(&self, queues: &Queues) {
+    fn update_counts(&self, queues: &mut Queues) {
+        self.awaited.apply_changes(&mut queues.changes);
         self.count.store(queues.by_name.len(), Ordering::Relaxed);
     }
 }
 
 impl Queues {
+    /// Returns a queue, which is created if necessary.
+    fn queue_named(&mut self, name: &QueueName) -> &mut Queue {
+        self.by_name.entry(name.clone()).or_insert_with(|| {
+            self.changes.note_created(&name.key);
+            Queue::default()
+        })
+    }
+
     /// Returns the turn of a woken waiter at a stored key, if the key has data of the type that the
     /// waiter needs.
     fn turn_at(&mut self, key: &[u8]) -> Option<&mut Turn> {
@@ -365,7 +384,7 @@ impl Queues {
             && let Some(ticket) = queue.waiting.first().copied()
         {
             if self.wake((slot, ticket), WakeReason::DataReady) && name.takes_turns() {
-                let queue = self.by_name.entry(name.clone()).or_default();
+                let queue = self.queue_named(name);
                 queue.woken = Some(Turn { ticket, end: None });
                 queue.has_data = true;
                 self.woken.push_back((now, (slot, ticket), name.clone()));
@@ -388,6 +407,7 @@ impl Queues {
         let is_over = |queue: &Queue| queue.waiting.is_empty() && queue.woken.is_none();
         if self.by_name.get(name).is_some_and(is_over) {
             self.by_name.remove(name);
+            self.changes.note_removed(&name.key);
         }
     }
 }
@@ -416,9 +436,12 @@ impl Drop for WaiterHandle {
 #[cfg(test)]
 mod tests {
     use chickadee_base::runtime::clock::SimulatedClock;
-    use chickadee_base::types::WallMillis;
+    use chickadee_base::types::{Phase, WallMillis};
+    use chickadee_command::{Id, Keyspace as _};
 
     use super::*;
+    use crate::primary::keyspace::SlotKeyspace;
+    use crate::tests::{assert_avoids, node, table};
 
     const LIST: Option<Kind> = Some(Kind::List);
 
@@ -582,5 +605,35 @@ mod tests {
         waits.key_changed(&stored("a"), LIST, false);
         assert!(is_woken(&mut repeated));
         assert_eq!(lock(&waits.queues).per_node[&NodeId(1)], 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_to_another_key_does_not_lock_the_queues() {
+        let node = node(table(&[(0, Phase::Active)]));
+        let waits = &node.observers.waits;
+        let _waiter = join(waits, 1, &["a"]);
+        let slot = slot_of(b"x");
+        assert_avoids(&waits.queues, || {
+            let mut shard = node.context.store.lock(slot);
+            let now = node.context.wall();
+            let mut keyspace = SlotKeyspace::for_transaction(&node.primary, &mut shard, slot, now);
+            keyspace.begins(Id::Set);
+            keyspace.set(b"{x}b", b"value", None);
+            waits.key_removed(&stored("b"));
+            assert!(!waits.has_turn(&stored("b")));
+        });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_key_is_awaited_until_its_last_turn_ends() {
+        let waits = waits();
+        let _other = join(&waits, 1, &["c"]);
+        let _waiter = join(&waits, 2, &["a", "b"]);
+        let awaited = || ["a", "b"].map(|key| waits.may_be_awaited(&stored(key)));
+        assert_eq!(awaited(), [true, true]);
+        waits.key_changed(&stored("a"), LIST, false);
+        assert_eq!(awaited(), [true, false]);
+        waits.key_changed(&stored("a"), None, true);
+        assert_eq!(awaited(), [false, false]);
     }
 }

@@ -239,13 +239,17 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Wakes clients that are blocked on a key, unless its write was skipped after a shortage.
     fn wake_blocked(&self, name: &[u8]) {
-        if self.primary.observers.waits.has_waiters() && self.shortage.is_none() {
+        let waits = &self.primary.observers.waits;
+        if waits.has_waiters()
+            && self.shortage.is_none()
+            && waits.may_be_awaited(self.place(name).stored())
+        {
             let there = self.live(name).and_then(EntryRef::kind);
             // After `XGROUP DESTROY`, report the stream as missing, so that all consumers of the
             // destroyed group wake up.
             let there = there.filter(|_| !self.command.has(Property::WakesAll));
             let is_taken = blocking::awaited_kind(self.command.row()).is_some();
-            self.primary.observers.waits.key_changed(self.place(name).stored(), there, is_taken);
+            waits.key_changed(self.place(name).stored(), there, is_taken);
         }
     }
 
