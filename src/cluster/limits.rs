@@ -303,6 +303,9 @@ pub(crate) const AWAITED_BUCKETS: usize = 64 * 1024;
 
 /// Maximum bytes of key events that a node keeps for readers.
 pub(crate) const EVENTS_MAX: usize = 4 * 1024 * 1024;
+/// The bytes of key events that wait in the threads' buffers before a write moves them to the log.
+/// Normally a reader does that much earlier.
+pub(crate) const EVENTS_STAGED_MAX: u64 = 512 * 1024;
 /// The size in bytes at which a response with key events is full.
 pub const EVENTS_READ_MAX: usize = 48 * 1024;
 /// Maximum commands of a node's own clients that are blocked at that node.

@@ -5,6 +5,9 @@
 //! all nodes, and resumes each log where it last stopped. The log is bounded: a reader that is new
 //! or too slow is told that events are missing.
 //!
+//! A write does not lock the log. It draws the event's offset from a counter, which orders the
+//! events of all threads, and *stages* the event in a buffer of its thread. Readers merge those.
+//!
 //! Expiry produces events faster than any reader takes them, so the background removal of expired
 //! keys waits while a reader is far behind ([`EventLog::has_capacity`]). An expiry is reported at
 //! most once: only by the node that was the primary when the key expired.
@@ -13,20 +16,21 @@
 //! can read a new or restarted member from position 0, without a gap.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::metrics::Metrics;
 use chickadee_base::runtime::clock::{SharedClock, within};
+use chickadee_base::runtime::stripe::Striped;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{Event, Generation, Instant, NodeId, Slot, WallMillis, WriterTag};
 use chickadee_peer::wire::bundle::put;
 use chickadee_peer::wire::message::EventCursor;
 use tokio::sync::Notify;
 
-use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX};
+use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX, EVENTS_STAGED_MAX};
 
 /// How long events are kept after the last request from any reader.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,6 +100,14 @@ pub(crate) fn split_writer(event: &[u8]) -> (Option<WriterTag>, &[u8]) {
 pub(crate) struct EventLog {
     is_wanted: AtomicBool,
     log: Mutex<LogState>,
+    /// The events that are not in `log` yet, by ascending offset.
+    staged: Striped<Mutex<Vec<LogEntry>>>,
+    /// The offset of the next event.
+    next_offset: AtomicU64,
+    /// A copy of [`LogState::added`].
+    merged: AtomicU64,
+    /// Whether the next event must notify `filled`.
+    is_awaited: AtomicBool,
     filled: Notify,
     /// Notified when a reader has delivered events.
     confirmed: Notify,
@@ -135,6 +147,12 @@ struct LogEntry {
     offset: u64,
 }
 
+impl LogEntry {
+    fn charged_bytes(&self) -> usize {
+        self.key.len() + EVENT_OVERHEAD
+    }
+}
+
 /// The progress of a node that reads the log.
 #[derive(Debug)]
 struct ReaderState {
@@ -152,6 +170,20 @@ impl ReaderState {
 }
 
 impl LogState {
+    /// Appends an event, and drops the oldest ones beyond the limit.
+    fn push_entry(&mut self, entry: LogEntry) {
+        debug_assert_eq!(entry.offset, self.added, "events are merged in order");
+        self.bytes += entry.charged_bytes();
+        self.added += entry.charged_bytes() as u64;
+        self.events.push_back(entry);
+        while self.bytes > EVENTS_MAX
+            && let Some(oldest) = self.events.pop_front()
+        {
+            self.bytes -= oldest.charged_bytes();
+            self.dropped += 1;
+        }
+    }
+
     /// Returns the position after the last event.
     fn end(&self) -> EventCursor {
         EventCursor { log: self.number, position: self.dropped + self.events.len() as u64 }
@@ -184,6 +216,10 @@ impl EventLog {
         Self {
             is_wanted: AtomicBool::new(false),
             log: Mutex::new(log),
+            staged: Striped::default(),
+            next_offset: AtomicU64::new(0),
+            merged: AtomicU64::new(0),
+            is_awaited: AtomicBool::new(false),
             filled: Notify::new(),
             confirmed: Notify::new(),
             is_continuous: Slot::all().map(|_| AtomicBool::new(false)).collect(),
@@ -242,7 +278,7 @@ impl EventLog {
         let from = reported_until.map_or(now, |until| until.min(now));
         self.reports_from[slot.index()].store(from.0, Ordering::Relaxed);
         self.is_continuous[slot.index()].store(reported_until.is_some(), Ordering::Relaxed);
-        let mut log = lock(&self.log);
+        let mut log = self.current();
         if !self.are_wanted() {
             // The log no longer has every event since the node's start.
             log.number = log.number.wrapping_add(NUMBER_STEP);
@@ -255,14 +291,14 @@ impl EventLog {
 
     /// Starts logging for the readers of a previous primary, which may not know this node yet.
     pub(crate) fn expect_readers(&self, now: Instant) {
-        let mut log = lock(&self.log);
+        let mut log = self.current();
         log.last_read = now;
         self.is_wanted.store(true, Ordering::SeqCst);
     }
 
     /// Records that a reader has delivered the events before `next`.
     pub(crate) fn confirm(&self, reader: NodeId, next: EventCursor) {
-        let mut log = lock(&self.log);
+        let mut log = self.current();
         if log.number == next.log
             && let Some(reader) = log.readers.get_mut(&reader)
         {
@@ -274,19 +310,19 @@ impl EventLog {
 
     /// Records that a node has stopped reading.
     pub(crate) fn forget_reader(&self, reader: NodeId) {
-        lock(&self.log).readers.remove(&reader);
+        self.current().readers.remove(&reader);
         self.confirmed.notify_waiters();
     }
 
     /// Waits until all active readers have delivered the events so far, or for `timeout`.
     pub(crate) async fn wait_until_delivered(&self, clock: &SharedClock, timeout: Duration) {
-        let end = lock(&self.log).end().position;
+        let end = self.current().end().position;
         let now = clock.now();
         let is_behind = |reader: &ReaderState| reader.is_active(now) && reader.delivered < end;
         let delivered = async {
             loop {
                 let confirmed = self.confirmed.notified();
-                if !lock(&self.log).readers.values().any(is_behind) {
+                if !self.current().readers.values().any(is_behind) {
                     return;
                 }
                 confirmed.await;
@@ -298,7 +334,7 @@ impl EventLog {
     /// Returns whether events that can be postponed, such as expiries, may be added now: no active
     /// reader is far behind.
     pub(crate) fn has_capacity(&self, now: Instant) -> bool {
-        let log = lock(&self.log);
+        let log = self.current();
         log.readers
             .values()
             .filter(|it| it.is_active(now))
@@ -313,19 +349,48 @@ impl EventLog {
     }
 
     fn add(&self, event: Option<Event>, writer: Option<WriterTag>, key: &[u8]) {
-        let mut log = lock(&self.log);
-        log.bytes += key.len() + EVENT_OVERHEAD;
-        let offset = log.added;
-        log.added += (key.len() + EVENT_OVERHEAD) as u64;
-        log.events.push_back(LogEntry { event, writer, key: key.into(), offset });
-        while log.bytes > EVENTS_MAX
-            && let Some(LogEntry { key, .. }) = log.events.pop_front()
-        {
-            log.bytes -= key.len() + EVENT_OVERHEAD;
-            log.dropped += 1;
+        let entry = LogEntry { event, writer, key: key.into(), offset: 0 };
+        let bytes = entry.charged_bytes() as u64;
+        // The offset is drawn under the buffer's lock, so a merge finds every event that has one.
+        let mut staged = lock(self.staged.own());
+        let offset = self.next_offset.fetch_add(bytes, Ordering::SeqCst);
+        staged.push(LogEntry { offset, ..entry });
+        drop(staged);
+        if offset + bytes > self.merged.load(Ordering::Relaxed) + EVENTS_STAGED_MAX {
+            drop(self.current());
         }
-        drop(log);
-        self.filled.notify_waiters();
+        if self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst) {
+            self.filled.notify_waiters();
+        }
+    }
+
+    /// Locks the log, and merges the staged events into it.
+    fn current(&self) -> MutexGuard<'_, LogState> {
+        let mut log = lock(&self.log);
+        let end = self.next_offset.load(Ordering::SeqCst);
+        let mut missing = end - log.added;
+        if missing == 0 {
+            return log;
+        }
+        let mut entries = Vec::new();
+        for staged in std::iter::once(self.staged.own()).chain(self.staged.iter()) {
+            let mut staged = lock(staged);
+            let count = staged.partition_point(|entry| entry.offset < end);
+            let later = staged.split_off(count);
+            let due = std::mem::replace(&mut *staged, later);
+            drop(staged);
+            missing -= due.iter().map(|entry| entry.charged_bytes() as u64).sum::<u64>();
+            entries.extend(due);
+            if missing == 0 {
+                break;
+            }
+        }
+        entries.sort_by_key(|entry| entry.offset);
+        for entry in entries {
+            log.push_entry(entry);
+        }
+        self.merged.store(end, Ordering::Relaxed);
+        log
     }
 
     /// Returns the events from position `from` on, and records the reader's progress. If `from`
@@ -334,7 +399,7 @@ impl EventLog {
     pub(crate) fn read(&self, reader: NodeId, from: EventCursor, now: Instant) -> EventBatch {
         // Enable logging before the log is read, so that every event after this answer is logged.
         self.expect_readers(now);
-        let mut log = lock(&self.log);
+        let mut log = self.current();
         let end = log.end();
         let is_whole = from.log == end.log && (log.dropped..=end.position).contains(&from.position);
         let next = if is_whole { from } else { end };
@@ -368,7 +433,8 @@ impl EventLog {
         loop {
             // Created before the check, so that it receives every later `notify_waiters`.
             let notified = self.filled.notified();
-            if !self.are_wanted() || lock(&self.log).end() != from {
+            self.is_awaited.store(true, Ordering::SeqCst);
+            if !self.are_wanted() || self.current().end() != from {
                 return;
             }
             notified.await;
@@ -380,7 +446,7 @@ impl EventLog {
         if !self.are_wanted() {
             return;
         }
-        let mut log = lock(&self.log);
+        let mut log = self.current();
         log.readers.retain(|_, reader| now.saturating_since(reader.last_read) < IDLE_TIMEOUT);
         if now.saturating_since(log.last_read) >= IDLE_TIMEOUT {
             self.is_wanted.store(false, Ordering::SeqCst);
@@ -406,6 +472,7 @@ impl EventLog {
 #[cfg(test)]
 mod tests {
     use chickadee_peer::wire::bundle::parts;
+    use futures_util::FutureExt;
 
     use super::*;
 
@@ -498,5 +565,53 @@ mod tests {
         let batch = events.read(READER, place, now);
         let keys: Vec<&[u8]> = parts(&batch.events).map(|event| &event[2..]).collect();
         assert_eq!((keys, events.take_withheld()), (vec![&b"after"[..]], 1));
+    }
+
+    #[test]
+    fn an_event_wakes_every_reader_without_locking_the_log() {
+        let (events, now) = log();
+        let mut place = events.read(READER, EventCursor::default(), now).next;
+        for _ in 0..2 {
+            let mut waits = [place; 2].map(|from| Box::pin(events.wait_for_events(from)));
+            assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
+            crate::tests::assert_avoids(&events.log, || events.note(Event::Set, b"\0a"));
+            assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_some()));
+            place = events.read(READER, place, now).next;
+        }
+    }
+
+    #[test]
+    fn the_events_of_several_threads_arrive_in_the_order_of_their_writes() {
+        let (events, now) = log();
+        let place = events.read(READER, EventCursor::default(), now).next;
+        let shard = Mutex::new(0_u16);
+        let write = || {
+            for round in 0..1_000 {
+                let mut count = lock(&shard);
+                events.note(Event::Set, &count.to_le_bytes());
+                *count += 1;
+                drop(count);
+                if round % 100 == 0 {
+                    events.read(READER, place, now);
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(write);
+            }
+        });
+        let batch = events.read(READER, place, now);
+        assert!(parts(&batch.events).map(|it| u16::from_le_bytes([it[1], it[2]])).eq(0..4_000));
+    }
+
+    #[test]
+    fn staged_events_are_bounded_without_a_reader() {
+        let (events, now) = log();
+        events.expect_readers(now);
+        for _ in 0..EVENTS_MAX / 1024 {
+            events.note(Event::Set, &[0; 1024]);
+        }
+        assert!(lock(events.staged.own()).len() as u64 <= EVENTS_STAGED_MAX / 1024);
     }
 }
