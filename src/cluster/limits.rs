@@ -173,6 +173,12 @@ pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
 /// Maximum number of keys that a script touches plus changes that it makes. All changes to a slot
 /// are applied under one lock, so this bounds the time for which that lock is held.
 pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;
+/// The most sources that a thread finds without the lock of the source cache.
+pub(crate) const RECENT_SOURCES_MAX: usize = 1024;
+/// The bytes of new sources after which threads report their uses to that cache again. It is a
+/// small part of the cache, so that a source in use is not evicted.
+pub(crate) const RECENT_SOURCES_BYTES: usize = 512 * 1024;
+
 /// Maximum bytes of a script or library that accompanies each call to the primary. A longer one is
 /// named by its hash.
 pub(crate) const INLINE_SOURCE_MAX: usize = 256;

@@ -1,6 +1,7 @@
 //! Named tasks, the groups and threads that own them, and latches that signal readiness.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -291,27 +292,35 @@ impl Drop for RuntimeThread {
 
 /// A condition that becomes true (*open*) once and stays true. Any number of tasks may wait for it.
 #[derive(Clone, Debug)]
-pub struct Latch(Arc<watch::Sender<bool>>);
+pub struct Latch(Arc<LatchState>);
+
+#[derive(Debug, Default)]
+struct LatchState {
+    /// A copy of the value in `waiters`, which can be read without a lock.
+    is_open: AtomicBool,
+    waiters: watch::Sender<bool>,
+}
 
 impl Latch {
     /// Creates a closed latch.
     pub fn new() -> Self {
-        Self(Arc::new(watch::Sender::new(false)))
+        Self(Arc::default())
     }
 
     /// Opens the latch permanently.
     pub fn open(&self) {
-        self.0.send_replace(true);
+        self.0.is_open.store(true, Ordering::Release);
+        self.0.waiters.send_replace(true);
     }
 
     /// Returns whether the latch is open.
     pub fn is_open(&self) -> bool {
-        *self.0.borrow()
+        self.0.is_open.load(Ordering::Acquire)
     }
 
     /// Waits until the latch is open.
     pub async fn opened(&self) {
-        let mut receiver = self.0.subscribe();
+        let mut receiver = self.0.waiters.subscribe();
         let _sender_lives_in_self = receiver.wait_for(|open| *open).await;
     }
 }

@@ -13,6 +13,7 @@
 //!   and its `TIME`.
 //! - `scripts`, `running`, `info`: the threads, limits and sources of scripts, the functions in
 //!   progress, and a script's `INFO`.
+//! - `shared_sources`: the cache of those sources.
 
 pub(super) mod base;
 pub(super) mod draft;
@@ -26,6 +27,7 @@ mod patch;
 pub(super) mod runner;
 mod running;
 pub(super) mod scripts;
+mod shared_sources;
 pub(super) mod steps;
 mod string_layer;
 mod time;

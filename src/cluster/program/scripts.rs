@@ -1,21 +1,23 @@
 //! The threads, limits and cached sources of scripts. Long scripts have two threads: the main one,
 //! called "the script thread" below, and a spare one.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, errors};
-use chickadee_base::runtime::tasks::{Executor, lock};
+use chickadee_base::runtime::stripe::Striped;
+use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::types::Instant;
 use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
-use chickadee_script::{Sha, SourceCache, Stop};
+use chickadee_script::{Sha, Stop};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Programs;
 use super::running::{RunningFunctions, RunningGuard};
+use super::shared_sources::SharedSources;
 use crate::limits::INLINE_SOURCE_MAX;
 
 /// The error for a script that timed out while it waited for other scripts.
@@ -52,9 +54,10 @@ pub(crate) struct Scripts {
     functions: RunningFunctions,
     /// The time limit of one script, in microseconds.
     time_limit: AtomicU64,
-    pub(crate) texts: std::sync::Mutex<SourceCache>,
-    /// The source of the seeds of `math.random`.
+    pub(crate) texts: SharedSources,
+    /// The start of the next thread's sequence of seeds for `math.random`.
     seeds: AtomicU64,
+    thread_seeds: Striped<OnceLock<AtomicU64>>,
     /// Admits one script at a time to the script thread.
     turn: Semaphore,
     /// The number of scripts that wait for the script thread or run on it.
@@ -77,8 +80,9 @@ impl Scripts {
             spare_thread,
             functions: RunningFunctions::default(),
             time_limit: AtomicU64::new(micros(time_limit)),
-            texts: std::sync::Mutex::default(),
+            texts: SharedSources::default(),
             seeds: AtomicU64::new(seed),
+            thread_seeds: Striped::default(),
             turn: Semaphore::new(1),
             waiting: AtomicUsize::new(0),
             running: AtomicUsize::new(0),
@@ -97,7 +101,9 @@ impl Scripts {
 
     /// Returns the seed for the random numbers of one script.
     pub(crate) fn next_seed(&self) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(&self.seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
+        let first = || AtomicU64::new(self.seeds.fetch_add(1 << 48, Ordering::Relaxed));
+        let seeds = self.thread_seeds.own().get_or_init(first);
+        xxhash_rust::xxh3::xxh3_64(&seeds.fetch_add(1, Ordering::Relaxed).to_le_bytes())
     }
 
     /// Returns whether long scripts have a thread of their own. In a simulation they do not.
@@ -142,19 +148,18 @@ impl Scripts {
 impl Scripts {
     /// Caches a source at this node.
     pub(crate) fn keep_text(&self, text: &[u8]) {
-        let sha = Sha::of(text);
-        lock(&self.texts).insert(sha, text);
+        self.texts.keep_source(text);
     }
 
     /// Keeps a source until `SCRIPT FLUSH`. Returns `None` at the limit for such sources.
     pub(crate) fn pin_text(&self, text: &[u8]) -> Option<Sha> {
         let sha = Sha::of(text);
-        lock(&self.texts).load(sha, text).then_some(sha)
+        self.texts.pin_source(sha, text).then_some(sha)
     }
 
     /// Returns a source from this node's cache.
     pub(crate) fn known_text(&self, sha: Sha) -> Option<Bytes> {
-        lock(&self.texts).find(sha)
+        self.texts.source(sha)
     }
 
     /// Stops the running *long* scripts: those that run on the script threads. Returns whether
@@ -312,7 +317,7 @@ impl Programs {
     pub(super) fn source_of(&self, function: Option<&[u8]>, hash: &[u8]) -> Option<Bytes> {
         let sha = Sha::parse(hash)?;
         let Some(name) = function else { return self.scripts.known_text(sha) };
-        let libraries = self.registry.libraries();
+        let libraries = self.registry.borrow_libraries();
         let (_, library) = libraries.find(name)?;
         (library.sha() == sha).then(|| library.code.clone())
     }
@@ -330,6 +335,6 @@ impl Programs {
 
     /// Returns the number of script sources that this node caches, and their size in bytes.
     pub(crate) fn cached_scripts(&self) -> (usize, usize) {
-        lock(&self.scripts.texts).size()
+        self.scripts.texts.size()
     }
 }

@@ -19,7 +19,7 @@ pub(super) mod table;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use chickadee_base::runtime::tasks::{Latch, lock};
 use chickadee_base::types::{NodeId, WallMillis};
@@ -137,6 +137,11 @@ impl Registry {
 
     pub(super) fn libraries(&self) -> Arc<Libraries> {
         self.libraries.load_full()
+    }
+
+    /// Returns the libraries for a brief use, without changing their reference count.
+    pub(super) fn borrow_libraries(&self) -> Guard<Arc<Libraries>> {
+        self.libraries.load()
     }
 
     /// Returns the entries of the libraries, including tombstones.

@@ -47,9 +47,11 @@ impl ScriptCatalog {
     ) -> Result<SourceLookup<'a>, &'static str> {
         let named = call.args.get(1).copied().unwrap_or_default();
         if is_function_call(call.row) {
-            let Some(callee) = self.known_function(named) else { return Ok(SourceLookup::Missing) };
+            let Some(code) = self.known_function(named, |it| it.with_code()) else {
+                return Ok(SourceLookup::Missing);
+            };
             check_arguments(call.args)?;
-            return Ok(SourceLookup::Cached(callee.with_code()));
+            return Ok(SourceLookup::Cached(code));
         }
         EvalArgs::of(call.args)?;
         if !is_by_hash(call.row) {
@@ -72,8 +74,8 @@ impl ScriptCatalog {
     ) -> Result<Bytes, &'static str> {
         let named = args.get(1).copied().unwrap_or_default();
         if is_function_call(row) {
-            let callee = self.find_function(named).await?;
-            return check_arguments(args).map(|()| callee.with_code());
+            let code = self.find_function(named, |it| it.with_code()).await?;
+            return check_arguments(args).map(|()| code);
         }
         self.find_text(Sha::parse(named).ok_or(errors::NOSCRIPT)?).await.ok_or(errors::NOSCRIPT)
     }
@@ -83,7 +85,7 @@ impl ScriptCatalog {
     pub(crate) fn hash_argument(&self, call: &CommandCall<'_>) -> Option<Bytes> {
         let named = call.args.get(1)?;
         if is_function_call(call.row) {
-            return Some(self.known_function(named)?.with_hash());
+            return self.known_function(named, |it| it.with_hash());
         }
         is_by_hash(call.row).then(|| Bytes::copy_from_slice(named))
     }
@@ -102,10 +104,15 @@ impl ScriptCatalog {
         expanded: &mut BTreeSet<Sha>,
     ) -> Result<&'static CommandSpec, &'static str> {
         if is_function_call(row) {
-            let callee = self.find_function(args.get(1).ok_or(errors::SYNTAX)?).await?;
-            check_arguments(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;
-            *args.get_mut(1).ok_or(errors::SYNTAX)? =
-                if expanded.insert(callee.sha) { callee.with_code() } else { callee.with_hash() };
+            let checked = check_arguments(&args.iter().map(|arg| &**arg).collect::<Vec<_>>());
+            let name = args.get_mut(1).ok_or(errors::SYNTAX)?;
+            let argument = self.find_function(name, |callee| {
+                let is_first = checked.is_ok() && expanded.insert(callee.library_hash());
+                if is_first { callee.with_code() } else { callee.with_hash() }
+            });
+            let argument = argument.await?;
+            checked?;
+            *name = argument;
             return Ok(row);
         }
         EvalArgs::of(&args.iter().map(|arg| &**arg).collect::<Vec<_>>())?;

@@ -11,23 +11,28 @@ use chickadee_script::Sha;
 
 use super::ScriptCatalog;
 use crate::program::scripts::EvalArgs;
+use crate::registry::libraries::FunctionLibrary;
 
 /// A function that the coordinator has found.
-pub(super) struct Callee {
-    name: String,
-    code: Bytes,
-    pub(super) sha: Sha,
+pub(super) struct Callee<'l> {
+    name: &'l str,
+    library: &'l FunctionLibrary,
 }
 
-impl Callee {
+impl Callee<'_> {
+    /// Returns the hash of the library's code.
+    pub(super) fn library_hash(&self) -> Sha {
+        self.library.sha()
+    }
+
     /// Returns the argument that carries the library's code.
     pub(super) fn with_code(&self) -> Bytes {
-        [self.name.as_bytes(), b"\n", &self.code].concat().into()
+        [self.name.as_bytes(), b"\n", &self.library.code].concat().into()
     }
 
     /// Returns the argument that names the library by its hash.
     pub(super) fn with_hash(&self) -> Bytes {
-        format!("{}\n{}", self.name, self.sha).into()
+        format!("{}\n{}", self.name, self.library_hash()).into()
     }
 }
 
@@ -39,22 +44,30 @@ pub(super) fn check_arguments(args: &[&[u8]]) -> Result<(), &'static str> {
 }
 
 impl ScriptCatalog {
-    /// Returns a function from this node's registry, if the registry is up to date.
-    pub(super) fn known_function(&self, name: &[u8]) -> Option<Callee> {
+    /// Passes `visit` a function from this node's registry, if the registry is up to date.
+    pub(super) fn known_function<T>(
+        &self,
+        name: &[u8],
+        visit: impl FnOnce(Callee<'_>) -> T,
+    ) -> Option<T> {
         let registry = &self.registry;
-        let libraries = registry.has_caught_up().then(|| registry.libraries())?;
+        let libraries = registry.has_caught_up().then(|| registry.borrow_libraries())?;
         let (function, library) = libraries.find(name)?;
-        Some(Callee { name: function.name.clone(), code: library.code.clone(), sha: library.sha() })
+        Some(visit(Callee { name: &function.name, library }))
     }
 
-    /// Returns a function. Asks the other members if this node lacks it, because its library may
+    /// Visits a function. Asks the other members if this node lacks it, because its library may
     /// have been loaded while this node was stalled.
-    pub(super) async fn find_function(&self, name: &[u8]) -> Result<Callee, &'static str> {
+    pub(super) async fn find_function<T>(
+        &self,
+        name: &[u8],
+        mut visit: impl FnMut(Callee<'_>) -> T,
+    ) -> Result<T, &'static str> {
         self.registry_exchange.wait_for_registry().await?;
-        if let Some(callee) = self.known_function(name) {
-            return Ok(callee);
+        if let Some(result) = self.known_function(name, &mut visit) {
+            return Ok(result);
         }
         self.registry_exchange.refresh_registry().await;
-        self.known_function(name).ok_or("ERR Function not found")
+        self.known_function(name, visit).ok_or("ERR Function not found")
     }
 }

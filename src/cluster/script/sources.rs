@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chickadee_base::resp::{Encoder, Proto, errors};
-use chickadee_base::runtime::tasks::lock;
 use chickadee_command::Id;
 use chickadee_peer::wire::message::{Request, Response};
 use chickadee_peer::wire::raw::Raw;
@@ -66,7 +65,7 @@ impl ScriptCatalog {
                 if mode.len() > 1 || !mode.iter().all(is_mode) {
                     return call.refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option", out);
                 }
-                lock(&self.programs.scripts.texts).clear();
+                self.programs.scripts.texts.remove_all();
                 let answers = self.ask_members(&Request::FlushScripts);
                 StartResult::Waiting(Box::pin(async move {
                     answers.await;
@@ -154,7 +153,7 @@ impl ScriptCatalog {
                 return Response::Script(text.as_deref().map(Raw)).encode();
             }
             Request::FlushScripts => {
-                lock(&self.programs.scripts.texts).clear();
+                self.programs.scripts.texts.remove_all();
                 Response::Present(true)
             }
             Request::RunningFunction { resp3 } => {

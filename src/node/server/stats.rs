@@ -147,6 +147,8 @@ pub struct CommandStats {
 struct BatchTotals {
     /// The durations by row of the command table; empty until the first batch.
     commands: Vec<Durations>,
+    /// The calls of scripts by row; empty until the first script.
+    in_scripts: Vec<u64>,
     kinds: [Durations; KINDS.len()],
     /// The reads of this node's clients that found their key, and those that did not.
     lookups: Lookups,
@@ -171,7 +173,6 @@ pub(super) struct StatsBaseline {
 /// The counters of one command.
 #[derive(Debug, Default)]
 struct CommandCounters {
-    in_scripts: AtomicU64,
     failed: AtomicU64,
     rejected: AtomicU64,
 }
@@ -250,18 +251,25 @@ impl CommandStats {
     pub fn commands(&self) -> impl Iterator<Item = CommandCounts> {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let sums = self.sums(table::COUNT, |totals| &totals.commands);
-        table::ROWS.iter().zip(&self.commands).zip(sums).map(move |((row, of), sum)| {
-            let Durations { buckets, micros } = sum;
-            CommandCounts {
-                name: row.name,
-                calls: buckets.iter().sum(),
-                total: Duration::from_micros(micros),
-                buckets,
-                in_scripts: load(&of.in_scripts),
-                failed: load(&of.failed),
-                rejected: load(&of.rejected),
-            }
-        })
+        let mut in_scripts = vec![0_u64; table::COUNT];
+        for totals in self.batches.iter() {
+            in_scripts.iter_mut().zip(&lock(totals).in_scripts).for_each(|(sum, it)| *sum += it);
+        }
+        let sums = sums.into_iter().zip(in_scripts);
+        table::ROWS.iter().zip(&self.commands).zip(sums).map(
+            move |((row, of), (sum, in_scripts))| {
+                let Durations { buckets, micros } = sum;
+                CommandCounts {
+                    name: row.name,
+                    calls: buckets.iter().sum(),
+                    total: Duration::from_micros(micros),
+                    buckets,
+                    in_scripts,
+                    failed: load(&of.failed),
+                    rejected: load(&of.rejected),
+                }
+            },
+        )
     }
 
     /// Adds up the `count` histograms that `select` finds in the totals of each thread.
@@ -305,8 +313,7 @@ impl CommandStats {
         self.batches.iter().for_each(|totals| *lock(totals) = BatchTotals::default());
         self.received.reset();
         self.sent.reset();
-        let of_commands =
-            self.commands.iter().flat_map(|of| [&of.in_scripts, &of.failed, &of.rejected]);
+        let of_commands = self.commands.iter().flat_map(|of| [&of.failed, &of.rejected]);
         for count in of_commands.chain(&self.errors).chain([&self.failures, &self.rejected]) {
             count.store(0, Ordering::Relaxed);
         }
@@ -366,10 +373,12 @@ impl CommandStats {
 
     /// Counts the commands and the lookups of a script.
     pub(super) fn count_script(&self, trace: &ScriptTrace, lookups: Lookups) {
-        lock(self.batches.own()).add_lookups(lookups);
+        let totals = &mut *lock(self.batches.own());
+        totals.add_lookups(lookups);
+        totals.in_scripts.resize(table::COUNT, 0);
         for (row, calls) in trace.calls() {
-            if let Some(of) = self.of(row) {
-                of.in_scripts.fetch_add(calls, Ordering::Relaxed);
+            if let Some(sum) = table::row_index(row).and_then(|at| totals.in_scripts.get_mut(at)) {
+                *sum = sum.wrapping_add(calls);
             }
         }
     }
