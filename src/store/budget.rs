@@ -12,7 +12,7 @@
 //! freed. No shard has a share of its own: one hash tag or one value may take the whole budget.
 //!
 //! Memory is reserved before it is used, so that concurrent shards cannot exceed the limit
-//! together.
+//! together. Far from the limit, a small write reserves only what it turns out to allocate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +29,9 @@ const RESERVE_QUARTERS: u64 = 5;
 const RESERVE_DIVISOR: u64 = 16;
 /// The overdraft is 1/N of the limit.
 const OVERDRAFT_DIVISOR: u64 = 8;
+
+/// A store that may be unable to evict is far from its limit while 1/N of that is free.
+const AMPLE_DIVISOR: u64 = 10;
 
 /// The budget, shared by all shards.
 #[derive(Debug)]
@@ -171,6 +174,14 @@ impl Budget {
         self.staying().saturating_add(bytes as u64) <= self.limit()
     }
 
+    /// Returns whether a small write of `bytes` leaves ample room for those of other threads.
+    pub(super) fn fits_amply(&self, bytes: usize, can_evict: bool) -> bool {
+        let limit = self.limit();
+        let end =
+            if can_evict { limit.midpoint(self.soft()) } else { limit - limit / AMPLE_DIVISOR };
+        self.is_small(bytes) && self.used() + bytes as u64 <= end
+    }
+
     /// Returns whether `bytes` more fit into the overdraft. A store that replicated writes or a
     /// lowered limit have left above its limit gets the overdraft on top of that usage.
     pub(super) fn fits_overdraft(&self, bytes: usize) -> bool {
@@ -222,5 +233,22 @@ pub(super) struct Claim<'a> {
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         self.budget.claimed.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_small_writes_far_from_the_limit_need_no_reservation() {
+        let budget = Budget::new(64 << 20, 16);
+        let page = budget.page_size();
+        let fits = |bytes| [true, false].map(|can_evict| budget.fits_amply(bytes, can_evict));
+        assert_eq!([fits(page), fits(3 * page)], [[true; 2], [false; 2]]);
+        budget.add(usize::try_from(budget.soft()).unwrap());
+        assert_eq!(fits(page), [true, false], "a full cache stays at its soft limit");
+        budget.add(10 * page);
+        assert_eq!(fits(page), [false; 2]);
     }
 }

@@ -405,6 +405,15 @@ impl Shard {
         }
     }
 
+    /// Returns whether a write that may add `need` bytes can start without a reservation. Most
+    /// writes add none, and then leave the count that all threads share unchanged.
+    #[inline]
+    #[doc(hidden)]
+    pub fn has_ample_room(&self, need: usize) -> bool {
+        let can_evict = self.policy == Policy::Evict && self.protected.is_empty();
+        !self.is_full() && self.budget.fits_amply(need, can_evict)
+    }
+
     /// Returns an upper bound of the bytes by which a new key grows its slot's table.
     pub fn table_growth(&self, place: &KeyPlace) -> usize {
         self.data(place.slot()).table.growth(place.hash())

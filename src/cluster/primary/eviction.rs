@@ -189,7 +189,7 @@ pub(super) fn reserve_memory(
     let replaced = if bytes < REPLACES_MIN { 0 } else { replaced_len(shard, row, run) };
     let need = shard.room_for_bytes(bytes.saturating_sub(replaced) + more)
         + table_growth(store, shard, row, run);
-    if shard.reserve(need) { Ok(()) } else { Err(need) }
+    if shard.has_ample_room(need) || shard.reserve(need) { Ok(()) } else { Err(need) }
 }
 
 /// Returns the keys of all commands of an operation, watched ones included.
