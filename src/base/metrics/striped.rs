@@ -24,6 +24,7 @@ impl StripedMetrics {
             &mut metrics.server.bytes_sent,
             &mut metrics.store.writes_client,
             &mut metrics.store.writes_replica,
+            &mut metrics.store.evicted_memory,
             &mut metrics.cluster.proxied_ok,
             &mut metrics.cluster.replicated_applied,
             &mut metrics.cluster.shipments_confirmed,
