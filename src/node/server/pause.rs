@@ -37,7 +37,7 @@ const fn counts_as_write(row: &CommandSpec) -> bool {
 /// The pause of a node's clients, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    /// Whether a pause was begun and not ended by `end`; it may have run out since. While this is
+    /// Whether a pause was begun, and has not been seen to end. While this is
     /// false, commands skip the slower check of `until`.
     is_on: AtomicBool,
     until: watch::Sender<PauseDeadlines>,
@@ -71,7 +71,19 @@ impl Pause {
     ) -> bool {
         self.is_on.load(Ordering::Acquire)
             && row.id != Id::ClientUnpause
-            && self.until.borrow().of(row, queue) > clock.now()
+            && self.check_deadlines(clock.now()).is_some_and(|it| it.of(row, queue) > clock.now())
+    }
+
+    /// Returns the deadlines, or clears `is_on` if they have passed.
+    #[cold]
+    fn check_deadlines(&self, now: Instant) -> Option<PauseDeadlines> {
+        // The borrow excludes `begin`.
+        let until = self.until.borrow();
+        if until.writes.max(until.all) <= now {
+            self.is_on.store(false, Ordering::Release);
+            return None;
+        }
+        Some(*until)
     }
 
     /// Waits until a command may run.
@@ -127,5 +139,14 @@ mod tests {
         };
         tokio::join!(pause.wait(get, None, &clock), ends);
         assert_eq!(clock.now(), after(600));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_that_has_run_out_costs_nothing() {
+        let pause = Pause::default();
+        let clock = SimulatedClock::new(WallMillis(0));
+        pause.begin(clock.now(), false);
+        assert!(!pause.applies_to(Id::Get.row(), None, &clock));
+        assert!(!pause.is_on.load(Ordering::Acquire));
     }
 }
