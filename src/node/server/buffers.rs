@@ -48,6 +48,7 @@ impl<'a> BufferCharge<'a> {
         }
     }
 
+    #[cold]
     fn change(&mut self, bytes: usize) {
         let held = &self.server.buffers.held;
         let before = held.fetch_add(bytes, Ordering::Relaxed);
@@ -100,13 +101,15 @@ impl Server {
 
     /// Returns whether the budget is exceeded and some connections are about to release memory. If
     /// it is exceeded, this also closes the connections with the largest buffers.
-    fn are_buffers_full(&self) -> bool {
+    #[inline]
+    pub(super) fn are_buffers_full(&self) -> bool {
         self.buffered() as u64 > self.limits.buffers() && self.close_largest()
     }
 
     /// Closes the connections with the largest buffers until the rest fit the budget. Connections
     /// with `CLIENT NO-EVICT` count towards the total, but are never closed here. Returns whether
     /// any connection is about to release memory.
+    #[cold]
     fn close_largest(&self) -> bool {
         let _one_at_a_time = lock(&self.buffers.closing);
         let limit = self.limits.buffers();
@@ -188,11 +191,7 @@ mod tests {
                 most.fetch_max(server.buffered(), Ordering::Relaxed);
                 pending::<()>().await;
             };
-            tokio::select! {
-                biased;
-                () = client.aborted() => {}
-                () = reads_nothing => {}
-            }
+            client.unless_aborted(pin!(reads_nothing)).await;
         };
         let connections: FuturesUnordered<_> = (0..20).map(connection).collect();
         let closed = timeout(Duration::from_secs(10), connections.take(16).count());

@@ -16,9 +16,12 @@ pub(super) mod remote_target;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,7 +88,8 @@ pub(crate) struct Client {
     /// Whether `CLIENT NO-EVICT` exempts it from being closed for the size of its buffers.
     no_evict: AtomicBool,
     aborted: AtomicBool,
-    abort: Notify,
+    /// The task of its connection, which is woken for `closing` and `aborted`.
+    task: Mutex<Option<Waker>>,
     dismissal: OnceLock<Dismissal>,
     subscriptions: Mutex<Subscriptions>,
     mailbox: OnceLock<Arc<Mailbox>>,
@@ -230,7 +234,7 @@ impl Clients {
             socket: SocketState::default(),
             no_evict: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
-            abort: Notify::new(),
+            task: Mutex::default(),
             dismissal: OnceLock::new(),
             subscriptions: Mutex::default(),
             mailbox: OnceLock::new(),
@@ -420,6 +424,11 @@ impl Client {
         self.close.notify_waiters();
         // Store a permit for a task that is about to wait.
         self.close.notify_one();
+        self.wake_task();
+    }
+
+    fn wake_task(&self) {
+        lock(&self.task).iter().for_each(Waker::wake_by_ref);
     }
 
     /// Closes the connection with an error that gives the reason.
@@ -471,7 +480,7 @@ impl Client {
     /// Aborts the connection immediately, even with requests in flight.
     pub(super) fn abort(&self) {
         self.aborted.store(true, Ordering::Release);
-        self.abort.notify_one();
+        self.wake_task();
     }
 
     /// Returns whether the connection has been aborted.
@@ -479,11 +488,24 @@ impl Client {
         self.aborted.load(Ordering::Acquire)
     }
 
-    /// Waits until the connection is aborted.
-    pub(super) async fn aborted(&self) {
-        while !self.is_aborted() {
-            self.abort.notified().await;
-        }
+    /// Runs the connection's `work`. Returns `None` if it is aborted first. `work` is also polled
+    /// when [`Self::is_closing`] changes.
+    pub(super) fn unless_aborted<F: Future>(
+        &self,
+        mut work: Pin<&mut F>,
+    ) -> impl Future<Output = Option<F::Output>> {
+        let mut registered = Waker::noop().clone();
+        poll_fn(move |context| {
+            if !registered.will_wake(context.waker()) {
+                registered.clone_from(context.waker());
+                *lock(&self.task) = Some(registered.clone());
+            }
+            if self.is_aborted() {
+                Poll::Ready(None)
+            } else {
+                work.as_mut().poll(context).map(Some)
+            }
+        })
     }
 
     /// Returns whether the connection was asked to close.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use chickadee_base::limits::BUFFER_KEPT_MAX;
 use chickadee_base::log;
-use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::clock::{Alarm, timer_now, within};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::limits;
@@ -21,6 +21,14 @@ use crate::server::buffers::BufferCharge;
 use crate::server::clients::Client;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::outbox::Outbox;
+
+/// A running timeout of a wait for the socket.
+#[derive(Clone, Copy)]
+struct SocketTimeout {
+    deadline: tokio::time::Instant,
+    /// The bytes that had been written at its start; `None` if no reply was unsent.
+    sent: Option<u64>,
+}
 
 /// A stream with its input and output buffers.
 pub(super) struct ConnectionIo<'a, S> {
@@ -38,8 +46,10 @@ pub(super) struct ConnectionIo<'a, S> {
     is_half_closed: bool,
     /// Whether a write has failed. All further replies are discarded.
     is_broken: bool,
-    /// Whether this connection is exempt from the idle timeout, as a subscriber is.
-    pub(super) may_idle: bool,
+    /// The idle timeout of the current wait; zero for none.
+    idle_timeout: Duration,
+    timeout: Option<SocketTimeout>,
+    alarm: Alarm,
     /// This connection's share of the budget for client buffers.
     buffer_charge: BufferCharge<'a>,
     /// The bytes that the connection holds outside `input` and `outbox`, such as pending replies,
@@ -59,7 +69,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             read_size: limits::READ_SIZE_MIN,
             is_half_closed: false,
             is_broken: false,
-            may_idle: false,
+            idle_timeout: Duration::ZERO,
+            timeout: None,
+            alarm: Alarm::default(),
             buffer_charge: BufferCharge::new(server, Arc::clone(client)),
             other_bytes: 0,
         }
@@ -91,41 +103,63 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             .set(self.input.capacity() + self.outbox.memory_bytes() + self.other_bytes + more);
     }
 
+    /// Prepares for [`Self::poll_work`]. `may_idle` exempts the client from the idle timeout.
+    /// Returns `false` if the caller must yield and try again, because buffers are to be freed.
+    #[inline]
+    pub(super) fn try_begin_wait(&mut self, waiting: bool, may_idle: bool) -> bool {
+        if !waiting || self.input.len() < limits::INPUT_AHEAD {
+            if self.server.are_buffers_full() {
+                return false;
+            }
+            self.reserve_input();
+        }
+        self.idle_timeout = if may_idle { Duration::ZERO } else { self.server.idle_timeout() };
+        self.timeout = None;
+        true
+    }
+
     /// Writes and reads until there is work to do: more input has arrived or, if `waiting` is set,
     /// `is_backlogged` is false. `waiting` means that requests are ready to run or that push
     /// messages may be held back, for lack of room in the outbox.
-    pub(super) async fn wait_for_work(&mut self, waiting: bool) -> Result<(), CloseReason> {
-        if !waiting || self.input.len() < limits::INPUT_AHEAD {
-            self.server.wait_for_buffer_capacity().await;
-            self.reserve_input();
-        }
-        let at_once = poll_fn(|context| Poll::Ready(self.poll_exchange(waiting, context))).await;
-        if let Poll::Ready(done) = at_once {
-            return done;
-        }
-        let idle = self.server.idle_timeout();
-        let idle = if self.may_idle { Duration::ZERO } else { idle };
-        loop {
-            let sent = self.outbox.sent();
-            let writes = !self.outbox.is_empty();
-            let timeout = match idle {
-                Duration::ZERO if !writes => None,
-                Duration::ZERO => Some(limits::OUTPUT_STALL),
-                idle if writes => Some(idle.min(limits::OUTPUT_STALL)),
-                idle => Some(idle),
-            };
-            let exchanged = poll_fn(|context| self.poll_exchange(waiting, context));
-            let Some(timeout) = timeout else { return exchanged.await };
-            if let Some(done) = within(timeout, exchanged).await {
-                return done;
+    pub(super) fn poll_work(
+        &mut self,
+        waiting: bool,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), CloseReason>> {
+        match self.poll_exchange(waiting, context) {
+            Poll::Pending if self.client.is_closing() => Poll::Ready(Err(CloseReason::ByNode)),
+            Poll::Pending if !self.outbox.is_empty() || !self.idle_timeout.is_zero() => {
+                self.poll_deadline(context).map(Err)
             }
-            if writes && self.outbox.sent() != sent {
-                continue;
-            }
-            return Err(if writes { self.report_unread() } else { self.report_idle() });
+            polled => polled,
         }
     }
 
+    /// Is ready once the client has been idle, or has read nothing, for too long.
+    #[inline(never)]
+    fn poll_deadline(&mut self, context: &Context<'_>) -> Poll<CloseReason> {
+        loop {
+            let timeout = *self.timeout.get_or_insert_with(|| {
+                let sent = (!self.outbox.is_empty()).then(|| self.outbox.sent());
+                let span = match self.idle_timeout {
+                    Duration::ZERO => limits::OUTPUT_STALL,
+                    idle if sent.is_some() => idle.min(limits::OUTPUT_STALL),
+                    idle => idle,
+                };
+                SocketTimeout { deadline: timer_now() + span, sent }
+            });
+            ready!(self.alarm.poll_until(context, timeout.deadline));
+            match timeout.sent {
+                None => return Poll::Ready(self.report_idle()),
+                Some(sent) if sent == self.outbox.sent() => {
+                    return Poll::Ready(self.report_unread());
+                }
+                Some(_) => self.timeout = None,
+            }
+        }
+    }
+
+    #[inline]
     fn poll_exchange(
         &mut self,
         waiting: bool,
@@ -154,6 +188,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     }
 
     /// Writes as much as the socket accepts, or discards the replies if the connection is broken.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn write_replies(&mut self, context: &mut Context<'_>) {
         if self.outbox.is_empty() {
             return;
@@ -174,6 +210,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     }
 
     /// Reads into the reserved capacity of the input buffer.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every request is polled for twice")]
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         let capacity = self.input.capacity() - self.input.len();
         let read = pin!(self.stream.read_buf(&mut self.input));
@@ -210,6 +248,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
 
     /// Reserves capacity for the next read. For a request of known length, the buffer does not grow
     /// much beyond that length.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn reserve_input(&mut self) {
         let length = self.input.len();
         let capacity = self.input.capacity();

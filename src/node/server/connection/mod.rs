@@ -47,7 +47,9 @@ mod signals;
 mod timing;
 mod transaction;
 
+use std::future::poll_fn;
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -56,7 +58,6 @@ use chickadee_base::log;
 use chickadee_base::metrics::GaugeGuard;
 use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use chickadee_base::runtime::tasks::{self, BoxFuture};
-use chickadee_base::runtime::wake::when_woken;
 use chickadee_base::types::Instant;
 use chickadee_cluster::{OperationOutcome, WavePosition, outcome_of};
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
@@ -85,7 +86,7 @@ use crate::server::connection::replies::{OutputLimitExceeded, Replies};
 use crate::server::connection::requests::{
     GroupEnd, ParsedRequest, Requests, is_http, request_limits,
 };
-use crate::server::connection::signals::{messages_arrived, unblock_requested};
+use crate::server::connection::signals::{messages_arrived, unblock_requested, until_messages};
 use crate::server::connection::timing::ReplyTimer;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
@@ -198,13 +199,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     pub(super) async fn run(self) -> CloseReason {
         let client = Arc::clone(&self.client);
-        let ended = tokio::select! {
-            biased;
-            () = when_woken(client.aborted()) => CloseReason::Memory,
-            ended = self.serve() => ended,
-        };
+        let ended = client.unless_aborted(pin!(self.serve())).await;
         client.close_mailbox();
-        ended
+        ended.unwrap_or(CloseReason::Memory)
     }
 
     /// Serves the connection until it ends. Requests run unless the client is backlogged. Input is
@@ -212,8 +209,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// read.
     async fn serve(mut self) -> CloseReason {
         let client = Arc::clone(&self.client);
-        let closed = when_woken(client.closed());
-        tokio::pin!(closed);
         let mut next = NextStep::Read;
         loop {
             while next == NextStep::Run && !self.io.is_backlogged() {
@@ -242,7 +237,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 return tokio::select! {
                     biased;
                     () = written => ended,
-                    () = &mut closed => CloseReason::ByNode,
+                    () = client.closed() => CloseReason::ByNode,
                 };
             }
             if next == NextStep::Wait {
@@ -255,16 +250,17 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if self.send_messages().is_err() {
                 return CloseReason::Output;
             }
-            let mailbox = self.session.mailbox.clone();
+            let mailbox = self.session.mailbox.as_deref();
             // While the client is backlogged, pause its requests and its pub/sub messages.
-            let is_backlogged = self.io.is_backlogged();
-            let waits = next != NextStep::Read || is_backlogged && mailbox.is_some();
-            self.io.may_idle = self.session.is_subscribed;
-            let exchanged = tokio::select! {
-                biased;
-                exchanged = self.io.wait_for_work(waits) => exchanged,
-                () = &mut closed => return CloseReason::ByNode,
-                () = messages_arrived(mailbox.as_deref(), is_backlogged) => Ok(()),
+            let is_backlogged = mailbox.is_some() && self.io.is_backlogged();
+            let waits = next != NextStep::Read || is_backlogged;
+            while !self.io.try_begin_wait(waits, self.session.is_subscribed) {
+                tokio::task::yield_now().await;
+            }
+            let work = poll_fn(|context| self.io.poll_work(waits, context));
+            let exchanged = match mailbox {
+                None => work.await,
+                Some(_) => until_messages(work, mailbox, is_backlogged).await.unwrap_or(Ok(())),
             };
             if let Err(ended) = exchanged {
                 return ended;

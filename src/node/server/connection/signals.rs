@@ -32,3 +32,16 @@ pub(super) async fn messages_arrived(mailbox: Option<&Mailbox>, is_backlogged: b
         None => pending().await,
     }
 }
+
+/// Runs `work`. Returns `None` if [`messages_arrived`] first.
+pub(super) async fn until_messages<T>(
+    work: impl Future<Output = T>,
+    mailbox: Option<&Mailbox>,
+    is_backlogged: bool,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = messages_arrived(mailbox, is_backlogged) => None,
+    }
+}
