@@ -5,11 +5,9 @@
 //! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
 //! other connections wait until the closed ones have released their memory.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use chickadee_base::log;
 use chickadee_base::metrics::level;
@@ -84,19 +82,15 @@ impl Server {
         }
     }
 
-    /// Awaits a future that may allocate on each poll. The future is not polled while the budget is
-    /// exceeded and closed connections have yet to release their memory.
-    pub(super) async fn within_buffer_budget<T>(&self, future: impl Future<Output = T>) -> T {
-        let mut future = pin!(future);
-        poll_fn(|context| {
-            if self.are_buffers_full() {
-                // Yield, so that the closing connections can run and release their memory.
-                context.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            future.as_mut().poll(context)
-        })
-        .await
+    /// Like [`Self::wait_for_buffer_capacity`], before a poll that may allocate.
+    #[inline]
+    pub(super) fn poll_buffer_capacity(&self, context: &Context<'_>) -> Poll<()> {
+        if self.are_buffers_full() {
+            // Yield, so that the closing connections can run and release their memory.
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(())
     }
 
     /// Returns whether the budget is exceeded and some connections are about to release memory. If
@@ -148,7 +142,8 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
+    use std::future::{pending, poll_fn};
+    use std::pin::pin;
     use std::time::Duration;
 
     use chickadee_base::config::Config;
@@ -187,7 +182,8 @@ mod tests {
             let client = &registered.as_ref().unwrap().client;
             let mut held = BufferCharge::new(&server, Arc::clone(client));
             let reads_nothing = async {
-                server.within_buffer_budget(async { held.set(REPLY) }).await;
+                poll_fn(|context| server.poll_buffer_capacity(context)).await;
+                held.set(REPLY);
                 most.fetch_max(server.buffered(), Ordering::Relaxed);
                 pending::<()>().await;
             };

@@ -89,6 +89,8 @@ impl Session {
     /// Restores the previous database if a transaction with a `SELECT` did not run. The session
     /// switches databases before that outcome is known, so call this once the connection has all
     /// its pending replies, including that of `EXEC`.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     pub(in crate::server) fn end_transaction(&mut self, client: &Client) {
         if let Some(db) = self.former_db.take().and_then(|mut former| former.try_recv().ok()) {
             self.db = db;

@@ -61,6 +61,8 @@ pub(super) enum Admission {
 /// The requests that have started since the connection last awaited all replies.
 #[derive(Debug, Default)]
 pub(super) struct Barrier {
+    /// Whether any other field may differ from its default.
+    is_used: bool,
     in_flight: InFlight,
     /// Whether a proxied read of several keys, which may span slots, has started. Such a read runs
     /// again if it conflicts with a transaction, and the second run must not see a later write of
@@ -77,6 +79,14 @@ pub(super) struct Barrier {
 }
 
 impl Barrier {
+    /// Starts over, because the connection awaits all replies.
+    #[inline]
+    pub(super) fn forget_requests(&mut self) {
+        if self.is_used {
+            *self = Self::default();
+        }
+    }
+
     /// Records that a request has started.
     #[inline]
     pub(super) fn record(
@@ -87,6 +97,26 @@ impl Barrier {
         route: Route,
         position: WavePosition,
     ) {
+        let is_plain = matches!(class, RequestClass::Command | RequestClass::Immediate);
+        if !is_plain
+            || route == Route::Proxied
+            || position.wave > 0
+            || self.in_flight != InFlight::Commands
+        {
+            self.record_in_flight(row, class, args, route, position);
+        }
+    }
+
+    #[inline(never)]
+    fn record_in_flight(
+        &mut self,
+        row: &CommandSpec,
+        class: RequestClass,
+        args: &[&[u8]],
+        route: Route,
+        position: WavePosition,
+    ) {
+        self.is_used = true;
         if position.wave > 0 {
             self.waves.record_held(row, args, position.wave);
         }
@@ -115,9 +145,13 @@ impl Barrier {
 
     #[inline]
     fn record_ids(&mut self, row: &CommandSpec, args: &[&[u8]]) {
-        let index = if is_index(row) { only_key(row, args).map(xxh3_64) } else { None };
+        let only = only_key(row, args);
+        let index = only.filter(|_| is_index(row)).map(xxh3_64);
         if index.is_none() || index != self.last_index {
-            self.written_ids.extend(keys(row, args).map(hashed_id));
+            match only {
+                Some(key) => self.written_ids.push(hashed_id(key)),
+                None => self.written_ids.extend(keys(row, args).map(hashed_id)),
+            }
             self.last_index = index;
         }
     }
@@ -129,6 +163,7 @@ impl Barrier {
         let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
         if row.id == Id::Exec && queued.any(|(row, _)| row.runs == Runs::Nodes && !is_message(row))
         {
+            self.is_used = true;
             self.in_flight = InFlight::Global;
         }
     }
@@ -143,6 +178,7 @@ impl Barrier {
         is_leased: bool,
     ) {
         if is_leased && (row.is_write() || row.runs == Runs::Script) {
+            self.is_used = true;
             self.has_leased_write = true;
             self.record_ids(row, args);
             self.waves.record_write(row, args, position);

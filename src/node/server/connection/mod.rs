@@ -27,10 +27,12 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
+//! - `arrival` waits for the replies in flight.
 //! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
 
+mod arrival;
 mod barrier;
 pub(super) mod close_reason;
 mod context;
@@ -52,7 +54,6 @@ use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::log;
 use chickadee_base::metrics::GaugeGuard;
@@ -79,7 +80,7 @@ use crate::server::connection::barrier::{Admission, Barrier, suits_backlog};
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
 use crate::server::connection::dispatch::ends_batch;
-use crate::server::connection::held::{HeldCommands, WaveStarter};
+use crate::server::connection::held::HeldCommands;
 use crate::server::connection::io::ConnectionIo;
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::{OutputLimitExceeded, Replies};
@@ -87,11 +88,10 @@ use crate::server::connection::requests::{
     GroupEnd, ParsedRequest, Requests, is_http, request_limits,
 };
 use crate::server::connection::signals::{messages_arrived, unblock_requested, until_messages};
-use crate::server::connection::timing::ReplyTimer;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, ReplyAuthor, Route};
-use crate::server::{Backend, Bundles, CommandOrder, PendingWrite, Port, Server};
+use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
 
 /// The next step after a batch.
 #[derive(Debug, PartialEq, Eq)]
@@ -356,7 +356,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Moves pub/sub messages to the outbox unless the client is backlogged. Fails if the mailbox
     /// has overflowed.
+    #[inline]
     fn send_messages(&mut self) -> Result<(), OutputLimitExceeded> {
+        if self.session.mailbox.is_some() { self.empty_mailbox() } else { Ok(()) }
+    }
+
+    #[inline(never)]
+    fn empty_mailbox(&mut self) -> Result<(), OutputLimitExceeded> {
         let Some(mailbox) = &self.session.mailbox else { return Ok(()) };
         if mailbox.must_disconnect() {
             self.client.close();
@@ -421,7 +427,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if self.io.input.is_empty() {
             self.redirects.end_pipeline();
         }
-        if self.await_replies().await.is_err() {
+        if !self.try_settle() && self.await_replies().await.is_err() {
             return NextStep::End(CloseReason::Output);
         }
         self.note_arrived();
@@ -444,25 +450,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         true
     }
 
-    /// Examines the replies that were awaited: their sizes, their errors, and long waits for key
-    /// locks, which go to the slow log.
-    fn note_arrived(&mut self) {
-        if self.replies.are_all_immediate() {
-            return;
-        }
-        self.adapt_in_flight_max();
-        self.server.log_lock_waits(&self.order, &self.client);
-        for (row, author, failure) in self.replies.failures() {
-            self.server.stats.count_error_from(author, failure);
-            self.server.stats.command_failed(row, false);
-            if let Some(tracking) = &mut self.session.tracking
-                && outcome_of(failure) == OperationOutcome::Unknown
-            {
-                tracking.renew_tag();
-            }
-        }
-    }
-
     /// Returns whether the batch has reached its limit of replies.
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
@@ -473,15 +460,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Returns whether the batch has occupied the thread for too long.
     fn is_overdue(&self) -> bool {
         self.server.clock.now().saturating_since(self.batch_start) >= BATCH_TIME
-    }
-
-    /// Adapts the limit of replies in flight to the size of the awaited replies, which is not known
-    /// before they arrive.
-    fn adapt_in_flight_max(&mut self) {
-        let Some(largest) = self.replies.arrived().map(Bytes::len).max() else { return };
-        let limit = self.server.limits.output() / 4;
-        let fit = usize::try_from(limit).unwrap_or(usize::MAX) / largest.max(1);
-        self.in_flight_max = (self.in_flight_max * 4).min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
     }
 
     /// Runs the parsed group of requests, and stores the last command that ran in `last`.
@@ -570,7 +548,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if let Some(prerequisite) = prerequisite {
             prerequisite.await;
         }
-        self.await_replies().await.map_err(|OutputLimitExceeded| CloseReason::Output)?;
+        if !self.try_settle() {
+            self.await_replies().await.map_err(|OutputLimitExceeded| CloseReason::Output)?;
+        }
         self.readings = Readings::of(self.server);
         Ok(())
     }
@@ -599,68 +579,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             GroupEnd::Broken(error) => self.refuse(error),
         }
-    }
-
-    /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
-    async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
-        self.barrier = Barrier::default();
-
-        let limit = self.server.limits.output();
-        if !self.replies.awaits_peers() && self.replies.ready.len() as u64 <= limit {
-            self.session.end_transaction(&self.client);
-            return Ok(());
-        }
-        loop {
-            self.await_wave(limit).await?;
-            if self.held.is_empty() {
-                return Ok(());
-            }
-            let starter = WaveStarter {
-                client: &self.client,
-                server: self.server,
-                backend: self.backend,
-                port: self.port,
-                order: &self.order,
-                bundles: &self.bundles,
-                replies: &mut self.replies,
-                stalls: self.stalls,
-            };
-            Box::pin(starter.start_next(&mut self.held)).await;
-        }
-    }
-
-    /// Waits for the replies of the commands that have started, up to `limit` bytes.
-    async fn await_wave(&mut self, limit: u64) -> Result<(), OutputLimitExceeded> {
-        let Self { replies, io, session, backend, bundles, server, client, order, .. } = self;
-        let mut timer = ReplyTimer::new(server, client, order);
-        let queued = session.queued_bytes();
-        let all = replies.await_all(
-            limit,
-            |bytes| io.set_other_bytes(bytes + queued),
-            |context, sink| backend.poll_bundles(bundles, context, sink),
-            |stopwatch, is_ready| timer.note_poll(stopwatch, is_ready),
-        );
-        // Each poll may receive large replies, so poll only while the node is within its limit for
-        // all client buffers.
-        let result = self.server.within_buffer_budget(all).await;
-        if result.is_ok() {
-            let backend = self.backend;
-            let stats = &self.server.stats;
-            let proto = self.session.proto;
-            let unknown = |awaited: &PendingWrite| {
-                backend.unknown_outcome(awaited, proto).inspect(|text| stats.count_error(text))
-            };
-            self.replies.await_acks(unknown).await;
-            for (review, reply) in self.replies.take_reviews() {
-                review.apply(reply, self.server, &self.session, &mut self.counts.lookups);
-            }
-            self.session.end_transaction(&self.client);
-        } else {
-            self.server.metrics.rejected_output.increment(1);
-            log::warn!(from = %self.client.endpoints().remote(), "replies exceed the output buffer's limit");
-            self.replies.clear();
-        }
-        result
     }
 
     fn refuse(&mut self, error: ProtocolError) -> NextStep {

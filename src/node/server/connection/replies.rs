@@ -2,19 +2,17 @@
 //! kept in request order, and some may still be in flight.
 //!
 //! Immediate replies are appended to one buffer. A reply in flight has an offset into that buffer,
-//! and is either a place in a bundle or a future. [`Replies::await_all`] polls only the futures
+//! and is either a place in a bundle or a future. [`Replies::poll_arrivals`] polls only futures
 //! that were woken, until all are complete, so the retry of one command never waits for another.
 
-use std::future::poll_fn;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use chickadee_base::limits;
 use chickadee_base::runtime::clock::Alarm;
 use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::runtime::wake::WakeFilter;
 use chickadee_command::CommandSpec;
 use chickadee_command::lookups::Lookups;
 
@@ -50,7 +48,6 @@ pub(super) struct Replies {
     write_places: Vec<usize>,
     /// The timer of the wait for those acknowledgements.
     ack_alarm: Alarm,
-    parent: Arc<TaskWaker>,
 }
 
 /// A reply that was not available immediately.
@@ -67,9 +64,9 @@ struct DeferredReply {
 }
 
 enum ReplyState {
-    Pending(BoxFuture<'static, Bytes>, Arc<ReplyWaker>),
+    Pending(BoxFuture<'static, Bytes>, WakeFilter),
     /// A reply whose details go to its review.
-    Detailed(BoxFuture<'static, OperationReply>, Arc<ReplyWaker>),
+    Detailed(BoxFuture<'static, OperationReply>, WakeFilter),
     /// The reply arrives as part of a bundle.
     InBundle(BundlePosition),
     /// The command has not started.
@@ -77,50 +74,24 @@ enum ReplyState {
     Done(Bytes),
 }
 
-/// The waker of the connection's task.
-#[derive(Default)]
-struct TaskWaker(Mutex<Option<Waker>>);
-
-/// The waker of one future. It marks that future as woken and wakes the task.
-struct ReplyWaker {
-    woken: AtomicBool,
-    parent: Arc<TaskWaker>,
-}
-
-impl ReplyWaker {
-    /// Creates a waker that is marked as woken, because its future has not been polled yet.
-    fn new(parent: &Arc<TaskWaker>) -> Arc<Self> {
-        Arc::new(Self { woken: AtomicBool::new(true), parent: Arc::clone(parent) })
-    }
-
-    /// Polls the future if it was woken.
-    fn poll<T>(self: &Arc<Self>, future: &mut BoxFuture<'static, T>) -> Poll<T> {
-        if !self.woken.swap(false, Ordering::AcqRel) {
-            return Poll::Pending;
-        }
-        let waker = Waker::from(Arc::clone(self));
-        future.as_mut().poll(&mut Context::from_waker(&waker))
-    }
-}
-
-impl Wake for ReplyWaker {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.woken.store(true, Ordering::Release);
-        let waker = self.parent.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+/// Polls a reply. The only one in flight needs no filter, which would allocate.
+fn poll_reply<T>(
+    future: &mut BoxFuture<'static, T>,
+    filter: &mut WakeFilter,
+    is_alone: bool,
+    context: &mut Context<'_>,
+) -> Poll<T> {
+    if is_alone {
+        future.as_mut().poll(context)
+    } else {
+        filter.poll(context, |context| future.as_mut().poll(context))
     }
 }
 
 impl Replies {
     /// Appends a reply that is in flight.
     pub(super) fn push_pending(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
-        self.defer(ReplyState::Pending(reply, ReplyWaker::new(&self.parent)), wanted);
+        self.defer(ReplyState::Pending(reply, WakeFilter::default()), wanted);
     }
 
     /// Appends the reply of a script or an `EXEC` that is in flight.
@@ -130,7 +101,7 @@ impl Replies {
         review: Review,
         wanted: bool,
     ) {
-        self.defer(ReplyState::Detailed(reply, ReplyWaker::new(&self.parent)), wanted);
+        self.defer(ReplyState::Detailed(reply, WakeFilter::default()), wanted);
         self.review_last(review);
     }
 
@@ -156,9 +127,7 @@ impl Replies {
                 self.write_places.push(place);
                 done
             }
-            StartResult::Waiting(reply) => {
-                ReplyState::Pending(reply, ReplyWaker::new(&self.parent))
-            }
+            StartResult::Waiting(reply) => ReplyState::Pending(reply, WakeFilter::default()),
             StartResult::Bundled(position) => ReplyState::InBundle(position),
         };
     }
@@ -300,35 +269,44 @@ impl Replies {
         !self.waiting.is_empty() || !self.writes.is_empty()
     }
 
-    /// Waits until every reply has arrived. Fails as soon as the received replies together exceed
+    /// Returns whether the acknowledgement of a write is in flight.
+    pub(super) const fn awaits_acks(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    /// Is ready once every reply has arrived. Fails as soon as the received replies together exceed
     /// `max` bytes. Meanwhile it calls `holds` with the total size of the replies received so far.
     /// After each poll of a future, `note_poll` gets its stopwatch, and whether it is ready.
-    pub(super) async fn await_all(
+    #[inline]
+    pub(super) fn poll_arrivals(
         &mut self,
+        context: &mut Context<'_>,
         max: u64,
         mut holds: impl FnMut(usize),
         mut poll_bundles: impl FnMut(&mut Context<'_>, ReplySink<'_>) -> Poll<()>,
         mut note_poll: impl FnMut(&mut Option<Stopwatch>, bool),
-    ) -> Result<(), OutputLimitExceeded> {
-        poll_fn(|context| {
-            let mut is_pending = false;
-            if !self.waiting.is_empty() {
-                let mut cursor = 0;
-                let mut sink = |position, reply| self.fill(&mut cursor, position, reply);
-                is_pending = poll_bundles(context, &mut sink).is_pending();
-                is_pending |= self.poll_futures(context, &mut note_poll).is_pending();
+    ) -> Poll<Result<(), OutputLimitExceeded>> {
+        let mut is_pending = false;
+        if !self.waiting.is_empty() {
+            let mut cursor = 0;
+            let mut sink = |position, reply| self.fill(&mut cursor, position, reply);
+            is_pending = poll_bundles(context, &mut sink).is_pending();
+            let has_future = |it: &DeferredReply| {
+                matches!(it.state, ReplyState::Pending(..) | ReplyState::Detailed(..))
+            };
+            if let Some(first) = self.waiting.iter().position(has_future) {
+                is_pending |= self.poll_futures(first, context, &mut note_poll).is_pending();
             }
-            let length = self.len();
-            holds(length);
-            if length as u64 > max {
-                Poll::Ready(Err(OutputLimitExceeded))
-            } else if is_pending {
-                Poll::Pending
-            } else {
-                Poll::Ready(Ok(()))
-            }
-        })
-        .await
+        }
+        let length = self.len();
+        holds(length);
+        if length as u64 > max {
+            Poll::Ready(Err(OutputLimitExceeded))
+        } else if is_pending {
+            Poll::Pending
+        } else {
+            Poll::Ready(Ok(()))
+        }
     }
 
     /// Stores the result of a bundled command. `cursor` is the index after the previous result,
@@ -344,35 +322,36 @@ impl Replies {
         *cursor = found.as_ref().map_or(from, |(index, _)| index + 1);
         let Some((_, waiting)) = found else { return };
         waiting.state = match reply {
-            BundleReply::Retry(reply) => ReplyState::Pending(reply, ReplyWaker::new(&self.parent)),
+            BundleReply::Retry(reply) => ReplyState::Pending(reply, WakeFilter::default()),
             BundleReply::Reply(reply) if waiting.wanted => ReplyState::Done(reply),
             BundleReply::Reply(_) => ReplyState::Done(Bytes::new()),
         };
     }
 
-    /// Is ready once all replies that have a future of their own have arrived.
+    /// Is ready once all replies with a future of their own, from index `first` on, have arrived.
+    #[inline(never)]
     fn poll_futures(
         &mut self,
-        context: &Context<'_>,
+        first: usize,
+        context: &mut Context<'_>,
         note_poll: &mut impl FnMut(&mut Option<Stopwatch>, bool),
     ) -> Poll<()> {
-        let has_future = |it: &DeferredReply| {
-            matches!(it.state, ReplyState::Pending(..) | ReplyState::Detailed(..))
-        };
-        let Some(first) = self.waiting.iter().position(has_future) else { return Poll::Ready(()) };
-        *self.parent.0.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(context.waker().clone());
+        let is_alone = self.waiting.len() == 1;
         let mut pending = false;
         for (index, waiting) in self.waiting.iter_mut().enumerate().skip(first) {
             let polled = match &mut waiting.state {
-                ReplyState::Pending(future, alarm) => alarm.poll(future),
-                ReplyState::Detailed(future, alarm) => alarm.poll(future).map(|reply| {
-                    waiting.author = ReplyAuthor::of(&reply.details);
-                    if let Some(review) = &mut waiting.review {
-                        review.set_details(reply.details);
-                    }
-                    reply.bytes
-                }),
+                ReplyState::Pending(future, filter) => {
+                    poll_reply(future, filter, is_alone, context)
+                }
+                ReplyState::Detailed(future, filter) => {
+                    poll_reply(future, filter, is_alone, context).map(|reply| {
+                        waiting.author = ReplyAuthor::of(&reply.details);
+                        if let Some(review) = &mut waiting.review {
+                            review.set_details(reply.details);
+                        }
+                        reply.bytes
+                    })
+                }
                 ReplyState::InBundle(_) | ReplyState::Held | ReplyState::Done(_) => continue,
             };
             if let Some(stopwatch) = self.stopwatches.get_mut(index) {
@@ -454,6 +433,8 @@ impl Replies {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use tokio::sync::oneshot;
 
     use super::*;
@@ -481,7 +462,9 @@ mod tests {
             tokio::task::yield_now().await;
             first.send("1").unwrap();
         };
-        let all = replies.await_all(5, |_| {}, |_, _| Poll::Ready(()), |_, _| {});
+        let all = poll_fn(|context| {
+            replies.poll_arrivals(context, 5, |_| {}, |_, _| Poll::Ready(()), |_, _| {})
+        });
         let (within, ()) = tokio::join!(all, late);
         assert_eq!(within, Ok(()));
         let mut outbox = Outbox::default();
@@ -502,10 +485,16 @@ mod tests {
         replies.push_pending(reply(never_reply), true);
         large.send("more than that").unwrap();
         let mut held = 0;
-        assert_eq!(
-            replies.await_all(5, |bytes| held = bytes, |_, _| Poll::Ready(()), |_, _| {}).await,
-            Err(OutputLimitExceeded)
-        );
+        let all = poll_fn(|context| {
+            replies.poll_arrivals(
+                context,
+                5,
+                |bytes| held = bytes,
+                |_, _| Poll::Ready(()),
+                |_, _| {},
+            )
+        });
+        assert_eq!(all.await, Err(OutputLimitExceeded));
         assert_eq!(held, 14);
     }
 }

@@ -84,31 +84,28 @@ impl Stopwatch {
 }
 
 /// The observer of a connection's replies in flight, during one wait for them.
-pub(super) struct ReplyTimer<'c> {
-    server: &'c Server,
-    client: &'c Client,
-    order: &'c CommandOrder,
+#[derive(Default)]
+pub(super) struct ReplyTimer {
     /// The start of the latest turn. Only the first program of a group gets a turn.
     last_turn: Option<Duration>,
 }
 
-impl<'c> ReplyTimer<'c> {
-    pub(super) const fn new(
-        server: &'c Server,
-        client: &'c Client,
-        order: &'c CommandOrder,
-    ) -> Self {
-        Self { server, client, order, last_turn: None }
-    }
-
+impl ReplyTimer {
     /// Updates the stopwatch of the reply that was polled last.
-    pub(super) fn note_poll(&mut self, stopwatch: &mut Option<Stopwatch>, is_ready: bool) {
-        if let Some((stopwatch, resumed)) = stopwatch.as_mut().zip(self.order.take_resumed()) {
+    pub(super) fn note_poll(
+        &mut self,
+        stopwatch: &mut Option<Stopwatch>,
+        is_ready: bool,
+        order: &CommandOrder,
+        server: &Server,
+        client: &Client,
+    ) {
+        if let Some((stopwatch, resumed)) = stopwatch.as_mut().zip(order.take_resumed()) {
             stopwatch.resumed = Some(resumed);
             self.last_turn = Some(resumed);
         }
         if let Some(finished) = stopwatch.take_if(|_| is_ready) {
-            finished.stop(self.last_turn, self.server, self.client);
+            finished.stop(self.last_turn, server, client);
         }
     }
 }

@@ -110,15 +110,20 @@ impl Session {
     }
 
     /// Updates the state that `CLIENT LIST` shows for this connection.
+    #[inline]
     pub(super) fn publish(&mut self, client: &Client) {
         let is_plain = self.tracking.is_none()
             && self.queue.is_none()
             && self.monitor.is_none()
             && self.watched_bytes == 0
             && !self.reads_replicas;
-        if std::mem::replace(&mut self.was_plain, is_plain) && is_plain {
-            return;
+        if !std::mem::replace(&mut self.was_plain, is_plain) || !is_plain {
+            self.publish_summary(client);
         }
+    }
+
+    #[inline(never)]
+    fn publish_summary(&mut self, client: &Client) {
         let options = self.tracking.as_ref().map(|tracking| &tracking.options);
         let redirect = options.and_then(|options| options.redirect.as_ref());
         let summary = SessionSummary {
