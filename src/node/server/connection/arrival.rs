@@ -41,6 +41,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
                     backend.unknown_outcome(awaited, proto).inspect(|text| stats.count_error(text))
                 };
                 self.replies.await_acks(unknown).await;
+                self.has_waited = true;
             }
             for (review, reply) in self.replies.take_reviews() {
                 review.apply(reply, self.server, &self.session, &mut self.counts.lookups);
@@ -82,6 +83,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         if polled == Poll::Ready(Err(OutputLimitExceeded)) {
             self.discard_replies();
         }
+        self.has_waited |= polled.is_pending();
         polled
     }
 

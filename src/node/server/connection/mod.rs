@@ -144,6 +144,8 @@ pub(super) struct Connection<'a, B, S> {
     order: Arc<CommandOrder>,
     /// The start time of the current batch.
     batch_start: Instant,
+    /// Whether the current batch has waited for a reply or an acknowledgement.
+    has_waited: bool,
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
@@ -185,6 +187,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             client,
             order: Arc::default(),
             batch_start: server.clock.now(),
+            has_waited: false,
             barrier: Barrier::default(),
             held: HeldCommands::default(),
             in_flight_max: limits::IN_FLIGHT_INITIAL,
@@ -222,10 +225,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 if next == NextStep::Run {
                     // Let peers and other clients run on this thread.
                     tokio::task::yield_now().await;
-                } else if next == NextStep::Read && self.io.outbox.len() <= limits::REPLIES_HELD_MAX
-                {
-                    // Let the other ready connections run first. Then their replies are written
-                    // back to back, and a client with many connections is woken only once.
+                } else if next == NextStep::Read && self.holds_replies() {
                     tasks::requeue().await;
                 }
                 if next != NextStep::Run && client.is_closing() {
@@ -269,6 +269,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 next = NextStep::Run;
             }
         }
+    }
+
+    /// Returns whether the other ready connections run before the replies are written. All replies
+    /// then leave back to back, and a client with many connections is woken only once. Connections
+    /// that have waited for a peer resume together anyway.
+    const fn holds_replies(&self) -> bool {
+        !self.has_waited && self.io.outbox.len() <= limits::REPLIES_HELD_MAX
     }
 
     /// Waits for the reply of a blocking command. If its client has gone, the command may finish
@@ -383,6 +390,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     async fn run_batch(&mut self) -> NextStep {
         let began = self.server.clock.now();
         self.batch_start = began;
+        self.has_waited = false;
         let mut consumed = 0;
         let mut last = None;
         let mut next = NextStep::Run;
