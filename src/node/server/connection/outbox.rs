@@ -75,7 +75,7 @@ impl Outbox {
         mem::take(&mut self.spare)
     }
 
-    /// Appends a large reply without copying it.
+    /// Appends a reply without copying it.
     pub(super) fn push(&mut self, reply: Bytes) {
         self.length += reply.len();
         self.parts.push_back(Part::Shared(reply));
@@ -90,6 +90,12 @@ impl Outbox {
             Some(Part::Own(last)) if !has_begun && !messages.is_empty() => {
                 self.length -= last.len();
                 last
+            }
+            Some(Part::Shared(last))
+                if !has_begun && !messages.is_empty() && last.len() <= BUFFER_KEPT_MAX =>
+            {
+                self.length -= last.len();
+                last.to_vec()
             }
             last => {
                 self.parts.extend(last);
@@ -113,6 +119,7 @@ impl Outbox {
     }
 
     /// Writes as much as the stream accepts. Is ready once everything is written and flushed.
+    #[inline]
     pub(super) fn poll_write(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -129,7 +136,9 @@ impl Outbox {
                 self.written += count;
                 self.length -= count;
                 self.sent += count as u64;
-                continue;
+                if count < rest.len() {
+                    continue;
+                }
             }
             self.written = 0;
             if let Some(Part::Own(mut buffer)) = self.parts.pop_front()
@@ -186,5 +195,13 @@ mod tests {
         assert_eq!((&*read, outbox.len()), (&b"replymessage"[..], 0));
         outbox.push_all(Vec::new());
         assert!(outbox.is_empty());
+    }
+
+    #[test]
+    fn a_message_also_joins_a_reply_that_was_not_copied() {
+        let mut outbox = Outbox::default();
+        outbox.push(Bytes::from_static(b"reply"));
+        outbox.push_all(vec![Bytes::from_static(b"message")]);
+        assert_eq!((outbox.parts[0].as_slice(), outbox.len()), (&b"replymessage"[..], 12));
     }
 }

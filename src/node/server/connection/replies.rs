@@ -400,6 +400,15 @@ impl Replies {
             return outbox.append(&mut self.ready);
         }
         self.stopwatches.clear();
+        // Only an empty outbox takes a lone reply as it is, because that may pin a larger buffer.
+        if let [DeferredReply { state: ReplyState::Done(reply), .. }] = &mut *self.waiting
+            && !reply.is_empty()
+            && self.ready.is_empty()
+            && outbox.is_empty()
+        {
+            outbox.push(std::mem::take(reply));
+            return self.waiting.clear();
+        }
         let mut joined = outbox.buffer();
         let mut from = 0;
         for waiting in self.waiting.drain(..) {
