@@ -37,6 +37,18 @@ pub trait Clock: Send + Sync + 'static {
         self.timer(self.now()).duration_since(self.timer(Instant::ORIGIN))
     }
 
+    /// Like [`Clock::timer_elapsed`], given a fresh result of [`Clock::now`].
+    #[doc(hidden)]
+    fn timer_elapsed_at(&self, _now: Instant) -> Duration {
+        self.timer_elapsed()
+    }
+
+    /// Like [`Clock::wall`], given a fresh result of [`Clock::now`], which may spare a reading.
+    #[doc(hidden)]
+    fn wall_at(&self, _now: Instant) -> WallMillis {
+        self.wall()
+    }
+
     /// Returns the CPU time that the process has used, or `None` if this clock does not know it.
     fn cpu_time(&self) -> Option<Duration> {
         None
@@ -162,6 +174,10 @@ impl Clock for SystemClock {
         Duration::from_nanos(self.elapsed_nanos())
     }
 
+    fn timer_elapsed_at(&self, now: Instant) -> Duration {
+        now.since_origin()
+    }
+
     fn cpu_time(&self) -> Option<Duration> {
         rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok()
     }
@@ -259,6 +275,12 @@ impl SteadyClock {
         self.system.wall().0.cast_signed() - self.wall().0.cast_signed()
     }
 
+    /// Returns the wall-clock time in microseconds, `passed` after the origin.
+    fn micros_after(&self, passed: Duration) -> u64 {
+        let passed = passed.as_secs() * 1_000_000 + u64::from(passed.subsec_micros());
+        passed.saturating_add_signed(self.origin_micros.load(Ordering::Relaxed))
+    }
+
     /// Adjusts the wall-clock time by `millis`.
     pub fn shift(&self, millis: i64) {
         self.origin_micros.fetch_add(millis.saturating_mul(1_000), Ordering::Relaxed);
@@ -279,9 +301,11 @@ impl Clock for SteadyClock {
     }
 
     fn wall_micros(&self) -> u64 {
-        let passed = self.system.timer_elapsed().as_micros();
-        let passed = u64::try_from(passed).unwrap_or(u64::MAX);
-        passed.saturating_add_signed(self.origin_micros.load(Ordering::Relaxed))
+        self.micros_after(self.system.timer_elapsed())
+    }
+
+    fn wall_at(&self, now: Instant) -> WallMillis {
+        WallMillis(self.micros_after(self.system.timer_elapsed_at(now)) / 1_000)
     }
 
     fn timer(&self, at: Instant) -> tokio::time::Instant {
@@ -400,5 +424,12 @@ mod tests {
         assert_eq!(clock.wall(), WallMillis(1_005_000), "`skip` does not advance the wall clock");
         clock.shift(clock.lead());
         assert_eq!((clock.wall(), clock.lead()), (WallMillis(105_000), 0));
+    }
+
+    #[test]
+    fn one_reading_gives_both_times() {
+        let clock = SteadyClock::new(Arc::new(SystemClock::new()));
+        clock.shift(5_000);
+        assert!([clock.wall(), clock.wall_at(clock.now()), clock.wall()].is_sorted());
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::Encoder;
 use chickadee_base::runtime::tasks::BoxFuture;
-use chickadee_base::types::WallMillis;
+use chickadee_base::types::{Instant, WallMillis};
 use chickadee_command::lookups::is_counted;
 use chickadee_command::script_trace::TRACED_BYTES_MAX;
 use chickadee_command::{CommandSpec, Id, Runs};
@@ -45,7 +45,7 @@ pub(super) struct BlockedCommand {
 pub(super) struct Readings {
     /// The time at which the first of these requests started.
     pub(super) now: WallMillis,
-    /// The time at which the previous request ended and the next one starts. It is read with
+    /// The time at which the previous request ended and the next one starts. Ends are read with
     /// `Clock::roughly`, which is cheap but accurate only to a few milliseconds.
     pub(super) lap: Duration,
     /// The size limit of all of this connection's unsent replies together, in bytes.
@@ -53,10 +53,10 @@ pub(super) struct Readings {
 }
 
 impl Readings {
-    pub(super) fn of(server: &Server) -> Self {
+    pub(super) fn of(server: &Server, now: Instant) -> Self {
         Self {
-            now: server.clock.wall(),
-            lap: server.clock.roughly(),
+            now: server.clock.wall_at(now),
+            lap: now.since_origin(),
             reply_limit: server.reply_limit(0),
         }
     }

@@ -476,7 +476,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         now: Instant,
         last: &mut Option<&'static CommandSpec>,
     ) -> GroupProgress {
-        self.readings = Readings::of(self.server);
+        self.readings = Readings::of(self.server, now);
         if self.reloads != self.server.limits.reloads() {
             self.refresh_rights();
         }
@@ -559,7 +559,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         if !self.try_settle() {
             self.await_replies().await.map_err(|OutputLimitExceeded| CloseReason::Output)?;
         }
-        self.readings = Readings::of(self.server);
+        self.readings = Readings::of(self.server, self.server.clock.now());
         Ok(())
     }
 
