@@ -373,7 +373,8 @@ impl<'a> EntryRef<'a> {
             && len(self.bytes) >= shape.len + DEAD_LEN_MIN
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the caller decodes the same entry")]
     fn blocks(self) -> BlocksRef<'a> {
         if let Some(outside) = self.outside() {
             return outside.parts().1;
@@ -389,7 +390,8 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Returns the stored key: the database byte and the name.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the caller decodes the same entry")]
     pub fn key(self) -> &'a [u8] {
         if let Some(number) = outside_number(self.bytes) {
             return self.side_tables.outside.key(number);
@@ -407,7 +409,8 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Returns the value or the tombstone. The value may have expired.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the caller decodes the same entry")]
     pub fn body(self) -> BodyRef<'a> {
         let blocks = self.blocks();
         match self.kind() {
@@ -444,7 +447,8 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Returns the expiry; `None` for a persistent value or a tombstone.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the caller decodes the same entry")]
     pub fn expires_at(self) -> Option<WallMillis> {
         let at = expiry_at(self.bytes[0]);
         match (self.has(EXPIRES), self.has(WIDE_EXPIRY)) {

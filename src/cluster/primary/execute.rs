@@ -55,7 +55,18 @@ impl Primary {
         reply: ReplyTo<'_>,
         to_drive: &mut ToDrive,
     ) -> ExecutionResult {
-        if transaction::writes(operation.row, &operation.run.args) {
+        let Operation { row, run, mut place, .. } = operation;
+        let own_place;
+        if place.is_none()
+            && parse::has_one_key(row)
+            && let Some(name) = run.args.get(1)
+        {
+            own_place = self.context.store.place_in(run.slot, run.db, name);
+            place = Some(&own_place);
+        }
+        let operation =
+            Operation { row, run, place, context: operation.context, now: operation.now };
+        if transaction::writes(row, &run.args) {
             self.execute_write(operation, reply, to_drive)
         } else {
             self.execute_read(operation, reply, to_drive)

@@ -21,6 +21,7 @@ use chickadee_base::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis, WriterTag,
 };
+use chickadee_command::collections::has_ended;
 use chickadee_command::limits::SLOT_REPLY_MAX;
 use chickadee_command::lookups::Lookups;
 use chickadee_command::{
@@ -594,9 +595,11 @@ impl Keyspace for SlotKeyspace<'_> {
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
         let place = self.place(name);
         self.primary.usage.use_times.note(place.hash(), self.now);
-        let found = self.shard.get(&place, self.now).filter(|entry| is_visible(*entry, self.now));
+        let found = self.shard.get(&place, self.now).and_then(entry_view).filter(|entry| {
+            !matches!(entry.value, Value::Collection(Kind::Hash, it) if has_ended(it, self.now))
+        });
         self.lookups.add_one(found.is_some());
-        found.and_then(entry_view)
+        found
     }
 
     fn peek(&mut self, name: &[u8]) -> Option<EntryView<'_>> {
@@ -787,7 +790,8 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 }
 
-#[inline]
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "a call copies the result")]
 fn entry_view(entry: EntryRef<'_>) -> Option<EntryView<'_>> {
     let value = match entry.body() {
         BodyRef::String(value) => Value::String(value),
