@@ -249,6 +249,7 @@ impl ClusterHandle {
             executor: Arc::clone(&executor),
             keyspace: Arc::clone(&keyspace),
             transactions: Arc::clone(&shared.transactions),
+            finished: std::sync::Mutex::default(),
         });
         let coordinator = Arc::new(Coordinator {
             context: Arc::clone(&shared.context),

@@ -424,7 +424,8 @@ impl ClusterState {
         self.programs.cached_scripts()
     }
 
-    /// Returns the number of transactions and long scripts in flight at this node.
+    /// Returns the number of transactions and long scripts in flight at this node. Commits that
+    /// still have their records count as one for each thread.
     pub fn running_transactions(&self) -> usize {
         self.transactions.running_transactions()
     }

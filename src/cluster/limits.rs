@@ -202,6 +202,11 @@ pub(crate) const FETCHED_STRINGS_DIVISOR: u64 = 2;
 pub(crate) const FETCH_ROUND_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum multi-slot transactions that one node coordinates at a time. Further ones wait.
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
+/// How long a finished commit waits for a later one that removes its record. It may take twice as
+/// long, which must be well within the lease of its home.
+pub(crate) const FORGET_DELAY: Duration = Duration::from_millis(50);
+/// Maximum finished commits that wait for this on one thread.
+pub(crate) const FINISHED_COMMITS_MAX: usize = 64;
 /// Maximum requests from other nodes waiting for locks at one node. For each of them, the
 /// requesting node may have a call in flight that waits for the response.
 pub(crate) const TICKETS_MAX: usize = 3 * 1024;

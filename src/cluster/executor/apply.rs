@@ -218,6 +218,23 @@ impl SlotExecutor {
         self.replication.queue_write(&view, shard, slot, &group, to_drive)
     }
 
+    /// Stores a ledger from which a record was removed. Nothing waits for the replicas.
+    pub(super) fn shrink_ledger(
+        &self,
+        shard: &mut Shard,
+        slot: Slot,
+        ledger: Option<&[u8]>,
+        to_drive: &mut ToDrive,
+    ) {
+        let bytes = ledger.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD;
+        let view = self.context.view.load();
+        let mut keyspace =
+            self.keyspace_for_group(&view, shard, slot, self.context.clock.wall(), bytes);
+        write_ledger(&mut keyspace, ledger);
+        let Some(group) = keyspace.end() else { return };
+        self.replication.queue(&view, shard, slot, &group, to_drive);
+    }
+
     /// Stores `record` in the ledger, with `writes` as its intent. Returns the acknowledgements to
     /// wait for.
     ///

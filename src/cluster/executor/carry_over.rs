@@ -10,6 +10,7 @@ use crate::call::outcome::verdict;
 use crate::executor::SlotExecutor;
 use crate::link::ToDrive;
 use crate::link::quorum::PendingWrite;
+use crate::locks::ledger::has_intents;
 use crate::locks::table::Access;
 use crate::observers::event_log::Marker;
 
@@ -45,7 +46,7 @@ impl SlotExecutor {
         let mut shard = self.context.store.lock(slot);
         if !shard.header(slot).copy.is_primary()
             || self.replication.refusal(slot).is_some()
-            || shard.header(slot).has_ledger()
+            || has_intents(&shard, slot)
         {
             return (CarryOutcome::Retry, None);
         }

@@ -195,6 +195,10 @@ impl<'p> Participant<'p> {
             SlotRequest::Abort => self.with_shard(Self::abort),
             SlotRequest::Resolve => self.with_shard(Self::resolve),
             SlotRequest::Forget => self.with_shard(Self::forget),
+            SlotRequest::ForgetEarlier(id) => {
+                self.id = *id;
+                self.with_shard(Self::forget)
+            }
         };
         done.unwrap_or_else(|refusal| refusal)
     }
@@ -427,8 +431,7 @@ impl<'p> Participant<'p> {
         if records.len() < count {
             self.check_replicas(shard)?;
             let ledger = (!records.is_empty()).then(|| encode_ledger(&records));
-            self.write_ledger(shard, ledger.as_deref(), None);
-            self.awaited = None;
+            self.executor.shrink_ledger(shard, self.slot, ledger.as_deref(), self.to_drive);
         }
         Ok(SlotResponse::Done)
     }

@@ -30,6 +30,13 @@ pub(crate) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
     })
 }
 
+/// Returns whether a slot has writes that are not applied yet. The ledger of a busy home is never
+/// empty, because it keeps a commit record until the next commit.
+#[cold]
+pub(crate) fn has_intents(shard: &Shard, slot: Slot) -> bool {
+    records(value(shard, slot)).iter().any(|record| record.intent.is_some())
+}
+
 /// Returns the value that a transaction has read and modifies, if it is still stored.
 pub(crate) fn base_value<'s>(
     shard: &'s Shard,

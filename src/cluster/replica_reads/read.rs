@@ -18,6 +18,7 @@ use super::held::LeaseTerms;
 use super::renewal::CLOCK_ERROR_MAX_MILLIS;
 use crate::call::operation::{Operation, ReplyTo};
 use crate::call::{args_len, hazard};
+use crate::locks::ledger::has_intents;
 use crate::locks::snapshot_read::ledger_age;
 use crate::primary::keyspace::SlotKeyspace;
 use crate::roles::route::Target;
@@ -139,7 +140,9 @@ impl ReplicaReader {
         }
         let mut shard = self.context.store.lock(run.slot);
         let header = shard.header(run.slot);
-        if !header.copy.follows(terms.primary) || header.is_guarded() {
+        if !header.copy.follows(terms.primary)
+            || header.is_guarded() && (header.has_locks || has_intents(&shard, run.slot))
+        {
             return false;
         }
         if header.copy.is_suspended() {

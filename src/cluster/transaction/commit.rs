@@ -22,6 +22,7 @@ use futures_util::future::try_join;
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY, SLOTS_PER_YIELD};
 use super::consent::Voter;
+use super::forget::FinishedCommit;
 use super::inquiry::WriteFate;
 use super::rounds::{Envelope, RETRY_PAUSE};
 use crate::call::identity::OpenCall;
@@ -201,7 +202,8 @@ impl Attempt<'_, '_> {
             Some((id, reply)) => SlotRequest::CommitOnce { participants, writes, id, reply },
             None => SlotRequest::Commit { participants, writes },
         };
-        let envelopes = vec![Envelope { slot: home, node, request }];
+        let mut envelopes = transactor.take_forgets(home, node);
+        envelopes.push(Envelope { slot: home, node, request });
         let round =
             transactor.send_round(self.id, envelopes, transactor.context.options.op_timeout / 2);
         let response = round.responses().await.pop().unwrap_or(SlotResponse::Unconfirmed);
@@ -300,7 +302,6 @@ impl Attempt<'_, '_> {
             }
             responses = self.messenger.broadcast(self.id, &slots, &SlotRequest::Finish).await;
         }
-        let forget = Envelope { slot: home, node: home_node, request: SlotRequest::Forget };
-        drop(self.transactor.send_round(self.id, vec![forget], Duration::ZERO));
+        self.transactor.forget_later(FinishedCommit { id: self.id, home, node: home_node });
     }
 }

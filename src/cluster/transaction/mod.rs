@@ -13,7 +13,8 @@
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
 //!    *intent* in the slot's `locks::ledger`, which is replicated like any entry.
 //! 4. **Commit** at the home, which stores its own intent and the *commit record*.
-//! 5. **Finish** all slots: each applies its intent. Then the home **forgets** the commit record.
+//! 5. **Finish** all slots: each applies its intent. Later the home **forgets** the commit record
+//!    (module `forget`).
 //!
 //! A transaction that writes one slot skips the ledger: its commit applies the writes.
 //!
@@ -37,6 +38,7 @@ mod consent;
 mod contention;
 mod driver;
 mod entry;
+mod forget;
 mod forward;
 pub(super) mod group;
 pub(super) mod inquiry;
@@ -58,6 +60,7 @@ use chickadee_base::resp::errors;
 use chickadee_peer::wire::transaction::TransactionId;
 use cohort::OpenCohorts;
 use contention::Contention;
+use forget::FinishedCommits;
 use queue::GroupQueues;
 use recovery::IntentRecovery;
 use tokio::sync::Semaphore;
@@ -83,7 +86,8 @@ pub(super) struct Transactions {
     attempts: AtomicU64,
     /// Bounds the transactions that this node coordinates at a time, and so their locks.
     permits: Semaphore,
-    /// Transactions and long scripts in flight. An orderly stop waits for them.
+    /// Transactions and long scripts in flight, and threads with commits to forget. An orderly stop
+    /// waits for them.
     running: AtomicUsize,
     contention: Contention,
     queues: Mutex<GroupQueues>,
@@ -154,6 +158,7 @@ pub(super) struct Transactor {
     pub(super) executor: Arc<SlotExecutor>,
     pub(super) keyspace: Arc<KeyspaceCommands>,
     pub(super) transactions: Arc<Transactions>,
+    pub(super) finished: Mutex<FinishedCommits>,
 }
 
 impl Transactor {

@@ -90,7 +90,8 @@ fn size_of(request: &SlotRequest) -> usize {
         | SlotRequest::Finish
         | SlotRequest::Abort
         | SlotRequest::Resolve
-        | SlotRequest::Forget => 0,
+        | SlotRequest::Forget
+        | SlotRequest::ForgetEarlier(_) => 0,
     }
 }
 

@@ -89,6 +89,8 @@ pub enum SlotRequest {
         /// Encoded [`Writes`], which only remove those keys.
         writes: Bytes,
     },
+    /// Like `Forget`, for this transaction instead of the round's. Needs cluster level 5.
+    ForgetEarlier(TransactionId),
 }
 
 /// A question about a write that was not answered.

@@ -29,7 +29,7 @@ async fn twenty_transactions_take_the_calls_of_one() {
     for clients in [0..1, 1..21] {
         let replies = join_all(clients.map(|it| cluster.run_as(it, INCREMENT))).await;
         assert!(replies.iter().all(|reply| reply == ":1\r\n"), "{replies:?}");
-        tokio::time::sleep(MOMENT).await;
+        tokio::time::sleep(3 * crate::limits::FORGET_DELAY).await;
         counts.push(std::mem::take(&mut *lock(&calls)));
     }
     assert_eq!(counts, [7, 7]);

@@ -55,6 +55,7 @@ fn the_messages_of_transactions_keep_their_bytes() {
             keys: vec![Key::new(db(5), b"key")],
         }),
         SlotRequest::Tombstones { writes: "writes".into() },
+        SlotRequest::ForgetEarlier(ID),
     ];
     golden.check_enum("SlotRequest", &requests);
     golden.check_enum("LockMode", &[LockMode::Shared, LockMode::Exclusive]);
