@@ -25,6 +25,7 @@ fn scripts_and_transactions_return_with_their_records() {
     let list = &format!("{{{key}}}list");
     let forms: [&[Vec<&str>]; 7] = [
         &[vec!["INCR", key]],
+        &[vec!["MULTI"], vec!["INCR", key], vec!["INCR", other], vec!["EXEC"]],
         &[vec!["EVAL", SCRIPT, "1", key]],
         &[vec!["EVALSHA", sha, "1", key]],
         &[vec!["FCALL", "count", "1", key]],
@@ -36,7 +37,6 @@ fn scripts_and_transactions_return_with_their_records() {
             vec!["INCR", key],
             vec!["EXEC"],
         ],
-        &[vec!["MULTI"], vec!["INCR", key], vec!["INCR", other], vec!["EXEC"]],
     ];
     let confirmed = || primary.metric("chickadee_shipments_total", "confirmed");
     let mut count = 0;
