@@ -109,20 +109,27 @@ async fn any_ended(nodes: &mut [DevNode]) -> (usize, io::Result<ExitStatus>) {
     .await
 }
 
-/// Returns the message that suggests three commands to try.
+/// Returns the message that suggests commands to try.
 fn things_to_try(nodes: &[DevNode], ready: &[Status]) -> String {
     let program = std::env::args().next().unwrap_or_else(|| "chickadee".to_owned());
     let client = ready.first().map_or(0, |status| status.addresses.client.port());
     let admin = ready.first().and_then(|status| status.addresses.admin);
     let admin = admin.map(|address| address.to_string()).unwrap_or_default();
-    let last = nodes.last().and_then(DevNode::pid).unwrap_or_default();
-    let lines = [
+    let mut lines = vec![
         (format!("redis-cli -p {client} set user:7 Ada"), "any Redis client at any node"),
         (format!("{program} top --addr {admin}"), "the cluster, live; or open the status page"),
-        (format!("kill -9 {last}"), "one node dies, and the others go on"),
     ];
+    // The first node must survive: it serves the status page and the commands above.
+    if let [_, .., last] = nodes
+        && let Some(pid) = last.pid()
+    {
+        lines.push((format!("kill -9 {pid}"), "one node dies, and the others go on"));
+    }
     let width = lines.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
-    let lines = lines.map(|(line, description)| format!("  {line:<width$}  {description}\n"));
+    let lines: Vec<String> = lines
+        .iter()
+        .map(|(line, description)| format!("  {line:<width$}  {description}\n"))
+        .collect();
     format!("\nTry:\n{}\nCtrl-C ends it and leaves nothing behind.", lines.concat())
 }
 
