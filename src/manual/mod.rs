@@ -2,18 +2,28 @@
 //!
 //! | to | read |
 //! |---|---|
-//! | write an application | [`clients`], [`commands`], [`guarantees`], [`embedding`] |
-//! | run a cluster | [`operations`], [`migrating`], [`upgrading`], [`monitoring`], [`security`], [`performance`] |
-//! | look up a name | [`verbs`], [`settings`], [`metrics`], [`glossary`] |
-//! | change the code | [`architecture`], [`membership`], [`protocol`], [`routing`], [`transactions`], [`decisions`], [`testing`] |
+//! | get started | [`tutorial`], [`concepts`] |
+//! | write an application | [`clients`], [`recipes`], [`guarantees`], [`commands`], [`embedding`] |
+//! | run a cluster | [`operations`], [`monitoring`], [`security`], [`migrating`], [`upgrading`], [`performance`] |
+//! | change the code | [`architecture`], [`protocol`], [`membership`], [`routing`], [`transactions`], [`decisions`], [`testing`], [`glossary`] |
+//! | look up a name | [`verbs`], [`settings`], [`metrics`] |
 
 /// Declares a module for each page. Only rustdoc reads the pages, so an edit rebuilds nothing.
+///
+/// Rustdoc copies no images, so a page carries its drawings as text, which `links.html` displays.
 macro_rules! pages {
-    ($($page:ident)*) => {$(
-        #[cfg_attr(doc, doc = include_str!(concat!(stringify!($page), ".md")))]
+    ($($module:ident: $page:literal $([$($drawing:literal)*])?,)*) => {$(
+        #[cfg_attr(doc, doc = include_str!($page))]
+        $($(
+            #[cfg_attr(doc, doc = concat!(
+                "<script type=\"text/plain\" id=\"", $drawing, ".svg\">",
+                include_str!(concat!($drawing, ".svg")),
+                "</script>",
+            ))]
+        )*)?
         #[cfg_attr(doc, doc = include_str!("links.html"))]
         #[cfg_attr(not(doc), doc = "A page of the manual.")]
-        pub mod $page {}
+        pub mod $module {}
     )*};
 }
 
@@ -23,8 +33,32 @@ macro_rules! pages {
 mod readme {}
 
 pages! {
-    clients commands guarantees embedding
-    operations migrating upgrading monitoring security performance
-    verbs settings metrics glossary
-    architecture membership protocol routing transactions decisions testing
+    tutorial: "tutorial.md",
+    concepts: "concepts.md" ["slots" "write" "failover" "split" "commit" "phases"],
+
+    clients: "clients.md",
+    recipes: "recipes.md",
+    guarantees: "guarantees.md",
+    commands: "commands.md",
+    embedding: "embedding.md",
+
+    operations: "operations.md",
+    monitoring: "monitoring.md",
+    security: "security.md",
+    migrating: "migrating.md",
+    upgrading: "upgrading.md",
+    performance: "performance.md" ["copies"],
+
+    architecture: "architecture.md",
+    protocol: "protocol.md",
+    membership: "membership.md",
+    routing: "routing.md",
+    transactions: "transactions.md",
+    decisions: "decisions.md",
+    testing: "testing.md",
+    glossary: "glossary.md",
+
+    verbs: "verbs.md",
+    settings: "settings.md",
+    metrics: "metrics.md",
 }

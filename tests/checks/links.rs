@@ -94,6 +94,36 @@ fn the_readme_links_to_every_page() {
 }
 
 #[test]
+fn every_page_is_a_chapter_of_the_book_and_a_module() {
+    let root = Path::new(ROOT);
+    let chapters = links(&root.join("deploy/book/SUMMARY.md"));
+    let modules = fs::read_to_string(root.join("src/manual/mod.rs")).unwrap();
+    for page in pages_below(&root.join("src/manual")) {
+        let name = page.file_stem().unwrap().to_str().unwrap();
+        let module = name.replace('-', "_");
+        assert!(chapters.contains(&format!("../../src/manual/{name}.md")), "the book lacks {name}");
+        for entry in [format!("{module}: \"{name}.md\""), format!("[`{module}`]")] {
+            assert!(modules.contains(&entry), "mod.rs lacks {entry}");
+        }
+    }
+}
+
+/// The background keeps a drawing readable where a site's theme differs from the browser's.
+#[test]
+fn every_drawing_has_a_background_and_dark_colours_and_shows_in_rustdoc() {
+    let manual = Path::new(ROOT).join("src/manual");
+    let modules = fs::read_to_string(manual.join("mod.rs")).unwrap();
+    for link in pages_below(&manual).iter().flat_map(|page| links(page)) {
+        let Some(name) = link.strip_suffix(".svg") else { continue };
+        assert!(modules.contains(&format!("\"{name}\"")), "mod.rs lacks the drawing {name}");
+        let drawing = fs::read_to_string(manual.join(&link)).unwrap();
+        for part in ["<title>", "<rect class=\"page\"", "prefers-color-scheme: dark"] {
+            assert!(drawing.contains(part), "{link} lacks {part}");
+        }
+    }
+}
+
+#[test]
 fn missing_files_and_anchors_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let page = "# A `b.c`\n## A `b.c`\n```sh\n# comment [x](code)\n```\n`[x](code)`\n\

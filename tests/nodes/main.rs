@@ -24,6 +24,7 @@ mod example;
 mod export;
 mod failover;
 mod files;
+mod first_steps;
 mod forwarding;
 mod functions;
 mod host_names;

@@ -1,0 +1,49 @@
+//! What a new user tries first: the suggestions of `dev`, the tutorial and the recipes.
+//!
+//! The examples of both pages are in Python, so the scripts in `tests/manual` run them.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
+
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::support::skip::skip;
+use crate::support::{PROGRAM, free_port, program};
+
+const PYTHON: &str = "/usr/bin/python3";
+
+fn assert_script_passes(name: &str, args: &[String]) {
+    let probe = "import redis, shutil, tomllib; assert shutil.which('redis-cli')";
+    if !Command::new(PYTHON).args(["-c", probe]).output().is_ok_and(|it| it.status.success()) {
+        skip("Python 3.11, its package redis or redis-cli is not installed");
+        return;
+    }
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/manual").join(name);
+    let done = Command::new(PYTHON).arg("-B").arg(script).arg(PROGRAM).args(args).output().unwrap();
+    let printed = [done.stdout, done.stderr].concat();
+    assert!(done.status.success(), "{}", String::from_utf8_lossy(&printed));
+}
+
+#[test]
+fn the_commands_of_the_tutorial_print_what_it_shows() {
+    let ports: Vec<String> = (0..5).map(|_| free_port().to_string()).collect();
+    assert_script_passes("tutorial.py", &ports);
+}
+
+#[test]
+fn the_recipes_work_in_a_full_cache_that_loses_a_node() {
+    assert_script_passes("recipes.py", &[]);
+}
+
+#[test]
+fn dev_spares_the_node_of_the_status_page_if_it_has_no_other() {
+    let mut command = program();
+    command.args(["dev", "--nodes", "1", "--base-port", "0"]);
+    let mut dev = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(dev.stderr.take().unwrap()).lines().map_while(Result::ok);
+    let advice: String = lines.take_while(|line| !line.starts_with("Ctrl-C")).collect();
+    dev.kill().unwrap();
+    dev.wait().unwrap();
+    assert!(advice.contains("status page") && !advice.contains("kill -9"), "{advice}");
+}
