@@ -63,7 +63,9 @@ impl ScriptCatalog {
         name: &[u8],
         mut visit: impl FnMut(Callee<'_>) -> T,
     ) -> Result<T, &'static str> {
-        self.registry_exchange.wait_for_registry().await?;
+        if !self.registry.has_caught_up() {
+            self.registry_exchange.wait_for_registry().await?;
+        }
         if let Some(result) = self.known_function(name, &mut visit) {
             return Ok(result);
         }
