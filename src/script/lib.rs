@@ -49,7 +49,7 @@ use functions::{LoadedLibraries, Loader};
 pub use texts::{Sha, SourceCache};
 
 pub use crate::lua::Stop;
-use crate::lua::{Error, Host, KeptObjects, Library, Table, Value, Vm, load};
+use crate::lua::{Error, Host, KeptObjects, Library, Table, Text, Value, Vm, load};
 
 /// Maximum source bytes of the compiled scripts that a thread caches. The compiled form is about
 /// twenty times as large.
@@ -146,6 +146,8 @@ struct Engine {
     loader: Loader,
     /// The settings of the global `cjson`.
     json_settings: Rc<Table>,
+    /// The names `KEYS` and `ARGV`.
+    names: [Text; 2],
     compiled: CompileCache,
     loaded: LoadedLibraries,
 }
@@ -261,6 +263,7 @@ impl Engine {
             library,
             loader,
             json_settings,
+            names: ["KEYS", "ARGV"].map(Text::from),
             compiled: CompileCache::default(),
             loaded: LoadedLibraries::default(),
         }
@@ -272,7 +275,7 @@ impl Engine {
         commands: &mut dyn Commands,
         reply: &mut Encoder<'_>,
     ) -> Result<(), Stop> {
-        let Self { library, loader, json_settings, compiled, loaded } = self;
+        let Self { library, loader, json_settings, names, compiled, loaded } = self;
         let prepared = match call.function {
             Some(_) => {
                 compiled.library(call.text).map(|chunk| (chunk, shebang::ScriptFlags::default()))
@@ -318,7 +321,7 @@ impl Engine {
                 Err(error) => encode_result(&mut vm, call, Err(error), reply),
             }
         } else {
-            call_script(&mut vm, call, library, &chunk, reply)
+            call_script(&mut vm, call, library, names, &chunk, reply)
         };
         vm.end();
         json_settings::reset(json_settings);
@@ -331,17 +334,17 @@ fn call_script(
     vm: &mut Vm<'_>,
     call: &Call<'_>,
     library: &Library,
+    names: &[Text; 2],
     chunk: &Value,
     reply: &mut Encoder<'_>,
 ) -> Result<(), Stop> {
-    let names = ["KEYS", "ARGV"];
-    for (name, table) in names.into_iter().zip(tables_of(vm, call)) {
-        library.globals.define(name, table);
+    for (name, table) in names.iter().zip(tables_of(vm, call)) {
+        library.globals.define_text(name.clone(), table);
     }
     let ended = vm.call_for_one(chunk, &[]);
     let stopped = encode_result(vm, call, ended, reply);
     for name in names {
-        library.globals.define(name, Value::Nil);
+        library.globals.define_text(name.clone(), Value::Nil);
     }
     stopped
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use chickadee_base::log;
-use chickadee_base::resp::Reply;
+use chickadee_base::resp::{Args, Reply};
 use chickadee_command::REDIS_VERSION;
 
 use super::replies::{error_of, field, value_of};
@@ -12,6 +12,8 @@ use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value,
 
 /// The work that a command adds to the interpreter's count of executed steps.
 const COMMAND_WORK: usize = 100;
+/// The initial size of the buffer for a reply, which most replies fit.
+const REPLY_CAPACITY: usize = 256;
 /// Maximum bytes of a line that a script logs.
 const LINE_MAX: usize = 1_024;
 /// The significant digits of a number that is passed to a command.
@@ -111,7 +113,7 @@ pub(super) fn redis_error(vm: &mut Vm<'_>, text: &str) -> Error {
 /// Returns the message of the error with which a script ended.
 pub(super) fn text_of_error(vm: &mut Vm<'_>, value: &Value) -> Vec<u8> {
     let text = match value {
-        Value::Table(table) => match table.get(&Value::from("err")).to_text() {
+        Value::Table(table) => match table.get_named("err").to_text() {
             Some(text) => text.to_vec(),
             None => b"ERR unknown error".to_vec(),
         },
@@ -139,17 +141,20 @@ fn words_of(vm: &Vm<'_>, arguments: Arguments<'_>) -> Result<Vec<Text>, &'static
     Ok(words)
 }
 
-/// Runs a command and returns its reply, which may be an error.
+/// Runs a command and returns its reply, which may be an error. An unused one may be left out.
 fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     let words = match words_of(vm, arguments) {
         Ok(words) => words,
         Err(text) => return Ok(error_of(vm, text.into())),
     };
-    let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+    let words: Args<'_> = words.iter().map(|word| &**word).collect();
     vm.charge(COMMAND_WORK + words.iter().map(|word| word.len()).sum::<usize>() / 64)?;
-    let mut reply = Vec::new();
+    let mut reply = Vec::with_capacity(REPLY_CAPACITY);
     vm.host().command(&words, arguments.is_used, &mut reply).map_err(Error::Stopped)?;
     vm.reserve(reply.len())?;
+    if !arguments.is_used && matches!(reply.first(), Some(b'+' | b':' | b'$' | b'*')) {
+        return Ok(Value::Nil);
+    }
     match Reply::decode(&reply) {
         Ok(Some((reply, _))) => Ok(value_of(vm, reply)),
         _ => Ok(error_of(vm, b"ERR BUG: the reply of a command is damaged".to_vec())),
@@ -159,7 +164,7 @@ fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
 fn call(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
     let value = run(vm, arguments)?;
     if let Value::Table(table) = &value
-        && !table.get(&Value::from("err")).is_nil()
+        && !table.get_named("err").is_nil()
     {
         return Err(Error::Raised(value));
     }

@@ -118,7 +118,7 @@ fn write_table(
     reply: &mut Encoder<'_>,
     depth: usize,
 ) -> Result<(), Error> {
-    let part = |name: &str| table.get(&Value::from(name));
+    let part = |name: &str| table.get_named(name);
     let line = |text: &[u8]| -> Vec<u8> {
         text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }).collect()
     };

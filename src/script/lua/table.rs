@@ -101,6 +101,19 @@ impl Table {
         place.and_then(|at| parts.entry(*at)).map_or(Value::Nil, |(_, value)| value.clone())
     }
 
+    /// Like [`Self::get_text`], without creating a Lua string.
+    pub(crate) fn get_named(&self, name: &str) -> Value {
+        let parts = self.parts.borrow();
+        if parts.entries.is_empty() {
+            return Value::Nil;
+        }
+        let name = name.as_bytes();
+        let is_it =
+            |at: &u32| matches!(parts.entry(*at), Some((Value::Text(it), _)) if **it == *name);
+        let place = parts.index.find(Text::hash_of(name), is_it);
+        place.and_then(|at| parts.entry(*at)).map_or(Value::Nil, |(_, value)| value.clone())
+    }
+
     /// Returns the value at a 1-based index, or `nil`.
     pub(crate) fn get_at(&self, index: usize) -> Value {
         let parts = self.parts.borrow();
@@ -137,7 +150,12 @@ impl Table {
 
     /// Sets a string key, even if the table is read-only.
     pub(crate) fn define(&self, name: &str, value: impl Into<Value>) {
-        let _before = self.parts_mut().set(name.into(), value.into());
+        self.define_text(name.into(), value.into());
+    }
+
+    /// Like [`Self::define`], for a name that is a Lua string already.
+    pub(crate) fn define_text(&self, name: Text, value: Value) {
+        let _before = self.parts_mut().set(Value::Text(name), value);
     }
 
     /// Stores values in the array after its first `start` items.

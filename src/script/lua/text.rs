@@ -28,12 +28,17 @@ impl Text {
         Self(Rc::new(TextData { hash: Cell::new(0), bytes }))
     }
 
+    /// Returns the hash of a string with these bytes. It is never 0.
+    pub(super) fn hash_of(bytes: &[u8]) -> u64 {
+        heap::hash(bytes) | 1
+    }
+
     pub(super) fn hash(&self) -> u64 {
         let known = self.0.hash.get();
         if known != 0 {
             return known;
         }
-        let hash = heap::hash(&self.0.bytes) | 1;
+        let hash = Self::hash_of(&self.0.bytes);
         self.0.hash.set(hash);
         hash
     }
