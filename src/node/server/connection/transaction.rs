@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chickadee_base::resp::{Encoder, errors, is_null};
+use chickadee_base::resp::{Args, Encoder, errors, is_null};
 use chickadee_base::runtime::tasks::{BoxFuture, lock};
 use chickadee_base::types::Db;
 use chickadee_command::table::parse;
@@ -105,7 +105,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let mut contexts = BTreeMap::new();
         let has_script = queue.commands.iter().any(|(row, _)| row.runs == Runs::Script);
         for (row, args) in queue.commands {
-            let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            let borrowed: Args<'_> = args.iter().map(|arg| &**arg).collect();
             // Rights may have changed since the command was queued.
             let refused = self.session.check_rights(row, &borrowed).err();
             self.show_to_monitors(row, &borrowed);
@@ -133,6 +133,7 @@ impl<B: Backend> RequestContext<'_, B> {
                 None => {
                     let context = self.queued_context(row, &borrowed, has_script);
                     contexts.extend(context.map(|context| (commands.len(), context)));
+                    drop(borrowed);
                     Queued::Command { row, db: self.session.db, args }
                 }
             });

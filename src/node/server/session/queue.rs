@@ -43,17 +43,9 @@ impl TransactionQueue {
             let number = parse_integer(number).ok().and_then(|number| u8::try_from(number).ok());
             self.selected_db = number.and_then(Db::new).or(self.selected_db);
         }
-        let joined = Bytes::from(args.concat());
-        let mut at = 0;
-        let args: Vec<Bytes> = args
-            .iter()
-            .map(|arg| {
-                let start = at;
-                at += arg.len();
-                joined.slice(start..at)
-            })
-            .collect();
+        let mut joined = Bytes::from(args.concat());
         self.bytes += joined.len() + ARGUMENT_OVERHEAD * (args.len() + 1);
+        let args = args.iter().map(|arg| joined.split_to(arg.len())).collect();
         self.commands.push((row, args));
     }
 }
