@@ -26,6 +26,7 @@
 //!   two exceptions: a page allocated for the entries that eviction keeps and must move out of the
 //!   page that it empties, and a page allocated for a write while flushed entries wait to be freed.
 //!   Entries that await eviction by their primary do not count (`nominations`).
+//!   A write that relies on `has_ample_room` may add two pages if others take that room meanwhile.
 //!
 //! The files, in reading order:
 //!
