@@ -207,6 +207,12 @@ pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 pub(crate) const FORGET_DELAY: Duration = Duration::from_millis(50);
 /// Maximum finished commits that wait for this on one thread.
 pub(crate) const FINISHED_COMMITS_MAX: usize = 64;
+/// How long the finish of a coordinator's own slots waits for another write to the same replica.
+pub(crate) const FINISH_LINGER: Duration = Duration::from_millis(10);
+/// The most written slots of a transaction whose finish lingers.
+pub(crate) const LINGERING_SLOTS_MAX: usize = 16;
+/// The most bytes of its writes. Beyond these bounds, one more message hardly matters.
+pub(crate) const LINGERING_BYTES_MAX: usize = 32 * 1024;
 /// Maximum requests from other nodes waiting for locks at one node. For each of them, the
 /// requesting node may have a call in flight that waits for the response.
 pub(crate) const TICKETS_MAX: usize = 3 * 1024;

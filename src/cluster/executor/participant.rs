@@ -62,7 +62,19 @@ impl SlotExecutor {
     /// Executes the requests of a round. Once a `Lock` request has found its slot busy, the later
     /// `Lock` requests of this round are refused too. They are for higher slots, whose locks the
     /// coordinator would have to release before it waits for the busy slot, to avoid a deadlock.
-    pub(crate) fn execute_round(self: &Arc<Self>, Round { id, requests }: &Round) -> PendingRound {
+    pub(crate) fn execute_round(self: &Arc<Self>, round: &Round) -> PendingRound {
+        self.execute_requests(round, false)
+    }
+
+    /// Applies the intents of a transaction that this node coordinates. If the result
+    /// [may linger](PendingRound::may_linger), its writes wait for a later message to the replicas.
+    pub(crate) fn finish_own(self: &Arc<Self>, id: TransactionId, slots: &[Slot]) -> PendingRound {
+        let requests = slots.iter().map(|slot| (*slot, SlotRequest::Finish)).collect();
+        self.execute_requests(&Round { id, requests }, true)
+    }
+
+    fn execute_requests(self: &Arc<Self>, round: &Round, is_own_finish: bool) -> PendingRound {
+        let Round { id, requests } = round;
         let mut pending = PendingRound::default();
         let mut to_drive = ToDrive::new();
         let mut is_busy = false;
@@ -80,11 +92,13 @@ impl SlotExecutor {
             }
             pending.responses.push(response);
         }
-        if !to_drive.is_empty() {
-            self.replicator.drive(to_drive);
-        }
         pending.delivery =
             self.publisher.delivery(|slot| requests.iter().any(|(it, _)| *it == slot));
+        if is_own_finish && pending.may_linger() {
+            self.replicator.drive_later(to_drive, &pending.awaited);
+        } else if !to_drive.is_empty() {
+            self.replicator.drive(to_drive);
+        }
         for slot in woken {
             self.drain(slot);
         }
@@ -94,9 +108,14 @@ impl SlotExecutor {
     /// Waits for the acknowledgements of a round, and returns its responses.
     pub(crate) async fn confirm_round(&self, mut pending: PendingRound) -> Vec<SlotResponse> {
         acknowledgements(&pending.awaited).await;
-        if let Some(delivery) = pending.delivery {
+        if let Some(delivery) = pending.delivery.take() {
             delivery.await;
         }
+        self.conclude_round(pending)
+    }
+
+    /// Returns the responses of a round that waits no longer.
+    pub(crate) fn conclude_round(&self, mut pending: PendingRound) -> Vec<SlotResponse> {
         for (awaited, (position, slot)) in pending.awaited.iter().zip(pending.positions) {
             if awaited.verdict() != Some(Verdict::Enough) {
                 self.key_locks.unacknowledged.insert(slot);
@@ -110,6 +129,20 @@ impl SlotExecutor {
 }
 
 impl PendingRound {
+    /// Returns whether all requests have succeeded, and only their acknowledgements are missing.
+    /// Under a read lease, other replies wait for those too.
+    pub(crate) fn may_linger(&self) -> bool {
+        self.delivery.is_none()
+            && self.responses.iter().all(|response| *response == SlotResponse::Done)
+            && !self.awaited.iter().any(PendingWrite::is_leased)
+            && !self.is_decided()
+    }
+
+    /// Returns whether each write has its verdict.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.awaited.iter().all(|write| write.verdict().is_some())
+    }
+
     pub(super) fn awaited(&self) -> &[PendingWrite] {
         &self.awaited
     }

@@ -104,7 +104,7 @@ impl Queues {
         self.cells[index].bytes.fetch_sub(bytes, Release);
     }
 
-    fn busy_count(&self) -> usize {
+    pub(super) fn busy_count(&self) -> usize {
         self.cells.iter().filter(|cell| cell.is_busy.load(Relaxed)).count()
     }
 

@@ -11,6 +11,7 @@ mod dirty_slots;
 mod exclusion;
 pub(super) mod group;
 pub(super) mod handle;
+mod linger;
 pub(super) mod peer_health;
 mod queue;
 pub(super) mod quorum;

@@ -181,6 +181,19 @@ impl Queue {
         self.queued
     }
 
+    /// Returns the groups that are not sent yet.
+    pub(super) fn unsent(&self) -> impl Iterator<Item = &QueuedGroup> {
+        self.groups.iter().skip(self.sent)
+    }
+
+    /// Returns whether a group was queued after position `end`, or a task waits for the queue. If
+    /// not, wakes `waker` when that happens. No message may be in flight.
+    pub(super) fn poll_demand(&mut self, end: u64, waker: &Waker) -> bool {
+        let has_demand = self.queued > end || self.is_awaited();
+        self.reminder = (!has_demand).then(|| waker.clone());
+        has_demand
+    }
+
     fn remind(&mut self) {
         if let Some(reminder) = self.reminder.take() {
             reminder.wake();

@@ -77,6 +77,11 @@ impl PendingWrite {
         Self { acks, timeout, is_leased: false }
     }
 
+    /// Returns whether `acks` is this write's counter.
+    pub(super) fn is_counted_by(&self, acks: &Arc<AckCounter>) -> bool {
+        Arc::ptr_eq(&self.acks, acks)
+    }
+
     /// Replaces the timeout.
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

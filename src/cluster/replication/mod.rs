@@ -12,6 +12,7 @@
 //!
 //! - `queue`: queues an operation's changes for each copy, on the links of the module `link`.
 //! - `deliver`, `compression`, `apply`: send the queues, and apply them on the replica.
+//! - `linger`: sends writes for which no reply waits together with later ones.
 //! - `chunk_waiters`: writes that wait until a replica has all parts of a large value.
 //! - `receipts`: the records by which a primary knows whether a write has run.
 //! - `followers`: copies outside the replica set.
@@ -25,6 +26,7 @@ mod deliver;
 pub(super) mod followers;
 mod lag;
 mod leases;
+mod linger;
 mod queue;
 pub(super) mod receipts;
 

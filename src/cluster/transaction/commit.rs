@@ -28,7 +28,7 @@ use super::rounds::{Envelope, RETRY_PAUSE};
 use crate::call::identity::OpenCall;
 use crate::context::transfer_time;
 use crate::fault_injection::Rule;
-use crate::limits::FAILOVER_TIMEOUT;
+use crate::limits::{FAILOVER_TIMEOUT, LINGERING_BYTES_MAX, LINGERING_SLOTS_MAX};
 use crate::program::draft::SlotWrites;
 
 /// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
@@ -125,7 +125,7 @@ impl Attempt<'_, '_> {
         drop(writes);
         self.decide((home, home_node), participants.clone(), &own.view(now), receipt, call).await?;
         self.transactor.executor.publisher.publish_all(&messages).await;
-        self.finish((home, home_node), participants, transfer_time(bytes)).await;
+        self.finish((home, home_node), participants, bytes).await;
         Ok(())
     }
 
@@ -267,25 +267,40 @@ impl Attempt<'_, '_> {
     /// Applies the intents of a committed transaction. Intents that are not applied in time are
     /// left for their primaries to resolve with the home; the intents keep other commands from
     /// seeing the old values meanwhile.
+    ///
+    /// The intents and the commit record make the transaction durable. So in this node's own slots,
+    /// only the forget has to wait for the replicas.
     async fn finish(
         &mut self,
         (home, home_node): (Slot, NodeId),
         participants: Vec<Slot>,
-        extra_time: Duration,
+        bytes: usize,
     ) {
+        let transactor = self.transactor;
         let has_record = !participants.is_empty();
         let mut envelopes = self.leases().envelopes(&SlotRequest::Finish);
         envelopes.retain(|it| has_record || it.slot != home);
         let is_read = |slot: Slot| slot != home && participants.binary_search(&slot).is_err();
         let read: Vec<_> = envelopes.extract_if(.., |it| is_read(it.slot)).collect();
+        let is_small = envelopes.len() <= LINGERING_SLOTS_MAX && bytes <= LINGERING_BYTES_MAX;
+        let me = transactor.context.options.me;
+        let is_own = |it: &mut Envelope| is_small && it.node == me && transactor.expects_traffic();
+        let own: Vec<Slot> = envelopes.extract_if(.., is_own).map(|it| it.slot).collect();
         let mut slots: Vec<Slot> = envelopes.iter().map(|it| it.slot).collect();
         envelopes
             .extend(read.into_iter().map(|it| Envelope { request: SlotRequest::Release, ..it }));
-        let round = self.transactor.send_round(self.id, envelopes, extra_time);
+        let round = transactor.send_round(self.id, envelopes, transfer_time(bytes));
         if !has_record {
             return;
         }
+        let mut local = (!own.is_empty()).then(|| transactor.executor.finish_own(self.id, &own));
+        let lingering = local.take_if(|pending| pending.may_linger());
         let mut responses = round.responses().await;
+        if let Some(pending) = local {
+            responses.truncate(slots.len());
+            responses.extend(transactor.executor.confirm_round(pending).await);
+            slots.extend(own);
+        }
         let clock = &self.transactor.context.clock;
         let deadline = clock.now() + FAILOVER_TIMEOUT;
         for retry in 0.. {
@@ -302,6 +317,6 @@ impl Attempt<'_, '_> {
             }
             responses = self.messenger.broadcast(self.id, &slots, &SlotRequest::Finish).await;
         }
-        self.transactor.forget_later(FinishedCommit { id: self.id, home, node: home_node });
+        transactor.forget_later(FinishedCommit { id: self.id, home, node: home_node, lingering });
     }
 }

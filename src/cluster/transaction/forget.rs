@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::within;
 use chickadee_base::runtime::tasks::{self, lock};
 use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Phase, Slot};
-use chickadee_peer::wire::transaction::{SlotRequest, TransactionId};
+use chickadee_peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 
 use super::Transactor;
 use super::rounds::Envelope;
+use crate::executor::participant::PendingRound;
 use crate::limits::{FINISHED_COMMITS_MAX, FORGET_DELAY};
 use crate::locks::table::LEASE;
 
@@ -26,6 +28,9 @@ pub(super) struct FinishedCommit {
     pub(super) home: Slot,
     /// The primary of the home.
     pub(super) node: NodeId,
+    /// The finish of this node's slots, if it was not awaited. Until it is acknowledged, a replica
+    /// that takes over needs the record to apply its intent.
+    pub(super) lingering: Option<PendingRound>,
 }
 
 /// The commits that one thread has yet to forget.
@@ -52,10 +57,19 @@ impl FinishedCommits {
     }
 }
 
+fn are_done(responses: &[SlotResponse]) -> bool {
+    responses.iter().all(|response| *response == SlotResponse::Done)
+}
+
 impl Transactor {
+    /// Returns whether the last steps of a commit are worth delaying: later messages may follow.
+    pub(super) fn expects_traffic(&self) -> bool {
+        !self.executor.is_alone() && self.context.view.load().phase == Phase::Active
+    }
+
     /// Has the home of a commit remove its record soon.
     pub(super) fn forget_later(self: &Arc<Self>, commit: FinishedCommit) {
-        if self.executor.is_alone() || self.context.view.load().phase != Phase::Active {
+        if !self.expects_traffic() {
             return self.forget_now(vec![commit]);
         }
         let mut finished = lock(&self.finished);
@@ -90,7 +104,9 @@ impl Transactor {
     pub(super) fn take_forgets(self: &Arc<Self>, home: Slot, node: NodeId) -> Vec<Envelope> {
         let view = self.context.view.load();
         let shares_messages = |(_, it): &mut (u64, FinishedCommit)| {
-            it.node == node && view.placement.replicas(it.home) == view.placement.replicas(home)
+            it.node == node
+                && view.placement.replicas(it.home) == view.placement.replicas(home)
+                && it.lingering.as_ref().is_none_or(PendingRound::is_decided)
         };
         let taken: Vec<_> = lock(&self.finished).waiting.extract_if(.., shares_messages).collect();
         taken.into_iter().filter_map(|(_, commit)| self.begin_forget(commit)).collect()
@@ -104,12 +120,40 @@ impl Transactor {
 
     /// Returns a request that any round can carry, or else deals with the commit itself.
     fn begin_forget(self: &Arc<Self>, commit: FinishedCommit) -> Option<Envelope> {
-        let FinishedCommit { id, home: slot, node } = commit;
+        let FinishedCommit { id, home: slot, node, lingering } = commit;
         let forget = Envelope { slot, node, request: SlotRequest::Forget };
+        if let Some(finish) = lingering {
+            if !finish.is_decided() {
+                tasks::spawn("forget", Arc::clone(self).forget_after(finish, id, forget));
+                return None;
+            }
+            are_done(&self.executor.conclude_round(finish)).then_some(())?;
+        }
         if self.context.level() >= LEVEL_FIVE {
             return Some(Envelope { request: SlotRequest::ForgetEarlier(id), ..forget });
         }
         drop(self.send_round(id, vec![forget], Duration::ZERO));
         None
+    }
+
+    /// Sends `forget` once a slow finish is acknowledged. Keeps the home's lease meanwhile, because
+    /// recovery would queue ledgers without the intents behind a message that may yet be lost.
+    async fn forget_after(
+        self: Arc<Self>,
+        finish: PendingRound,
+        id: TransactionId,
+        forget: Envelope,
+    ) {
+        let mut confirmed = std::pin::pin!(self.executor.confirm_round(finish));
+        let responses = loop {
+            if let Some(responses) = within(LEASE / 4, &mut confirmed).await {
+                break responses;
+            }
+            let renew = Envelope { request: SlotRequest::Renew, ..forget };
+            drop(self.send_round(id, vec![renew], Duration::ZERO));
+        };
+        if are_done(&responses) {
+            drop(self.send_round(id, vec![forget], Duration::ZERO));
+        }
     }
 }

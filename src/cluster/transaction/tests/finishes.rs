@@ -1,10 +1,17 @@
 //! The steps after the commit, which share the messages of later transactions.
 
 use super::*;
-use crate::limits::FORGET_DELAY;
+use crate::limits::{FINISH_LINGER, FORGET_DELAY};
 use crate::locks::ledger;
 
+const INCREMENT: &str = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
+
 impl Cluster {
+    fn replica_has_intent(&self, primary: usize) -> bool {
+        let slot = self.slot(primary);
+        ledger::has_intents(&self.nodes[primary + TO_REPLICA].shared.context.store.lock(slot), slot)
+    }
+
     /// Returns the number of records in the home's ledger, at its primary and at its replica.
     fn home_records(&self) -> [usize; 2] {
         let slot = self.slot(HOME);
@@ -61,4 +68,38 @@ async fn a_commit_that_is_not_replicated_leaves_no_value_at_the_home() {
     assert_eq!(cluster.home_records(), [1, 0]);
     let slot = cluster.slot(HOME);
     assert_eq!(cluster.nodes[HOME].shared.context.store.lock(slot).header(slot).keys(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_finish_of_an_own_slot_travels_with_the_next_write_or_soon_after() {
+    for level in [4, 5] {
+        let cluster = Cluster::at_level(level);
+        let calls = cluster.count_calls(HOME, HOME + TO_REPLICA);
+        for value in 1..=5 {
+            cluster.run(HOME, &["eval", INCREMENT, "2", "A", "B"]).await;
+            assert_eq!(cluster.run(HOME, &["get", "A"]).await, format!("$1\r\n{value}\r\n"));
+        }
+        assert_eq!(*lock(&calls), 5);
+        tokio::time::sleep(2 * FINISH_LINGER).await;
+        assert!(!cluster.replica_has_intent(HOME));
+        tokio::time::sleep(3 * FORGET_DELAY).await;
+        assert_eq!(cluster.home_records(), [0, 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_never_gets_a_lingering_finish_applies_its_intent() {
+    // The larger writes keep the home in the slot of `A`, whichever node coordinates.
+    let script =
+        format!("redis.call('set', '{{' .. KEYS[1] .. '}}', string.rep('x', 20000)) {INCREMENT}");
+    for node in [HOME, PARTICIPANT] {
+        let cluster = Cluster::at_level(5);
+        assert_eq!(cluster.run(node, &["eval", &script, "2", "A", "B"]).await, ":1\r\n");
+        cluster.filter(move |from, to, _| lost_if((from, to) == (node, node + TO_REPLICA)));
+        tokio::time::sleep(LONG).await;
+        assert!(cluster.replica_has_intent(node));
+        assert_eq!(cluster.home_records(), [1, 1]);
+        cluster.fail_over(node);
+        assert!(cluster.has_values(["1", "1"]).await);
+    }
 }
