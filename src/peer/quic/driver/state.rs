@@ -55,6 +55,10 @@ impl ConnectionState {
         self.is_connected
     }
 
+    pub(super) const fn is_open(&self) -> bool {
+        self.error.is_none()
+    }
+
     /// Fails if the connection has ended.
     pub(super) fn check_open(&self) -> Result<(), ConnectionError> {
         self.error.clone().map_or(Ok(()), Err)
@@ -78,11 +82,25 @@ impl ConnectionState {
         context: &Context<'_>,
     ) -> Poll<Result<T, E>> {
         self.check_open()?;
-        let waker = context.waker();
-        if !self.waiters.iter().any(|(it, known)| *it == interest && known.will_wake(waker)) {
-            self.waiters.push((interest, waker.clone()));
+        if !self.is_waiting(interest, context) {
+            self.add_waiter(interest, context);
         }
         Poll::Pending
+    }
+
+    /// Registers a task that is not waiting yet, unless the connection has ended.
+    #[inline]
+    pub(super) fn add_waiter(&mut self, interest: Interest, context: &Context<'_>) {
+        if self.is_open() {
+            self.waiters.push((interest, context.waker().clone()));
+        }
+    }
+
+    /// Returns whether the task has registered for an event that has not occurred since.
+    #[inline]
+    pub(super) fn is_waiting(&self, interest: Interest, context: &Context<'_>) -> bool {
+        let mut newest_first = self.waiters.iter().rev();
+        newest_first.any(|(it, known)| *it == interest && known.will_wake(context.waker()))
     }
 
     pub(super) fn forget(&mut self, interest: Interest) {
@@ -147,7 +165,7 @@ pub(super) struct ConnectionOwner(pub(super) SharedConnection);
 impl Drop for ConnectionOwner {
     fn drop(&mut self) {
         let mut state = chickadee_base::runtime::tasks::lock(&self.0);
-        if state.error.is_none() {
+        if state.is_open() {
             state.close(VarInt::from_u32(0), b"");
         }
     }

@@ -73,7 +73,7 @@ impl SendStream {
     pub(crate) fn finish(&mut self) {
         let mut state = lock(&self.connection.0);
         state.forget(Interest::Writable(self.id));
-        if state.check_open().is_ok() {
+        if state.is_open() {
             let mut stream = state.protocol.send_stream(self.id);
             if let Err(FinishError::Stopped(code)) = stream.finish() {
                 let _may_be_reset_already = stream.reset(code);
@@ -130,7 +130,8 @@ impl RecvStream {
         poll_fn(|context| self.poll_read(context, buffer, max)).await
     }
 
-    fn poll_read(
+    /// Polls for [`Self::read`].
+    pub(crate) fn poll_read(
         &mut self,
         context: &Context<'_>,
         buffer: &mut BytesMut,
@@ -140,6 +141,10 @@ impl RecvStream {
             return Poll::Ready(Err(StreamError::Ended));
         }
         let mut state = lock(&self.connection.0);
+        let readable = Interest::Readable(self.id);
+        if state.is_waiting(readable, context) {
+            return Poll::Pending;
+        }
         let mut stream = state.protocol.recv_stream(self.id);
         let mut chunks = stream.read(true).map_err(|_| StreamError::CutOff)?;
         let mut left = max;
@@ -159,10 +164,14 @@ impl RecvStream {
             state.request_flush();
         }
         self.has_ended = matches!(error, Some(StreamError::Ended));
+        if left > 0 && error.is_none() {
+            // The stream is empty, so the next poll need not look at it.
+            state.add_waiter(readable, context);
+        }
         match error {
             _ if left < max => Poll::Ready(Ok(())),
             Some(error) => Poll::Ready(Err(error)),
-            None => state.wait_for(Interest::Readable(self.id), context),
+            None => state.wait_for(readable, context),
         }
     }
 
@@ -195,7 +204,7 @@ impl RecvStream {
     pub(crate) fn stop(&mut self, code: VarInt) {
         let mut state = lock(&self.connection.0);
         state.forget(Interest::Readable(self.id));
-        if state.check_open().is_ok() && state.protocol.recv_stream(self.id).stop(code).is_ok() {
+        if state.is_open() && state.protocol.recv_stream(self.id).stop(code).is_ok() {
             state.request_flush();
         }
     }
