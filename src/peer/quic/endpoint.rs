@@ -21,6 +21,7 @@ use quinn::{
 use quinn_proto::HashedConnectionIdGenerator;
 use tokio::sync::Semaphore;
 
+use super::congestion::MTU_MIN;
 use super::connections::{Direction, RegisteredConnection};
 use super::driver::{Connection, Driver, Endpoint, RecvStream, SendStream};
 use super::handshake_times::TIMEOUT_MAX;
@@ -37,9 +38,6 @@ use crate::{CallError, Caller};
 /// If their total exceeds 65,507 bytes, the kernel rejects the call and all its packets are
 /// silently lost.
 pub(super) const MTU_MAX: u16 = 6500;
-
-/// The smallest MTU that QUIC allows.
-pub(super) const MTU_MIN: u16 = 1200;
 
 /// The size of the IPv6 and UDP headers, which count towards a network interface's MTU.
 const PACKET_HEADERS: u16 = 48;

@@ -61,7 +61,9 @@ impl Outbox {
             if frames.len() > LANE_ANSWERS_MAX {
                 self.drained.notify_one();
             }
-            if let Err(error) = send.write(frames).await {
+            if let Some(rest) = send.send_now(frames)
+                && let Err(error) = send.write(rest).await
+            {
                 return error;
             }
         }

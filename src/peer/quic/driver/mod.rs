@@ -4,11 +4,12 @@
 //!  socket ─► reader ─► Endpoint ─► Connection ─► wakes the tasks that read its streams
 //!                                      │                        │ write
 //!                                      ▼                        ▼
-//!  socket ◄──────── the thread's Driver: timers, and one flush for each turn
+//!  socket ◄──────── a lane's writer, or the thread's Driver: timers and all other packets
 //! ```
 //!
-//! A reader passes each datagram straight to its connection. The driver is woken after the tasks
-//! that use the data, so their answers and QUIC's acknowledgements leave in one packet.
+//! A reader passes each datagram straight to its connection, and a lane sends its own packet, which
+//! also carries QUIC's acknowledgements. So while short requests and answers alternate, the driver
+//! runs only for timers. Otherwise it is woken after the tasks that use the data.
 //!
 //! A connection's lock and its endpoint's lock are never held together. Any thread may use a
 //! connection, but the usual path stays on the thread of its driver.
@@ -19,6 +20,8 @@ mod mtu;
 mod reader;
 mod router;
 mod schedule;
+mod sender;
+mod socket;
 mod state;
 mod streams;
 mod task;

@@ -11,10 +11,11 @@
 use std::time::{Duration, Instant};
 
 use chickadee_base::log;
+use quinn::AsyncUdpSocket;
 use quinn_proto::{Connection, Transmit};
 
-use super::router::{Router, SendOutcome};
-use crate::quic::endpoint::MTU_MIN;
+use super::socket::{SendOutcome, send_datagrams};
+use crate::quic::congestion::MTU_MIN;
 
 /// How long after a loss short packets are sent separately. It costs a system call for each batch.
 const SEPARATION_PERIOD: Duration = Duration::from_secs(1);
@@ -31,7 +32,7 @@ impl MtuGuard {
     pub(super) fn send(
         &mut self,
         protocol: &mut Connection,
-        router: &Router,
+        socket: &dyn AsyncUdpSocket,
         batch: &Transmit,
         buffer: &[u8],
         now: Instant,
@@ -42,14 +43,15 @@ impl MtuGuard {
         {
             let size = batch.size - short;
             let segment_size = batch.segment_size.filter(|segment| *segment < size);
-            let outcome = router.send(&Transmit { size, segment_size, ..*batch }, buffer);
+            let outcome =
+                send_datagrams(socket, &Transmit { size, segment_size, ..*batch }, buffer);
             if outcome != SendOutcome::SocketFull {
                 let last = Transmit { size: short, segment_size: None, ..*batch };
-                let _quic_detects_a_loss = router.send(&last, &buffer[size..]);
+                let _quic_detects_a_loss = send_datagrams(socket, &last, &buffer[size..]);
             }
             outcome
         } else {
-            router.send(batch, buffer)
+            send_datagrams(socket, batch, buffer)
         };
         if outcome == SendOutcome::TooLarge && disproves(protocol.current_mtu(), segment) {
             let peer = batch.destination;

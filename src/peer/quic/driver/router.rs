@@ -1,19 +1,17 @@
 //! Routes the datagrams of a port to their connections.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::BytesMut;
-use chickadee_base::log;
-use chickadee_base::runtime::quic_socket::is_too_large;
 use chickadee_base::runtime::tasks::{AbortOnDrop, lock};
 use quinn::AsyncUdpSocket;
-use quinn::udp::{self, RecvMeta};
+use quinn::udp::RecvMeta;
 use quinn_proto::{ConnectionHandle, DatagramEvent, EcnCodepoint, EndpointEvent, Transmit};
 use tokio::sync::Notify;
 
+use super::socket::send_datagrams;
 use super::state::SharedConnection;
 
 /// A port. It stays open while it has a handle or a connection.
@@ -33,17 +31,6 @@ pub(super) struct Routes {
     pub(super) reader: Option<AbortOnDrop>,
 }
 
-/// The result of sending datagrams.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SendOutcome {
-    /// They were sent, or lost as on any network.
-    Done,
-    /// The socket has no space. The caller may try again.
-    SocketFull,
-    /// They exceed the MTU of the network interface, and are all lost.
-    TooLarge,
-}
-
 impl Router {
     pub(super) fn handle_datagram(&self, now: Instant, meta: &RecvMeta, datagram: BytesMut) {
         let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
@@ -53,7 +40,7 @@ impl Router {
             Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                 let Some(connection) = routes.connections.get(&handle).cloned() else { return };
                 drop(routes);
-                lock(&connection).handle_event(event);
+                lock(&connection).handle_datagram(event, now);
             }
             Some(DatagramEvent::NewConnection(incoming)) if routes.is_closed => {
                 let refusal = routes.protocol.refuse(incoming, &mut response);
@@ -83,30 +70,9 @@ impl Router {
         }
     }
 
-    /// Sends the datagrams at the start of `buffer`.
-    pub(super) fn send(&self, transmit: &Transmit, buffer: &[u8]) -> SendOutcome {
-        let result = self.socket.try_send(&udp::Transmit {
-            destination: transmit.destination,
-            ecn: transmit.ecn.and_then(|ecn| udp::EcnCodepoint::from_bits(ecn as u8)),
-            contents: &buffer[..transmit.size],
-            segment_size: transmit.segment_size,
-            src_ip: transmit.src_ip,
-        });
-        match result {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                return SendOutcome::SocketFull;
-            }
-            Err(error) if is_too_large(&error) => return SendOutcome::TooLarge,
-            // QUIC detects and counts the loss.
-            Err(error) => log::debug!(%error, "datagram was not sent"),
-            Ok(()) => {}
-        }
-        SendOutcome::Done
-    }
-
     /// Answers a datagram that has no connection.
     pub(super) fn respond(&self, transmit: &Transmit, buffer: &[u8]) {
-        let _the_sender_retries = self.send(transmit, buffer);
+        let _the_sender_retries = send_datagrams(&*self.socket, transmit, buffer);
     }
 }
 

@@ -2,12 +2,20 @@
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chickadee_base::runtime::clock::timer_now;
 use quinn_proto::{ConnectionError, ConnectionEvent, Dir, Event, StreamEvent, StreamId, VarInt};
 
 use super::schedule::Schedule;
+use super::sender::PacketSender;
+use crate::quic::congestion::{ACK_DELAY, is_short_packet};
+
+/// The system calls for one connection in a turn.
+const SENDS_PER_TURN: usize = 8;
+/// The wait for space in a full socket buffer.
+const FULL_SOCKET_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) type SharedConnection = Arc<Mutex<ConnectionState>>;
 
@@ -32,11 +40,20 @@ pub(super) struct ConnectionState {
     /// The number under which the driver knows the connection.
     key: u64,
     is_scheduled: bool,
+    /// `None` once the driver has dropped the connection, so that no handle keeps the port open.
+    sender: Option<PacketSender>,
+    /// The time at which the driver flushes unasked. Almost every packet postpones QUIC's next
+    /// timeout, so this moves later only once it is due.
+    next_flush: Option<Instant>,
+    /// The count of lost packets when a writer sent all pending data. `None` once anything else has
+    /// been written or received.
+    losses_when_drained: Option<u64>,
 }
 
 impl ConnectionState {
     pub(super) fn new(
         protocol: quinn_proto::Connection,
+        sender: PacketSender,
         schedule: &Arc<Schedule>,
         key: u64,
     ) -> Self {
@@ -48,6 +65,9 @@ impl ConnectionState {
             schedule: Arc::clone(schedule),
             key,
             is_scheduled: false,
+            sender: Some(sender),
+            next_flush: None,
+            losses_when_drained: None,
         }
     }
 
@@ -66,13 +86,63 @@ impl ConnectionState {
 
     /// Asks the driver for a flush.
     pub(super) fn request_flush(&mut self) {
+        self.losses_when_drained = None;
+        self.wake_driver();
+    }
+
+    fn wake_driver(&mut self) {
         if !std::mem::replace(&mut self.is_scheduled, true) {
             self.schedule.add(self.key);
         }
     }
 
-    pub(super) const fn begin_flush(&mut self) {
+    /// Handles timeouts and sends what is pending. Returns the time at which the driver must call
+    /// this again.
+    pub(super) fn flush_packets(&mut self, now: Instant) -> Option<Instant> {
         self.is_scheduled = false;
+        self.next_flush.take_if(|at| *at <= now);
+        if self.next_flush.is_none() {
+            self.protocol.handle_timeout(now);
+        }
+        let sender = self.sender.as_mut()?;
+        let has_more =
+            (0..SENDS_PER_TURN).all(|_| sender.send_batch(&mut self.protocol, now).is_some());
+        let retry = sender.is_socket_full().then(|| now + FULL_SOCKET_PAUSE);
+        if has_more {
+            self.request_flush();
+        }
+        self.notify_waiters();
+        let next = retry.or_else(|| self.protocol.poll_timeout());
+        self.next_flush = next.into_iter().chain(self.next_flush).min();
+        self.next_flush
+    }
+
+    /// Sends one batch of datagrams from the calling task, and leaves any others to the driver.
+    pub(super) fn send_first_batch(&mut self) {
+        let now = timer_now().into_std();
+        let size = self.sender.as_mut().and_then(|it| it.send_batch(&mut self.protocol, now));
+        if !size.is_some_and(|size| is_short_packet(size as u64, self.protocol.current_mtu())) {
+            return self.request_flush();
+        }
+        self.losses_when_drained = Some(self.lost_packets());
+        if !self.is_flushed_in_time() {
+            self.wake_driver();
+        }
+    }
+
+    fn lost_packets(&self) -> u64 {
+        self.protocol.stats().path.lost_packets
+    }
+
+    /// Returns whether the driver's next flush is early enough for all of QUIC's timers.
+    fn is_flushed_in_time(&mut self) -> bool {
+        self.next_flush.is_some_and(|at| self.protocol.poll_timeout().is_none_or(|due| at <= due))
+    }
+
+    /// Ends a connection that has lost its driver.
+    pub(super) fn detach(&mut self) {
+        self.sender = None;
+        self.fail(ConnectionError::LocallyClosed);
     }
 
     /// Registers the task for an event. Fails if the connection has ended.
@@ -117,8 +187,25 @@ impl ConnectionState {
         self.request_flush();
     }
 
-    /// Wakes the tasks that wait for the events of the state machine.
-    pub(super) fn notify_waiters(&mut self) {
+    /// Like [`Self::handle_event`], but spares the flush for the first packet of data after all
+    /// was sent. Unless it reveals a loss, it only needs an acknowledgement, which may wait.
+    pub(super) fn handle_datagram(&mut self, datagram: ConnectionEvent, now: Instant) {
+        self.protocol.handle_event(datagram);
+        let has_data = self.notify_waiters();
+        let may_wait = self.losses_when_drained.take().is_some_and(|it| it == self.lost_packets())
+            && has_data
+            && self.is_open()
+            && self.next_flush.is_some_and(|at| at <= now + ACK_DELAY)
+            && self.is_flushed_in_time();
+        if !may_wait {
+            self.wake_driver();
+        }
+    }
+
+    /// Wakes the tasks that wait for the events of the state machine. Returns whether a stream has
+    /// received data.
+    fn notify_waiters(&mut self) -> bool {
+        let mut has_data = false;
         while let Some(event) = self.protocol.poll() {
             match event {
                 Event::Connected => {
@@ -126,11 +213,15 @@ impl ConnectionState {
                     self.notify(Interest::Connected);
                 }
                 Event::ConnectionLost { reason } => self.fail(reason),
-                Event::Stream(event) => self.notify_stream(&event),
+                Event::Stream(event) => {
+                    has_data |= matches!(event, StreamEvent::Readable { .. });
+                    self.notify_stream(&event);
+                }
                 Event::HandshakeDataReady | Event::DatagramReceived | Event::DatagramsUnblocked => {
                 }
             }
         }
+        has_data
     }
 
     fn notify_stream(&mut self, event: &StreamEvent) {
@@ -153,7 +244,7 @@ impl ConnectionState {
     }
 
     /// Ends all waits. The first error stays.
-    pub(super) fn fail(&mut self, error: ConnectionError) {
+    fn fail(&mut self, error: ConnectionError) {
         self.error.get_or_insert(error);
         self.waiters.drain(..).for_each(|(_, waker)| waker.wake());
     }

@@ -39,6 +39,18 @@ impl SendStream {
         Self { connection: Arc::clone(connection), id }
     }
 
+    /// Sends `bytes` without waiting for the driver's turn. Returns the rest if flow control or an
+    /// error stops it; that must be passed to [`Self::write`].
+    #[must_use]
+    pub(crate) fn send_now(&mut self, mut bytes: Bytes) -> Option<Bytes> {
+        let mut state = lock(&self.connection.0);
+        let chunks = std::slice::from_mut(&mut bytes);
+        if state.is_open() && state.protocol.send_stream(self.id).write_chunks(chunks).is_ok() {
+            state.send_first_batch();
+        }
+        (!bytes.is_empty()).then_some(bytes)
+    }
+
     /// Writes `bytes`, and removes from it what flow control has admitted.
     pub(crate) fn poll_write(
         &mut self,

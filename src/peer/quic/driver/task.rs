@@ -6,26 +6,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::thread::ThreadId;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chickadee_base::runtime::clock::{Alarm, timer_now};
 use chickadee_base::runtime::tasks::{self, lock};
 use chickadee_base::runtime::wake::WakeFilter;
-use quinn_proto::{ConnectionError, ConnectionHandle, Transmit};
+use quinn_proto::ConnectionHandle;
 use tokio::sync::mpsc;
 
-use super::mtu::MtuGuard;
-use super::router::{Router, SendOutcome};
+use super::router::Router;
 use super::schedule::Schedule;
+use super::sender::PacketSender;
 use super::state::{ConnectionState, SharedConnection};
 use crate::limits::PEER_CONNECTIONS_MAX;
-
-/// The datagrams of one system call. Their total must stay below the size limit of UDP.
-const SEGMENTS_MAX: usize = 10;
-/// The system calls for one connection in a turn.
-const SENDS_PER_TURN: usize = 8;
-/// The wait for space in a full socket buffer.
-const FULL_SOCKET_PAUSE: Duration = Duration::from_millis(1);
 
 /// The drivers of a node, by thread.
 #[derive(Default)]
@@ -64,7 +57,6 @@ impl Driver {
             deadlines: BTreeSet::new(),
             alarm: Alarm::default(),
             due: Vec::new(),
-            buffer: Vec::new(),
         };
         let schedule = Arc::clone(&task.schedule);
         tasks::spawn("QUIC driver", poll_fn(move |context| task.turn(context)));
@@ -80,15 +72,15 @@ impl Driver {
     ) -> Option<SharedConnection> {
         let permit = self.arrivals.try_reserve().ok()?;
         let key = self.next_key.fetch_add(1, Ordering::Relaxed);
-        let state = Arc::new(Mutex::new(ConnectionState::new(protocol, &self.schedule, key)));
+        let sender = PacketSender::new(Arc::clone(&router.socket));
+        let state =
+            Arc::new(Mutex::new(ConnectionState::new(protocol, sender, &self.schedule, key)));
         permit.send(DrivenConnection {
             key,
             state: Arc::clone(&state),
             router: Arc::clone(router),
             handle,
             deadline: None,
-            unsent: None,
-            mtu: MtuGuard::default(),
             is_drained: false,
         });
         Some(state)
@@ -104,7 +96,6 @@ struct DriverTask {
     alarm: Alarm,
     /// The keys of the connections to flush in this turn.
     due: Vec<u64>,
-    buffer: Vec<u8>,
 }
 
 struct DrivenConnection {
@@ -112,12 +103,8 @@ struct DrivenConnection {
     state: SharedConnection,
     router: Arc<Router>,
     handle: ConnectionHandle,
-    /// The entry in `deadlines`. Almost every packet postpones QUIC's next timeout, so the entry
-    /// moves later only once it is due.
+    /// The entry in `deadlines`.
     deadline: Option<Instant>,
-    /// The datagrams for which the socket had no space.
-    unsent: Option<Box<(Transmit, Vec<u8>)>>,
-    mtu: MtuGuard,
     is_drained: bool,
 }
 
@@ -138,7 +125,7 @@ impl DriverTask {
         }
         for key in self.due.drain(..) {
             let Some(connection) = self.connections.get_mut(&key) else { continue };
-            let next = connection.flush(now, &mut self.buffer);
+            let next = connection.flush(now);
             if connection.is_drained {
                 connection.deadline.map(|known| self.deadlines.remove(&(known, key)));
                 self.connections.remove(&key);
@@ -161,21 +148,10 @@ impl DriverTask {
 }
 
 impl DrivenConnection {
-    /// Handles timeouts and sends what is pending. Returns the time of the next timeout.
-    fn flush(&mut self, now: Instant, buffer: &mut Vec<u8>) -> Option<Instant> {
+    /// Flushes the connection, and passes on its events. Returns the time of the next flush.
+    fn flush(&mut self, now: Instant) -> Option<Instant> {
         let mut state = lock(&self.state);
-        state.begin_flush();
-        if self.deadline.is_none() {
-            state.protocol.handle_timeout(now);
-        }
-        self.unsent
-            .take_if(|unsent| self.router.send(&unsent.0, &unsent.1) != SendOutcome::SocketFull);
-        if self.unsent.is_none() {
-            self.unsent = transmit(&mut state, &self.router, &mut self.mtu, now, buffer);
-        }
-        state.notify_waiters();
-        let retry = self.unsent.as_ref().map(|_| now + FULL_SOCKET_PAUSE);
-        let next = retry.or_else(|| state.protocol.poll_timeout());
+        let next = state.flush_packets(now);
         while !self.is_drained
             && let Some(event) = state.protocol.poll_endpoint_events()
         {
@@ -188,29 +164,8 @@ impl DrivenConnection {
     }
 }
 
-/// Sends a connection's pending packets. Returns those for which the socket had no space.
-fn transmit(
-    state: &mut ConnectionState,
-    router: &Router,
-    mtu: &mut MtuGuard,
-    now: Instant,
-    buffer: &mut Vec<u8>,
-) -> Option<Box<(Transmit, Vec<u8>)>> {
-    let segments = router.socket.max_transmit_segments().min(SEGMENTS_MAX);
-    for _ in 0..SENDS_PER_TURN {
-        buffer.clear();
-        let transmit = state.protocol.poll_transmit(now, segments, buffer)?;
-        if mtu.send(&mut state.protocol, router, &transmit, buffer, now) == SendOutcome::SocketFull
-        {
-            return Some(Box::new((transmit, buffer.clone())));
-        }
-    }
-    state.request_flush();
-    None
-}
-
 impl Drop for DrivenConnection {
     fn drop(&mut self) {
-        lock(&self.state).fail(ConnectionError::LocallyClosed);
+        lock(&self.state).detach();
     }
 }

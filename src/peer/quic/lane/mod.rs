@@ -441,11 +441,13 @@ impl Lane {
                 self.gather().await;
             }
             let out = self.encode_waiting(connection);
-            if !out.is_empty() {
+            if !out.is_empty()
+                && let Some(rest) = send.send_now(out)
+            {
                 // A write that waits for flow control sends nothing, so the module `silence`, which
                 // looks for unacknowledged packets, cannot tell whether the peer is still there.
                 // The write therefore needs its own timeout.
-                timer.within(REQUEST_STALE, send.write(out)).await.ok_or(ReadError::Stalled)??;
+                timer.within(REQUEST_STALE, send.write(rest)).await.ok_or(ReadError::Stalled)??;
             }
         }
     }
