@@ -4,7 +4,7 @@
 //! time. Behind a filter, such a branch costs one load.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -65,6 +65,19 @@ pub async fn when_woken<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut filter = WakeFilter::default();
     poll_fn(|context| filter.poll(context, |context| future.as_mut().poll(context))).await
+}
+
+/// Polls two futures in order, until one is ready. It is a biased `select!` without the bookkeeping
+/// for disabled branches and for the task's budget.
+#[inline]
+pub fn first_of<T>(
+    mut first: impl Future<Output = T> + Unpin,
+    mut second: impl Future<Output = T> + Unpin,
+) -> impl Future<Output = T> + Unpin {
+    poll_fn(move |context| match Pin::new(&mut first).poll(context) {
+        Poll::Pending => Pin::new(&mut second).poll(context),
+        ready @ Poll::Ready(_) => ready,
+    })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod outbox;
 mod shipments;
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context as Polling, Poll, ready};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::log;
 use chickadee_base::runtime::clock::within;
 use chickadee_base::runtime::tasks::{self, BoxFuture};
-use chickadee_base::runtime::wake::when_woken;
+use chickadee_base::runtime::wake::{first_of, when_woken};
 use chickadee_base::types::Instant;
 use outbox::{Outbox, PendingGuard};
 use shipments::Shipments;
@@ -147,11 +148,11 @@ impl LaneServer {
             frames: BytesMut::new(),
             later: Vec::new(),
         };
-        let error = tokio::select! {
-            biased;
-            error = self.read_requests(recv, &mut reader) => error,
-            error = self.outbox.write_to(send) => error.into(),
-            error = when_woken(self.accept_large_requests()) => error,
+        let error = {
+            let reading = pin!(self.read_requests(recv, &mut reader));
+            let writing = pin!(self.outbox.write_to(send));
+            let accepting = pin!(when_woken(self.accept_large_requests()));
+            first_of(reading, first_of(writing, accepting)).await
         };
         self.fall_back(&mut reader);
         if let ReadError::Frame(broken) = &error {
@@ -193,17 +194,16 @@ impl LaneServer {
         // The time since which every read was ready at once.
         let mut busy_since = None;
         loop {
-            let overdue = poll_fn(|context| {
-                busy_since = None;
-                reader.shipments.poll_overdue(context, clock)
-            });
-            let read = tokio::select! {
-                biased;
-                read = recv.read(&mut buffer, LANE_READ_BUFFER) => read,
-                () = overdue => {
-                    self.fall_back(reader);
-                    continue;
+            let read = poll_fn(|context| {
+                if let Poll::Ready(read) = recv.poll_read(context, &mut buffer, LANE_READ_BUFFER) {
+                    return Poll::Ready(Some(read));
                 }
+                busy_since = None;
+                reader.shipments.poll_overdue(context, clock).map(|()| None)
+            });
+            let Some(read) = read.await else {
+                self.fall_back(reader);
+                continue;
             };
             if let Err(error) = read {
                 return error.into();

@@ -10,7 +10,8 @@ use chickadee_base::runtime::tasks::lock;
 use tokio::sync::Notify;
 
 use crate::limits::{DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX};
-use crate::quic::driver::{SendStream, StreamError};
+use crate::quic::driver::SendStream;
+use crate::quic::stream::ReadError;
 use crate::wire::frame::{FrameHeader, FrameKind, encode_frame};
 
 /// The unsent frames. Outlives the lane while deferred answers are pending.
@@ -55,7 +56,7 @@ impl Outbox {
     }
 
     /// Writes the frames until the stream fails.
-    pub(super) async fn write_to(&self, mut send: SendStream) -> StreamError {
+    pub(super) async fn write_to(&self, mut send: SendStream) -> ReadError {
         loop {
             let frames = poll_fn(|context| self.poll_frames(context)).await;
             if frames.len() > LANE_ANSWERS_MAX {
@@ -64,7 +65,7 @@ impl Outbox {
             if let Some(rest) = send.send_now(frames)
                 && let Err(error) = send.write(rest).await
             {
-                return error;
+                return error.into();
             }
         }
     }

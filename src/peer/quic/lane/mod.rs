@@ -21,6 +21,7 @@ mod route;
 mod timeouts;
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker, ready};
@@ -30,8 +31,9 @@ use bytes::Bytes;
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::log;
 use chickadee_base::runtime::clock::{Alarm, sleep_until};
-use chickadee_base::runtime::wake::when_woken;
+use chickadee_base::runtime::wake::{first_of, when_woken};
 use chickadee_base::types::{Instant, NodeId};
+use futures_util::FutureExt;
 use queue::{CallQueue, QueuedCall};
 use tokio::sync::{Notify, Semaphore};
 
@@ -277,12 +279,13 @@ impl Lane {
 
     /// Runs the lane's task.
     async fn run(self: Arc<Self>, mut ended: AbortGuard) {
-        tokio::select! {
-            biased;
-            () = when_woken(self.context.closed.opened()) => {}
-            () = when_woken(self.sweep()) => {}
-            () = self.connect() => ended.armed = false,
-        }
+        let closed = pin!(self.context.closed.opened());
+        let sweeping = pin!(self.sweep());
+        let connecting = pin!(async {
+            self.connect().await;
+            ended.armed = false;
+        });
+        first_of(pin!(when_woken(first_of(closed, sweeping))), connecting).await;
     }
 
     /// Dials and carries calls until none are left. The phase is then idle.
@@ -390,12 +393,12 @@ impl Lane {
         self.came_up(&connection, relay);
         let mut receiving = Box::pin(Arc::clone(self).receive(connection.clone(), recv));
 
-        let ended = tokio::select! {
-            biased;
-            error = &mut receiving => Err(error),
-            flushed = self.write_calls(&connection, &mut send) => flushed,
-            error = when_woken(Box::pin(self.watch_route(&connection, relay))) => Err(error),
-            () = when_woken(self.idle_timeout()) => Err(ReadError::CutOff),
+        let ended = {
+            let writing = pin!(self.write_calls(&connection, &mut send));
+            let broken = Box::pin(self.watch_route(&connection, relay));
+            let idle = pin!(self.idle_timeout().map(|()| ReadError::CutOff));
+            let watching = pin!(when_woken(first_of(broken, idle).map(Err)));
+            first_of(receiving.as_mut().map(Err), first_of(writing, watching)).await
         };
         if let Err(error) = ended {
             log::debug!(node = %self.node, %error, "lane ended");
@@ -414,12 +417,10 @@ impl Lane {
     }
 
     async fn receive(self: Arc<Self>, connection: Connection, recv: RecvStream) -> ReadError {
-        tokio::select! {
-            biased;
-            error = self.read_answers(recv) => error,
-            error = when_woken(self.accept_large_answers(&connection)) => error,
-            error = when_woken(self.answer_roll_calls(&connection)) => error,
-        }
+        let large = pin!(self.accept_large_answers(&connection));
+        let roll_calls = pin!(self.answer_roll_calls(&connection));
+        let streams = pin!(when_woken(first_of(large, roll_calls)));
+        first_of(pin!(self.read_answers(recv)), streams).await
     }
 
     /// Writes calls until the lane has a successor, and the peer has started all that were written.
