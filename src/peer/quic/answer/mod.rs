@@ -6,22 +6,23 @@
 //! lane uses a *dedicated stream*, a QUIC stream of its own. While answers cannot be written, the
 //! lane is not read, and QUIC's flow control slows the caller.
 
+mod deferred;
 mod outbox;
 mod shipments;
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context as Polling, Poll, ready};
-use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::log;
 use chickadee_base::runtime::clock::within;
-use chickadee_base::runtime::tasks::{self, BoxFuture};
+use chickadee_base::runtime::tasks::{self, BoxFuture, lock};
 use chickadee_base::runtime::wake::{first_of, when_woken};
 use chickadee_base::types::Instant;
+use deferred::DeferredSet;
 use outbox::{Outbox, PendingGuard};
 use shipments::Shipments;
 use tokio::sync::Semaphore;
@@ -40,12 +41,6 @@ use crate::{Caller, Serve, ServerAnswer};
 
 /// The number of requests between two clock reads within one batch.
 const CLOCK_EVERY: usize = 4;
-
-/// The number of deferred answers that share a task. Each wake-up polls all of them.
-const DEFERRED_PER_TASK: usize = 64;
-
-/// The interval at which deferred answers are polled without a wake-up.
-const DEFERRED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Answers the single request of a dedicated stream, on that stream.
 pub(super) async fn serve_stream(
@@ -71,7 +66,7 @@ pub(super) async fn serve_stream(
     let answer = match serve.serve(from, &request, header.budget) {
         ServerAnswer::Now(answer) => answer,
         ServerAnswer::Later(mut answer) => loop {
-            if let Some(answer) = within(DEFERRED_POLL_INTERVAL, &mut answer).await {
+            if let Some(answer) = within(deferred::POLL_INTERVAL, &mut answer).await {
                 break answer;
             }
         },
@@ -89,6 +84,8 @@ pub(super) struct LaneServer {
     from: Caller,
     serve: Arc<dyn Serve>,
     outbox: Arc<Outbox>,
+    /// Only the lane's task locks this.
+    deferred: Mutex<DeferredSet<DeferredAnswer>>,
     freshness: Arc<Freshness>,
 }
 
@@ -109,8 +106,6 @@ struct Reader {
     roll: Option<RollCall>,
     /// The encoded answers of the current turn.
     frames: BytesMut,
-    /// The deferred answers of the current turn.
-    later: Vec<DeferredAnswer>,
 }
 
 impl LaneServer {
@@ -133,6 +128,7 @@ impl LaneServer {
             from,
             serve,
             outbox: Arc::default(),
+            deferred: Mutex::new(DeferredSet::new()),
             freshness: Freshness::new(REQUEST_STALE).into(),
         }
     }
@@ -146,15 +142,17 @@ impl LaneServer {
             shipments: Shipments::new(connection.rtt(), Arc::clone(&self.outbox).into()),
             roll: None,
             frames: BytesMut::new(),
-            later: Vec::new(),
         };
         let error = {
             let reading = pin!(self.read_requests(recv, &mut reader));
+            let completing = poll_fn(|context| self.poll_deferred(context));
             let writing = pin!(self.outbox.write_to(send));
             let accepting = pin!(when_woken(self.accept_large_requests()));
-            first_of(reading, first_of(writing, accepting)).await
+            // In this order, none has to wake the task for the next.
+            first_of(first_of(reading, completing), first_of(writing, accepting)).await
         };
         self.fall_back(&mut reader);
+        self.detach_deferred();
         if let ReadError::Frame(broken) = &error {
             let reason = broken.to_string();
             log::warn!(node = %from.node, reason, "peer broke the protocol");
@@ -256,7 +254,6 @@ impl LaneServer {
         for (id, answer) in answers {
             self.answer(id, answer, reader);
         }
-        self.answer_later(std::mem::take(&mut reader.later));
         self.outbox.put(&mut reader.frames);
     }
 
@@ -324,7 +321,7 @@ impl LaneServer {
     }
 
     fn answer(&self, id: u64, served: ServerAnswer, reader: &mut Reader) {
-        let Reader { frames, later, .. } = reader;
+        let frames = &mut reader.frames;
         match served {
             ServerAnswer::Now(answer) if answer.len() <= LANE_PAYLOAD_MAX => {
                 encode_frame(FrameHeader::answer(id, answer.len()), &answer, frames);
@@ -333,29 +330,27 @@ impl LaneServer {
                 send_large(Arc::clone(&self.timer), id, answer, PendingGuard::new(&self.outbox));
             }
             ServerAnswer::Later(answer) => {
-                later.push(DeferredAnswer { id, answer, guard: PendingGuard::new(&self.outbox) });
+                let guard = PendingGuard::new(&self.outbox);
+                lock(&self.deferred).insert(DeferredAnswer { id, answer, guard });
             }
         }
     }
 
-    /// Sends each deferred answer when it is ready. Requests that arrived together usually complete
-    /// together, so one task waits for many.
-    fn answer_later(&self, mut later: Vec<DeferredAnswer>) {
-        while !later.is_empty() {
-            let mut together = later.split_off(later.len().saturating_sub(DEFERRED_PER_TASK));
-            let timer = Arc::clone(&self.timer);
-            tasks::spawn("later answers", async move {
-                while !together.is_empty() {
-                    let all = poll_fn(|context| {
-                        together.retain_mut(|later| later.poll(&timer, context).is_pending());
-                        if together.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-                    });
-                    // A deferred answer checks its deadline only when it is polled, and sets no
-                    // timer. So poll at intervals even without a wake-up.
-                    let _polled_again_on_timeout = within(DEFERRED_POLL_INTERVAL, all).await;
-                }
-            });
-        }
+    /// Puts the deferred answers that are ready into the outbox. Never ends the lane.
+    fn poll_deferred(&self, context: &Polling<'_>) -> Poll<ReadError> {
+        let _more_may_come =
+            lock(&self.deferred).poll_due(context, |it, context| it.poll(&self.timer, context));
+        Poll::Pending
+    }
+
+    /// Lets the deferred requests of an ended lane run to their end.
+    fn detach_deferred(&self) {
+        let mut deferred = std::mem::replace(&mut *lock(&self.deferred), DeferredSet::new());
+        let timer = Arc::clone(&self.timer);
+        let rest = poll_fn(move |context| {
+            deferred.poll_due(context, |it, context| it.poll(&timer, context))
+        });
+        tasks::spawn("later answers", rest);
     }
 
     /// Serves requests that arrive on dedicated streams. QUIC limits their concurrency.
@@ -403,7 +398,7 @@ impl DeferredAnswer {
         let answer = ready!(self.answer.as_mut().poll(context));
         let outbox = &self.guard.0;
         if answer.len() <= LANE_PAYLOAD_MAX {
-            outbox.put_one(FrameHeader::answer(self.id, answer.len()), &answer);
+            outbox.put_answer(self.id, &answer);
         } else {
             send_large(Arc::clone(timer), self.id, answer, PendingGuard::new(outbox));
         }

@@ -46,13 +46,9 @@ impl Outbox {
         frames.clear();
     }
 
-    /// Adds a frame from any task.
-    pub(super) fn put_one(&self, header: FrameHeader, payload: &[u8]) {
-        let mut unsent = lock(&self.unsent);
-        if unsent.frames.is_empty() {
-            unsent.writer.as_ref().map(Waker::wake_by_ref);
-        }
-        encode_frame(header, payload, &mut unsent.frames);
+    /// Like [`Self::put`], for one answer.
+    pub(super) fn put_answer(&self, id: u64, answer: &[u8]) {
+        encode_frame(FrameHeader::answer(id, answer.len()), answer, &mut lock(&self.unsent).frames);
     }
 
     /// Writes the frames until the stream fails.
@@ -97,7 +93,11 @@ impl Outbox {
 /// Waking an outbox reminds the caller to confirm its shipments.
 impl Wake for Outbox {
     fn wake(self: Arc<Self>) {
-        self.put_one(FrameHeader::untimed(FrameKind::Reminder, 0, 0), &[]);
+        let mut unsent = lock(&self.unsent);
+        if unsent.frames.is_empty() {
+            unsent.writer.as_ref().map(Waker::wake_by_ref);
+        }
+        FrameHeader::untimed(FrameKind::Reminder, 0, 0).encode(&mut unsent.frames);
     }
 }
 
