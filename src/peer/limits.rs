@@ -163,6 +163,9 @@ pub(crate) const LANE_FLUSH_MAX: usize = 256 * 1024;
 /// Maximum bytes that a lane reads at a time.
 pub(crate) const LANE_READ_BUFFER: usize = 64 * 1024;
 
+/// The size above which a lane gives its buffer away instead of copying the answers in it.
+pub(crate) const COPIED_MAX: usize = 4 * 1024;
+
 /// Maximum handshakes in progress. Further connection attempts are ignored, and the peer retries.
 pub(crate) const HANDSHAKES_MAX: usize = 256;
 

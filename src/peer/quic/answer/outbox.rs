@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use chickadee_base::runtime::tasks::lock;
 use tokio::sync::Notify;
 
-use crate::limits::{DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX};
+use crate::limits::{COPIED_MAX, DEFERRED_REQUESTS_MAX, LANE_ANSWERS_MAX};
 use crate::quic::driver::SendStream;
 use crate::quic::stream::ReadError;
 use crate::wire::frame::{FrameHeader, FrameKind, encode_frame};
@@ -71,6 +71,12 @@ impl Outbox {
         if unsent.frames.is_empty() {
             unsent.writer.get_or_insert_with(|| context.waker().clone());
             return Poll::Pending;
+        }
+        // QUIC holds the buffer until the acknowledgement, so it must be well filled.
+        let length = unsent.frames.len();
+        if length > COPIED_MAX.max(unsent.frames.capacity() / 4) {
+            let next = BytesMut::with_capacity(length);
+            return Poll::Ready(std::mem::replace(&mut unsent.frames, next).freeze());
         }
         let frames = Bytes::copy_from_slice(&unsent.frames);
         unsent.frames.clear();
