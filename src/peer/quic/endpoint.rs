@@ -42,13 +42,8 @@ pub(super) const MTU_MAX: u16 = 6500;
 /// The size of the IPv6 and UDP headers, which count towards a network interface's MTU.
 const PACKET_HEADERS: u16 = 48;
 
-/// The QUIC idle timeout of a lane, which sends no keep-alives. It is longer than the time after
-/// which an unused lane is closed. So this timeout is too long to detect a broken lane; the
-/// `silence` module does that.
-const LANE_IDLE_TIMEOUT_MILLIS: u32 = 11 * 60_000;
-
-/// The QUIC idle timeout of all other connections. Membership detects failures faster; this timeout
-/// covers the failures that membership does not see.
+/// The QUIC idle timeout of all connections but lanes, which `silence` closes. Membership detects
+/// failures faster; this timeout covers the failures that membership does not see.
 const IDLE_TIMEOUT_MILLIS: u32 = 5_000;
 
 /// The interval at which the dialler of a connection other than a lane sends keep-alives.
@@ -94,9 +89,8 @@ impl TimeSource for NodeTime {
     }
 }
 
-/// Returns the settings for dialling a bulk stream, or an address whose node is unknown. QUIC uses
-/// the shorter idle timeout of a connection's two ends, so the one set here overrides the
-/// listener's long one.
+/// Returns the settings for dialling a bulk stream, or an address whose node is unknown. The idle
+/// timeout applies to the listener too, which sets none.
 pub(super) fn keep_alive_config(
     options: &TransportOptions,
 ) -> Result<TransportConfig, TransportError> {
@@ -113,7 +107,7 @@ pub(super) fn transport_config(
 ) -> Result<TransportConfig, TransportError> {
     let mut config = TransportConfig::default();
     config
-        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(LANE_IDLE_TIMEOUT_MILLIS))))
+        .max_idle_timeout(None)
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(TRANSPORT_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(LARGE_ANSWERS_MAX))

@@ -1,9 +1,8 @@
 //! Detects a connection whose peer acknowledges nothing.
 //!
-//! Lanes send no keep-alives, because their traffic would grow with the cluster. So the QUIC idle
-//! timeout must be long, and cannot detect a broken lane. Without this detector, QUIC would
-//! retransmit ever more slowly until that timeout, and the lane would stay unusable long after the
-//! network has recovered.
+//! Lanes send no keep-alives, because their traffic would grow with the cluster. So they cannot
+//! use QUIC's idle timeout. Without this detector, QUIC would retransmit ever more slowly, and the
+//! lane would stay unusable long after the network has recovered.
 
 use std::time::Duration;
 
@@ -13,11 +12,16 @@ use chickadee_base::types::Instant;
 /// closed.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
+/// The same for any other connection. A dialler that is still there closes its unused lane earlier.
+const IDLE_MAX: Duration = Duration::from_mins(11);
+
 /// The counters of one connection at the last observation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SilenceDetector {
     sent: u64,
     received: u64,
+    /// The time of the last observation that found a new datagram.
+    heard: Option<Instant>,
     /// The time of the first observation that found new frames sent, but no new datagram received.
     /// A received datagram resets it.
     waiting_since: Option<Instant>,
@@ -37,11 +41,13 @@ impl SilenceDetector {
     pub(super) fn is_silent(&mut self, now: Instant, sent: u64, received: u64) -> bool {
         if received != self.received {
             self.waiting_since = None;
+            self.heard = Some(now);
         } else if sent != self.sent {
             self.waiting_since.get_or_insert(now);
         }
         (self.sent, self.received) = (sent, received);
         self.waiting_since.is_some_and(|since| now.saturating_since(since) >= SILENCE_MAX)
+            || self.heard.is_some_and(|at| now.saturating_since(at) >= IDLE_MAX)
     }
 }
 
@@ -50,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unacknowledged_frames_make_a_connection_silent() {
+    fn a_connection_is_silent_soon_with_unacknowledged_frames_and_late_without() {
         let mut detector = SilenceDetector::default();
         for (second, sent, received, expected) in [
             (0, 1, 1, false),
@@ -60,6 +66,9 @@ mod tests {
             (105, 4, 2, false),
             (108, 5, 2, false),
             (109, 5, 2, true),
+            (110, 5, 3, false),
+            (769, 5, 3, false),
+            (770, 5, 3, true),
         ] {
             let now = Instant::from_origin(Duration::from_secs(second));
             assert_eq!(detector.is_silent(now, sent, received), expected, "at {second}");
