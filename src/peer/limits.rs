@@ -179,6 +179,10 @@ pub(crate) const PEER_CONNECTIONS_MAX: usize = 20 * 1024;
 /// Maximum total bytes buffered for inbound connections whose handshake has not been accepted yet.
 pub(crate) const INCOMING_BUFFER_TOTAL: u64 = 8 * 1024 * 1024;
 
+/// The number of connection tables of a peer port that several threads read. Each has its own lock,
+/// and an equal part of the limits for connections that are not accepted yet.
+pub(crate) const PORT_TABLES: usize = 32;
+
 /// Maximum connections queued for a thread to take over.
 pub(crate) const ACCEPT_QUEUE_MAX: usize = 64;
 

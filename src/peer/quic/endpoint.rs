@@ -18,18 +18,17 @@ use quinn::{
     ClientConfig, ConnectionError, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig,
     TimeSource, TransportConfig, ValidationTokenConfig, VarInt,
 };
-use quinn_proto::HashedConnectionIdGenerator;
 use tokio::sync::Semaphore;
 
 use super::congestion::MTU_MIN;
 use super::connections::{Direction, RegisteredConnection};
-use super::driver::{Connection, Driver, Endpoint, RecvStream, SendStream};
+use super::driver::{Connection, Driver, Endpoint, IdScheme, RecvStream, SendStream};
 use super::handshake_times::TIMEOUT_MAX;
 use super::stream::{self, ReadError};
 use super::{Context, TransportError, TransportOptions, congestion};
 use crate::limits::{
-    CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, LARGE_ANSWERS_MAX, STREAM_WINDOW,
-    TRANSPORT_STREAMS, UDP_BUFFER,
+    CONNECTION_WINDOW, HANDSHAKES_MAX, INCOMING_BUFFER_TOTAL, LARGE_ANSWERS_MAX, PORT_TABLES,
+    STREAM_WINDOW, TRANSPORT_STREAMS, UDP_BUFFER,
 };
 use crate::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
 use crate::{CallError, Caller};
@@ -140,15 +139,10 @@ fn payload_ceiling(max_mtu: u16) -> Result<u16, TransportError> {
     }
 }
 
-fn endpoint_config(
-    reset_key: &[u8],
-    connection_id_key: u64,
-    simulated: Option<&Randomness>,
-) -> EndpointConfig {
+fn endpoint_config(reset_key: &[u8], simulated: Option<&Randomness>) -> EndpointConfig {
     let reset_key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, reset_key);
     let mut config = EndpointConfig::new(Arc::new(reset_key));
     config
-        .cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(connection_id_key)))
         .max_udp_payload_size(MTU_MAX)
         .expect("the largest MTU is above the smallest that QUIC allows");
     if let Some(rng) = simulated {
@@ -195,9 +189,14 @@ pub(super) fn server_config(
         .transport_config(Arc::clone(settings))
         .validation_token_config(tokens)
         .time_source(Arc::new(NodeTime(Arc::clone(&options.clock))))
-        .max_incoming(HANDSHAKES_MAX)
-        .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
+        .max_incoming(HANDSHAKES_MAX / port_tables(options))
+        .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL / port_tables(options) as u64);
     Ok(server)
+}
+
+/// Returns the number of tables of the peer port. Without lane sockets, only one thread reads it.
+const fn port_tables(options: &TransportOptions) -> usize {
+    if options.lane_sockets == 0 { 1 } else { PORT_TABLES }
 }
 
 /// Binds the node's peer port. The keys for stateless resets and connection ids derive from the
@@ -211,12 +210,13 @@ pub(super) fn bind_server(
     let failed = |source| TransportError::Bind { address: options.listen, source };
     let config = endpoint_config(
         options.secret.reset_key(options.own.node).as_slice(),
-        options.secret.connection_id_key(options.own.node),
         options.net.is_simulated().then_some(&options.rng),
     );
     let socket = options.net.bind_quic(options.listen, UDP_BUFFER).map_err(failed)?;
     let receive_buffer = socket.receive_buffer;
-    let endpoint = Endpoint::new(config, Some(server), socket.socket);
+    let key = options.secret.connection_id_key(options.own.node);
+    let ids = IdScheme { key, tables: port_tables(options) };
+    let endpoint = Endpoint::new(config, ids, Some(server), socket.socket);
     Ok(BoundEndpoint { endpoint, receive_buffer })
 }
 
@@ -259,15 +259,13 @@ impl Dialer {
     /// Creates the endpoint on the current runtime.
     pub(super) fn new(context: Arc<Context>) -> std::io::Result<Self> {
         let rng = &context.rng;
-        let config = endpoint_config(
-            &rng.next_u64().to_le_bytes(),
-            rng.next_u64(),
-            context.net.is_simulated().then_some(rng),
-        );
+        let reset_key = rng.next_u64().to_le_bytes();
+        let ids = IdScheme { key: rng.next_u64(), tables: 1 };
+        let config = endpoint_config(&reset_key, context.net.is_simulated().then_some(rng));
         let address = outgoing_address(context.listen);
         let socket = context.net.bind_quic(address, UDP_BUFFER)?.socket;
         Ok(Self {
-            endpoint: Endpoint::new(config, None, socket),
+            endpoint: Endpoint::new(config, ids, None, socket),
             driver: context.drivers.current(),
             context,
             executor: Executor::current(),

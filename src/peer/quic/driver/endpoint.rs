@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use chickadee_base::runtime::clock::timer_now;
 use chickadee_base::runtime::tasks::{AbortOnDrop, lock};
@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use super::connection::Connection;
 use super::reader;
 use super::router::{Router, Routes};
+use super::tables::IdScheme;
 use super::task::Driver;
 
 /// A UDP port with its QUIC connections.
@@ -26,32 +27,34 @@ pub(crate) struct Endpoint(Arc<Router>);
 impl Endpoint {
     /// Creates an endpoint whose socket the current thread reads.
     pub(crate) fn new(
-        config: EndpointConfig,
+        mut config: EndpointConfig,
+        ids: IdScheme,
         server: Option<ServerConfig>,
         socket: Arc<dyn AsyncUdpSocket>,
     ) -> Self {
         let probes_mtu = !socket.may_fragment();
-        let routes = Mutex::new(Routes {
-            protocol: quinn_proto::Endpoint::new(
-                config.into(),
-                server.map(Arc::new),
-                probes_mtu,
-                None,
-            ),
-            connections: BTreeMap::new(),
-            incoming: VecDeque::new(),
-            is_closed: false,
-            reader: None,
+        let server = server.map(Arc::new);
+        let tables = (0..ids.tables).map(|table| {
+            config.cid_generator(move || ids.generator(table));
+            let config = Arc::new(config.clone());
+            Mutex::new(Routes {
+                table,
+                protocol: quinn_proto::Endpoint::new(config, server.clone(), probes_mtu, None),
+                connections: BTreeMap::new(),
+                incoming: VecDeque::new(),
+                is_closed: false,
+            })
         });
-        let endpoint =
-            Self(Arc::new(Router { socket: Arc::clone(&socket), routes, changed: Notify::new() }));
-        lock(&endpoint.0.routes).reader = Some(endpoint.read_from(socket));
-        endpoint
+        let tables = tables.collect();
+        let router =
+            Arc::new(Router { socket, tables, reader: OnceLock::new(), changed: Notify::new() });
+        router.reader.get_or_init(|| reader::read_port(&router));
+        Self(router)
     }
 
     /// Reads a socket of this port on the current thread, until the result is dropped.
     pub(crate) fn read_from(&self, socket: Arc<dyn AsyncUdpSocket>) -> AbortOnDrop {
-        reader::start(socket, &self.0)
+        reader::read_lane(socket, Arc::clone(&self.0))
     }
 
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -59,11 +62,14 @@ impl Endpoint {
     }
 
     pub(crate) fn set_server_config(&self, config: ServerConfig) {
-        lock(&self.0.routes).protocol.set_server_config(Some(config.into()));
+        let config = Arc::new(config);
+        for mut routes in self.0.all_routes() {
+            routes.protocol.set_server_config(Some(Arc::clone(&config)));
+        }
     }
 
     pub(crate) fn open_connections(&self) -> usize {
-        lock(&self.0.routes).connections.len()
+        self.0.all_routes().map(|routes| routes.connections.len()).sum()
     }
 
     /// Starts the handshake with the server `name`.
@@ -83,7 +89,7 @@ impl Endpoint {
             }
             _ => address,
         };
-        let mut routes = lock(&self.0.routes);
+        let mut routes = self.0.routes(0);
         let started = routes.protocol.connect(timer_now().into_std(), config, address, name)?;
         self.add(&mut routes, driver, started).ok_or(ConnectError::EndpointStopping)
     }
@@ -95,7 +101,7 @@ impl Endpoint {
         (handle, protocol): (ConnectionHandle, quinn_proto::Connection),
     ) -> Option<Connection> {
         if !routes.is_closed
-            && let Some(state) = driver.adopt(&self.0, handle, protocol)
+            && let Some(state) = driver.adopt(&self.0, routes.table, handle, protocol)
         {
             routes.connections.insert(handle, Arc::clone(&state));
             return Some(Connection::new(state));
@@ -104,10 +110,10 @@ impl Endpoint {
         None
     }
 
-    async fn until(&self, condition: impl Fn(&Routes) -> bool) {
+    async fn until(&self, condition: impl Fn() -> bool) {
         loop {
             let changed = self.0.changed.notified();
-            if condition(&lock(&self.0.routes)) {
+            if condition() {
                 return;
             }
             changed.await;
@@ -117,18 +123,20 @@ impl Endpoint {
     /// Returns the next attempt to connect; `None` once the endpoint is closed. Only one task may
     /// call this.
     pub(crate) async fn accept(&self) -> Option<Incoming> {
-        self.until(|routes| routes.is_closed || !routes.incoming.is_empty()).await;
-        let attempt = lock(&self.0.routes).incoming.pop_front()?;
+        self.until(|| self.0.all_routes().any(|it| it.is_closed || !it.incoming.is_empty())).await;
+        let (table, attempt) =
+            self.0.all_routes().find_map(|mut it| Some((it.table, it.incoming.pop_front()?)))?;
         let address = attempt.remote_address();
-        Some(Incoming { attempt: Some(Box::new(attempt)), address, endpoint: self.clone() })
+        Some(Incoming { attempt: Some(Box::new(attempt)), address, table, endpoint: self.clone() })
     }
 
     /// Closes all connections, and refuses new ones.
     pub(crate) fn close(&self, code: VarInt, reason: &[u8]) {
-        let mut routes = lock(&self.0.routes);
-        routes.is_closed = true;
-        let connections: Vec<_> = routes.connections.values().cloned().collect();
-        drop(routes);
+        let mut connections = Vec::new();
+        for mut routes in self.0.all_routes() {
+            routes.is_closed = true;
+            connections.extend(routes.connections.values().cloned());
+        }
         self.0.changed.notify_waiters();
         for connection in connections {
             lock(&connection).close(code, reason);
@@ -137,7 +145,7 @@ impl Endpoint {
 
     /// Waits until all connections have ended.
     pub(crate) async fn wait_idle(&self) {
-        self.until(|routes| routes.connections.is_empty()).await;
+        self.until(|| self.open_connections() == 0).await;
     }
 }
 
@@ -145,6 +153,7 @@ impl Endpoint {
 pub(crate) struct Incoming {
     attempt: Option<Box<quinn_proto::Incoming>>,
     address: SocketAddr,
+    table: usize,
     endpoint: Endpoint,
 }
 
@@ -157,7 +166,7 @@ impl Incoming {
     pub(crate) fn accept(mut self, driver: &Driver) -> Result<Connection, ConnectionError> {
         let attempt = self.attempt.take().ok_or(ConnectionError::LocallyClosed)?;
         let router = &self.endpoint.0;
-        let mut routes = lock(&router.routes);
+        let mut routes = router.routes(self.table);
         let mut response = Vec::new();
         let accepted =
             routes.protocol.accept(*attempt, timer_now().into_std(), &mut response, None);
@@ -177,7 +186,7 @@ impl Incoming {
     pub(crate) fn retry(mut self) {
         let Some(attempt) = self.attempt.take() else { return };
         let mut response = Vec::new();
-        let retry = lock(&self.endpoint.0.routes).protocol.retry(*attempt, &mut response);
+        let retry = self.endpoint.0.routes(self.table).protocol.retry(*attempt, &mut response);
         match retry {
             Ok(retry) => self.endpoint.0.respond(&retry, &response),
             Err(error) => self.attempt = Some(Box::new(error.into_incoming())),
@@ -187,7 +196,7 @@ impl Incoming {
     /// Sends no answer, so that the dialler tries again.
     pub(crate) fn ignore(mut self) {
         if let Some(attempt) = self.attempt.take() {
-            lock(&self.endpoint.0.routes).protocol.ignore(*attempt);
+            self.endpoint.0.routes(self.table).protocol.ignore(*attempt);
         }
     }
 }
@@ -196,7 +205,8 @@ impl Drop for Incoming {
     fn drop(&mut self) {
         if let Some(attempt) = self.attempt.take() {
             let mut response = Vec::new();
-            let refusal = lock(&self.endpoint.0.routes).protocol.refuse(*attempt, &mut response);
+            let refusal =
+                self.endpoint.0.routes(self.table).protocol.refuse(*attempt, &mut response);
             self.endpoint.0.respond(&refusal, &response);
         }
     }

@@ -24,9 +24,11 @@ mod sender;
 mod socket;
 mod state;
 mod streams;
+mod tables;
 mod task;
 
 pub(super) use connection::Connection;
 pub(super) use endpoint::{Endpoint, Incoming};
 pub(super) use streams::{RecvStream, SendStream, StreamError};
+pub(super) use tables::IdScheme;
 pub(super) use task::{Driver, Drivers};

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::IoSliceMut;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use chickadee_base::log;
@@ -21,33 +21,48 @@ const MESSAGE_MAX: usize = 64 * 1024;
 /// The number of reads after which the other tasks of the thread get a turn.
 const READS_PER_TURN: usize = 8;
 
-thread_local! {
-    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; MESSAGES * MESSAGE_MAX]);
+struct ReadBuffer {
+    bytes: Vec<u8>,
+    metas: [RecvMeta; MESSAGES],
 }
 
-/// Starts to read `socket` on the current thread.
-pub(super) fn start(socket: Arc<dyn AsyncUdpSocket>, router: &Arc<Router>) -> AbortOnDrop {
+thread_local! {
+    static BUFFER: RefCell<ReadBuffer> = RefCell::new(ReadBuffer {
+        bytes: vec![0; MESSAGES * MESSAGE_MAX],
+        metas: [RecvMeta::default(); MESSAGES],
+    });
+}
+
+/// Starts to read the port's own socket on the current thread. That does not keep the port open.
+pub(super) fn read_port(router: &Arc<Router>) -> AbortOnDrop {
     let router = Arc::downgrade(router);
+    let read = poll_fn(move |context| {
+        let Some(router) = router.upgrade() else { return Poll::Ready(()) };
+        BUFFER.with_borrow_mut(|buffer| poll_socket(context, &*router.socket, &router, buffer))
+    });
+    AbortOnDrop(tasks::spawn("peer socket", read))
+}
+
+/// Starts to read another socket of the port on the current thread.
+pub(super) fn read_lane(socket: Arc<dyn AsyncUdpSocket>, router: Arc<Router>) -> AbortOnDrop {
     let read = poll_fn(move |context| {
         BUFFER.with_borrow_mut(|buffer| poll_socket(context, &*socket, &router, buffer))
     });
-    AbortOnDrop(tasks::spawn("peer socket", read))
+    AbortOnDrop(tasks::spawn("lane socket", read))
 }
 
 fn poll_socket(
     context: &mut Context<'_>,
     socket: &dyn AsyncUdpSocket,
-    router: &Weak<Router>,
-    buffer: &mut [u8],
+    router: &Router,
+    ReadBuffer { bytes, metas }: &mut ReadBuffer,
 ) -> Poll<()> {
-    let Some(router) = router.upgrade() else { return Poll::Ready(()) };
-    let mut parts = buffer.chunks_exact_mut(MESSAGE_MAX);
+    let mut parts = bytes.chunks_exact_mut(MESSAGE_MAX);
     let mut messages: [_; MESSAGES] =
         std::array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
-    let mut metas = [RecvMeta::default(); MESSAGES];
     for _ in 0..READS_PER_TURN {
         // A connected socket reports ICMP errors, which anyone can forge.
-        let count = ready!(socket.poll_recv(context, &mut messages, &mut metas))
+        let count = ready!(socket.poll_recv(context, &mut messages, metas))
             .inspect_err(|error| log::debug!(%error, "peer socket reported an error"))
             .unwrap_or(0);
         let now = timer_now().into_std();

@@ -1,7 +1,7 @@
 //! Routes the datagrams of a port to their connections.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -13,29 +13,41 @@ use tokio::sync::Notify;
 
 use super::socket::send_datagrams;
 use super::state::SharedConnection;
+use super::tables::table_of;
 
 /// A port. It stays open while it has a handle or a connection.
 pub(super) struct Router {
     pub(super) socket: Arc<dyn AsyncUdpSocket>,
-    pub(super) routes: Mutex<Routes>,
+    pub(super) tables: Box<[Mutex<Routes>]>,
+    pub(super) reader: OnceLock<AbortOnDrop>,
     /// Notified when a connection arrives or is removed, and when the port closes.
     pub(super) changed: Notify,
 }
 
+/// One table of a port.
 pub(super) struct Routes {
+    pub(super) table: usize,
     pub(super) protocol: quinn_proto::Endpoint,
     pub(super) connections: BTreeMap<ConnectionHandle, SharedConnection>,
     /// The attempts to connect. The server's configuration limits their number.
     pub(super) incoming: VecDeque<quinn_proto::Incoming>,
     pub(super) is_closed: bool,
-    pub(super) reader: Option<AbortOnDrop>,
 }
 
 impl Router {
+    pub(super) fn routes(&self, table: usize) -> MutexGuard<'_, Routes> {
+        lock(&self.tables[table])
+    }
+
+    /// Locks one table after the other.
+    pub(super) fn all_routes(&self) -> impl Iterator<Item = MutexGuard<'_, Routes>> {
+        self.tables.iter().map(lock)
+    }
+
     pub(super) fn handle_datagram(&self, now: Instant, meta: &RecvMeta, datagram: BytesMut) {
         let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
         let mut response = Vec::new();
-        let mut routes = lock(&self.routes);
+        let mut routes = self.routes(table_of(&datagram, self.tables.len()));
         match routes.protocol.handle(now, meta.addr, meta.dst_ip, ecn, datagram, &mut response) {
             Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                 let Some(connection) = routes.connections.get(&handle).cloned() else { return };
@@ -56,8 +68,13 @@ impl Router {
     }
 
     /// Handles a connection's event for its endpoint. The connection must not be locked.
-    pub(super) fn handle_event(&self, handle: ConnectionHandle, event: EndpointEvent) {
-        let mut routes = lock(&self.routes);
+    pub(super) fn handle_event(
+        &self,
+        table: usize,
+        handle: ConnectionHandle,
+        event: EndpointEvent,
+    ) {
+        let mut routes = self.routes(table);
         let Some(connection) = routes.connections.get(&handle).cloned() else { return };
         if event.is_drained() {
             routes.connections.remove(&handle);

@@ -67,6 +67,7 @@ impl Driver {
     pub(super) fn adopt(
         &self,
         router: &Arc<Router>,
+        table: usize,
         handle: ConnectionHandle,
         protocol: quinn_proto::Connection,
     ) -> Option<SharedConnection> {
@@ -79,6 +80,7 @@ impl Driver {
             key,
             state: Arc::clone(&state),
             router: Arc::clone(router),
+            table,
             handle,
             deadline: None,
             is_drained: false,
@@ -102,6 +104,7 @@ struct DrivenConnection {
     key: u64,
     state: SharedConnection,
     router: Arc<Router>,
+    table: usize,
     handle: ConnectionHandle,
     /// The entry in `deadlines`.
     deadline: Option<Instant>,
@@ -157,7 +160,7 @@ impl DrivenConnection {
         {
             drop(state);
             self.is_drained = event.is_drained();
-            self.router.handle_event(self.handle, event);
+            self.router.handle_event(self.table, self.handle, event);
             state = lock(&self.state);
         }
         next
