@@ -429,6 +429,10 @@ impl Directory for LateDirectory {
         self.0.get().map_or(0, Directory::level)
     }
 
+    fn peer_count(&self) -> usize {
+        self.0.get().map_or(0, Directory::peer_count)
+    }
+
     fn relays(&self, node: NodeId) -> Vec<NodeId> {
         self.0.get().map(|members| members.relays(node)).unwrap_or_default()
     }

@@ -221,6 +221,11 @@ pub trait Directory: Send + Sync + 'static {
     /// Returns the cluster's level; 0 if there is none yet.
     fn level(&self) -> u16;
 
+    /// Returns the number of other members. Dead ones count, so that a failure moves no lanes.
+    fn peer_count(&self) -> usize {
+        0
+    }
+
     /// Returns the members that may relay a connection to `node`.
     fn relays(&self, _node: NodeId) -> Vec<NodeId> {
         Vec::new()
@@ -228,8 +233,8 @@ pub trait Directory: Send + Sync + 'static {
 }
 
 /// The client side of the transport. Each shard thread has its own instance, because a lane belongs
-/// to the thread that opens it. If there are more threads than `peer.lanes`, the additional ones
-/// use the lanes of another thread.
+/// to the thread that opens it. In a large cluster, or beyond `peer.lanes`, a thread may use the
+/// lane of another thread.
 pub trait Peers: Send + Sync + 'static {
     /// Starts a call. It is enqueued before this returns.
     fn call(&self, to: NodeId, request: Bytes, budget: Duration) -> Call;

@@ -10,6 +10,10 @@ use chickadee_base::limits::LANE_PAYLOAD_MAX;
 /// wait.
 pub(crate) const LANE_IN_FLIGHT_MAX: usize = 32 * 1024;
 
+/// The outgoing lanes that a shard thread owns on average, unless each peer has only one. With
+/// fewer, the threads of a node would get very unequal parts of its peers' requests.
+pub(crate) const LANES_PER_THREAD: usize = 4;
+
 /// The unwritten bytes at which a lane counts as full.
 pub(crate) const LANE_QUEUED_MAX: usize = 8 * 1024 * 1024;
 

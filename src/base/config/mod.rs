@@ -377,7 +377,7 @@ pub struct PeerConfig {
     /// `peer.call_timeout`: how long a proxied operation may take at one peer.
     pub call_timeout: Duration,
     /// `peer.lanes`: the number of shard threads that keep their own connection to each peer; 0
-    /// selects the default of 16.
+    /// selects up to 16, and fewer as the cluster grows.
     pub lanes: usize,
     /// `peer.max_mtu`: the ceiling of MTU discovery; 0 = no ceiling.
     pub max_mtu: u16,

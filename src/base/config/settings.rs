@@ -441,7 +441,7 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "peer.lanes",
-        kind: Kind::Count { min: 1, max: 256, or: Some((0, "16")) },
+        kind: Kind::Count { min: 1, max: 256, or: Some((0, "fewer as the cluster grows")) },
         default: "0",
         doc: "How many shard threads keep their own connection to each peer.",
         more: "A connection costs 38 KiB at each end.",

@@ -7,8 +7,8 @@
 //!   accept loop ─────┴─► Acceptor of thread 0, 1, … ─► dyn Serve
 //! ```
 //!
-//! - Each of the first `peer.lanes` shard threads has a [`Pool`](pool) with its own endpoint, so
-//!   that its proxied calls never change thread. Any further threads share those pools. A lane
+//! - Each of the first `peer.lanes` shard threads has a [`Pool`](pool) with its own endpoint. Any
+//!   further threads share those pools. In a large cluster, the pools also share lanes. A lane
 //!   carries calls in one direction only: each node dials (connects) for its own calls.
 //! - A connection is up only when the dialler, the node that opened it, has received the
 //!   acknowledgement of its first message, the *hello*.
@@ -24,7 +24,7 @@
 //! - `endpoint`, `connections`: configuration and dialling, and the table of open connections.
 //! - `silence`: the detection of connections whose peer acknowledges nothing.
 //! - `handshake_times`: the timeouts of handshakes under overload.
-//! - `pool`, `lane`, `in_flight`, `answer_table`: the client side of calls.
+//! - `pool`, `sharing`, `lane`, `in_flight`, `answer_table`: the client side of calls.
 //! - `accept`, `answer`: the server side of calls.
 //! - `liveness`, `roll_call`: waiting for a busy peer.
 //! - `relay`: connections around a broken link.
@@ -44,7 +44,7 @@ use chickadee_base::runtime::beat;
 use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::net::Net;
 use chickadee_base::runtime::rng::Randomness;
-use chickadee_base::runtime::tasks::{Latch, TaskGroup};
+use chickadee_base::runtime::tasks::{Latch, TaskGroup, lock};
 use chickadee_base::tls::{
     self, ConfigError, Credentials, IdentityError, Possession, Proof, Secret,
 };
@@ -72,6 +72,7 @@ mod liveness;
 mod pool;
 mod relay;
 mod roll_call;
+mod sharing;
 mod silence;
 mod steering;
 mod stream;
@@ -85,6 +86,7 @@ use driver::Drivers;
 use endpoint::close;
 use handshake_times::HandshakeTimes;
 use pool::Pool;
+use sharing::LaneTable;
 use steering::SharedPort;
 
 /// The default limit of the shard threads that dial each peer.
@@ -125,8 +127,8 @@ pub struct TransportOptions {
     pub metrics: TransportMetrics,
     /// The group in which the transport's tasks run.
     pub tasks: TaskGroup,
-    /// The number of threads that dial each peer (`peer.lanes`); 0 means 16. Any further threads
-    /// use the lanes of those threads.
+    /// The number of threads that dial each peer (`peer.lanes`); 0 means up to 16, by the size of
+    /// the cluster. Any further threads use the lanes of those threads.
     pub lanes: usize,
     /// The number of each thread's incoming lanes that may have a socket of their own.
     pub lane_sockets: usize,
@@ -223,6 +225,7 @@ pub struct Transport {
     local_address: SocketAddr,
     intake: Arc<AcceptQueues>,
     lanes: usize,
+    lane_table: Arc<Mutex<LaneTable>>,
     /// A request that [`Transport::run`] answers through `pong`.
     ping: Notify,
     pong: Notify,
@@ -275,6 +278,7 @@ impl Transport {
             closed: Latch::new(),
         });
         let lanes = if options.lanes == 0 { LANES_DEFAULT } else { options.lanes };
+        let lane_table = LaneTable::new(Arc::clone(&context), options.lanes == 0);
         Ok(Self {
             context,
             port: SharedPort { endpoint: bound.endpoint, lane_sockets: options.lane_sockets },
@@ -283,6 +287,7 @@ impl Transport {
             local_address,
             intake: Arc::default(),
             lanes,
+            lane_table: Arc::new(Mutex::new(lane_table)),
             ping: Notify::new(),
             pong: Notify::new(),
             pools: Mutex::default(),
@@ -327,7 +332,7 @@ impl Transport {
         if let Some((_, pool)) = pools.iter().find(|(known, _)| *known == index) {
             return Ok(Arc::clone(pool) as Arc<dyn Peers>);
         }
-        let pool = Pool::new(Arc::clone(&self.context))
+        let pool = Pool::new(Arc::clone(&self.context), Arc::clone(&self.lane_table), index > 0)
             .map_err(|source| TransportError::Bind { address: self.context.listen, source })?;
         let pool = Arc::new(pool);
         pools.push((index, Arc::clone(&pool)));
@@ -346,19 +351,20 @@ impl Transport {
         let mut observe = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             tokio::select! {
-                biased;
-                // This branch comes first. Otherwise a flood of connections would starve it, and
-                // `check_liveness` would not return although the loop runs.
-                () = self.ping.notified() => self.pong.notify_waiters(),
-                () = &mut observe => {
-                    self.observe();
-                    observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
-                }
-                incoming = self.port.endpoint.accept() => match incoming {
-                    Some(incoming) => self.intake.hand_over(incoming, self.port.endpoint.open_connections()),
-                    None => return,
-                },
-            }
+                            biased;
+                            // This branch comes first. Otherwise a flood of connections would starve it, and
+                            // `check_liveness` would not return although the loop runs.
+                            () = self.ping.notified() => self.pong.notify_waiters(),
+                            () = &mut observe => {
+            self.adapt_lanes();
+                                self.observe();
+                                observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
+                            }
+                            incoming = self.port.endpoint.accept() => match incoming {
+                                Some(incoming) => self.intake.hand_over(incoming, self.port.endpoint.open_connections()),
+                                None => return,
+                            },
+                        }
         }
     }
 
@@ -372,10 +378,9 @@ impl Transport {
     /// Closes the connections and fails the calls to a node that membership has declared dead.
     pub fn disconnect(&self, node: NodeId) {
         self.context.connections.close(node, close::DEAD, b"declared dead");
-        let pools = self.lock().clone();
-        for (_, pool) in pools {
-            pool.abandon(node);
-        }
+        lock(&self.lane_table).all_lanes().filter(|it| it.0 == node).for_each(|it| it.1.abandon());
+        self.lock().iter().for_each(|(_, pool)| pool.forget_peer(node));
+        lock(&self.lane_table).close_surplus();
     }
 
     /// Closes the connections to the generations of `node` before `generation`.
@@ -392,26 +397,23 @@ impl Transport {
             .into_iter()
             .map(|(node, summary)| (node, PeerStats::of(node, summary)))
             .collect();
-        for (_, pool) in self.lock().iter() {
-            for (node, load) in pool.loads() {
-                let entry = stats
-                    .entry(node)
-                    .or_insert_with(|| PeerStats::of(node, connections::Summary::default()));
-                entry.in_flight += load.in_flight;
-                entry.queued_bytes += load.queued_bytes;
-            }
-            for (node, error) in pool.dial_errors() {
-                stats.entry(node).and_modify(|entry| entry.dial_error = Some(error));
-            }
+        let table = lock(&self.lane_table);
+        for (node, lane) in table.all_lanes() {
+            let entry = stats
+                .entry(node)
+                .or_insert_with(|| PeerStats::of(node, connections::Summary::default()));
+            let load = lane.load();
+            entry.in_flight += load.in_flight;
+            entry.queued_bytes += load.queued_bytes;
+            entry.dial_error = lane.dial_error().or_else(|| entry.dial_error.take());
         }
         stats.into_values().collect()
     }
 
     /// Returns the peers that a lane reaches through a relay.
     pub fn relayed_peers(&self) -> BTreeSet<NodeId> {
-        let pools = self.lock();
-        let loads = pools.iter().flat_map(|(_, pool)| pool.loads());
-        loads.filter_map(|(node, load)| load.relay.and(Some(node))).collect()
+        let table = lock(&self.lane_table);
+        table.all_lanes().filter_map(|(node, lane)| lane.load().relay.and(Some(node))).collect()
     }
 
     /// Fails all calls, closes all connections and notifies the peers. Later calls fail.
@@ -422,9 +424,19 @@ impl Transport {
         for (_, pool) in pools {
             pool.close();
         }
+        lock(&self.lane_table).forget_lanes();
         self.port.endpoint.close(close::STOPPING, b"node stops");
         let _notified_or_late =
             tokio::time::timeout(CLOSE_GRACE, self.port.endpoint.wait_idle()).await;
+    }
+
+    /// Adapts the number of lanes to the size of the cluster.
+    fn adapt_lanes(&self) {
+        let has_changed = lock(&self.lane_table).take_change();
+        if has_changed {
+            self.lock().iter().for_each(|(_, pool)| pool.change_lanes());
+        }
+        lock(&self.lane_table).close_surplus();
     }
 
     /// Updates the metrics, and closes the connections on which the peer has stopped acknowledging
@@ -434,12 +446,12 @@ impl Transport {
         let metrics = &self.context.metrics;
         let mut in_flight = 0;
         let mut queued = 0;
-        for (_, pool) in self.lock().iter() {
-            for load in pool.loads().into_values() {
-                in_flight += load.in_flight;
-                queued += load.queued_bytes;
-            }
+        let table = lock(&self.lane_table);
+        for load in table.all_lanes().map(|(_, lane)| lane.load()) {
+            in_flight += load.in_flight;
+            queued += load.queued_bytes;
         }
+        drop(table);
         metrics.connections.set(as_gauge(self.context.connections.len()));
         metrics.relayed.set(as_gauge(self.relayed_peers().len()));
         metrics.in_flight.set(as_gauge(in_flight));

@@ -1,4 +1,4 @@
-//! One thread's implementation of [`Peers`], with the lanes that it dials.
+//! One thread's implementation of [`Peers`], with the lanes that it uses.
 //!
 //! Lanes are created on first use. Each bulk stream dials its own connection, and so does each call
 //! to an address rather than to a node id (`call_address`). Bulk streams use a separate QUIC
@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_base::runtime::tasks::{BoxFuture, lock};
 use chickadee_base::types::NodeId;
 
 use super::endpoint::{Dialer, Target, close};
 use super::freshness::stamp;
-use super::lane::{Lane, Load};
 use super::liveness::PeerTimer;
+use super::sharing::{LaneTable, LaneUse};
 use super::{Context, bulk, stream};
 use crate::limits::CALL_PAYLOAD_MAX;
 use crate::wire::hello::Purpose;
@@ -27,50 +27,47 @@ pub(super) struct Pool {
     context: Arc<Context>,
     dialer: Arc<Dialer>,
     bulk: Arc<Dialer>,
-    lanes: Mutex<BTreeMap<NodeId, Arc<Lane>>>,
+    table: Arc<Mutex<LaneTable>>,
+    /// The pool's number in `table`.
+    number: usize,
+    /// The lane to each peer. It is locked before `table`, and while a call is queued, so that no
+    /// call reaches a lane that the pool has left.
+    lanes: Mutex<BTreeMap<NodeId, LaneUse>>,
 }
 
 impl Pool {
-    pub(super) fn new(context: Arc<Context>) -> std::io::Result<Self> {
+    pub(super) fn new(
+        context: Arc<Context>,
+        table: Arc<Mutex<LaneTable>>,
+        is_shard: bool,
+    ) -> std::io::Result<Self> {
         let dialer = Arc::new(Dialer::new(Arc::clone(&context))?);
         let bulk = Arc::new(Dialer::new(Arc::clone(&context))?);
-        Ok(Self { context, dialer, bulk, lanes: Mutex::default() })
+        let number = lock(&table).add_pool(Arc::clone(&dialer), is_shard);
+        Ok(Self { context, dialer, bulk, table, number, lanes: Mutex::default() })
     }
 
-    /// Fails the calls to a dead node, and removes its lane if it is idle.
-    pub(super) fn abandon(&self, node: NodeId) {
-        let lane = self.lock().get(&node).cloned();
-        if let Some(lane) = lane {
-            lane.abandon();
-            if lane.is_idle() {
-                self.lock().remove(&node);
+    /// Gives up the lane to a dead node if it is idle.
+    pub(super) fn forget_peer(&self, node: NodeId) {
+        lock(&self.lanes).retain(|peer, it| *peer != node || !it.lane.is_idle());
+    }
+
+    /// Changes to the lanes that the table assigns now.
+    pub(super) fn change_lanes(&self) {
+        let mut lanes = lock(&self.lanes);
+        for (peer, current) in &mut *lanes {
+            let next = lock(&self.table).assign_lane(self.number, *peer);
+            if !Arc::ptr_eq(&next.lane, &current.lane) {
+                next.lane.continue_after(&current.lane);
+                *current = next;
             }
         }
-    }
-
-    /// Returns the load of each lane, by peer.
-    pub(super) fn loads(&self) -> BTreeMap<NodeId, Load> {
-        self.lock().iter().map(|(node, lane)| (*node, lane.load())).collect()
-    }
-
-    /// Returns the error of each lane whose latest dial failed, by peer.
-    pub(super) fn dial_errors(&self) -> BTreeMap<NodeId, CallError> {
-        self.lock().iter().filter_map(|(node, lane)| Some((*node, lane.dial_error()?))).collect()
     }
 
     /// Closes every connection of this pool.
     pub(super) fn close(&self) {
         self.dialer.close();
         self.bulk.close();
-    }
-
-    fn lane(&self, to: NodeId) -> Arc<Lane> {
-        let new = || Arc::new(Lane::new(to, Arc::clone(&self.context), Arc::clone(&self.dialer)));
-        Arc::clone(self.lock().entry(to).or_insert_with(new))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Lane>>> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -80,7 +77,10 @@ impl Peers for Pool {
     }
 
     fn call_as(&self, class: CallClass, to: NodeId, request: Bytes, budget: Duration) -> Call {
-        self.lane(to).call(class, request, budget)
+        let mut lanes = lock(&self.lanes);
+        let used =
+            lanes.entry(to).or_insert_with(|| lock(&self.table).assign_lane(self.number, to));
+        Arc::clone(&used.lane).call(class, request, budget)
     }
 
     fn call_address(

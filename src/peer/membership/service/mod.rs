@@ -471,6 +471,11 @@ impl Directory for Members {
         self.table.borrow().level.current
     }
 
+    fn peer_count(&self) -> usize {
+        let table = self.table();
+        table.members.iter().filter(|it| it.state != MemberState::Left).count().saturating_sub(1)
+    }
+
     fn relays(&self, node: NodeId) -> Vec<NodeId> {
         let table = self.table();
         // SWIM keeps a member alive while any other member reaches it.

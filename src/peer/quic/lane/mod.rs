@@ -18,6 +18,7 @@ mod answers;
 mod large;
 mod queue;
 mod route;
+mod succession;
 mod timeouts;
 
 use std::future::poll_fn;
@@ -229,7 +230,8 @@ impl Lane {
         }
         let waiter = state.answers.reserve();
         let place = waiter.place();
-        let call = QueuedCall { payload, class, budget, deadline, waiter };
+        let last_hold = state.waiting.last_hold();
+        let call = QueuedCall { payload, class, budget, deadline, waiter, last_hold };
         if state.waiting.is_full_for(&call, state.in_flight.len()) {
             self.context.metrics.busy.increment(1);
         }

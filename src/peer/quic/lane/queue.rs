@@ -24,6 +24,8 @@ pub(super) struct QueuedCall {
     pub(super) budget: Duration,
     pub(super) deadline: Instant,
     pub(super) waiter: Waiter,
+    /// The number of the last hold that began before the call.
+    pub(super) last_hold: u32,
 }
 
 impl QueuedCall {
@@ -39,6 +41,9 @@ pub(super) struct CallQueue {
     large: [LargeCalls; CLASSES],
     /// The number of large calls that are queued or in flight.
     large_count: usize,
+    /// The numbers of the current holds, ascending. Each stops the small calls queued after it.
+    holds: Vec<u32>,
+    last_hold: u32,
 }
 
 /// The large calls of one class.
@@ -82,8 +87,32 @@ impl CallQueue {
 
     /// Returns whether [`Self::pop`] would return a call.
     pub(super) fn can_pop(&self, in_flight: usize) -> bool {
-        !self.small.is_empty() && in_flight < LANE_IN_FLIGHT_MAX
+        self.can_pop_small(in_flight)
             || self.large_count > 0 && self.large.iter().any(LargeCalls::can_start)
+    }
+
+    fn can_pop_small(&self, in_flight: usize) -> bool {
+        let is_free = |call: &QueuedCall| self.holds.first().is_none_or(|it| call.last_hold < *it);
+        self.small.front().is_some_and(is_free) && in_flight < LANE_IN_FLIGHT_MAX
+    }
+
+    /// Begins a hold, and returns its number.
+    pub(super) fn begin_hold(&mut self) -> u32 {
+        self.last_hold += 1;
+        self.holds.push(self.last_hold);
+        self.last_hold
+    }
+
+    pub(super) fn end_hold(&mut self, hold: u32) {
+        self.holds.retain(|it| *it != hold);
+    }
+
+    pub(super) const fn last_hold(&self) -> u32 {
+        self.last_hold
+    }
+
+    pub(super) const fn has_holds(&self) -> bool {
+        !self.holds.is_empty()
     }
 
     pub(super) fn push(&mut self, call: QueuedCall) {
@@ -105,7 +134,7 @@ impl CallQueue {
             class.in_flight += 1;
             return class.queued.pop_front();
         }
-        if in_flight >= LANE_IN_FLIGHT_MAX {
+        if !self.can_pop_small(in_flight) {
             return None;
         }
         let call = self.small.pop_front()?;

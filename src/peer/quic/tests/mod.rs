@@ -2,6 +2,7 @@
 //! tests specific to QUIC: authentication, restarts and simulated networks.
 
 mod busy;
+mod sharing;
 mod shipments;
 
 use std::collections::BTreeMap;
