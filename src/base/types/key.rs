@@ -1,10 +1,13 @@
 //! Stored keys, which include the database number.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::Slot;
 
@@ -60,58 +63,162 @@ impl Db {
     }
 }
 
+/// The longest stored key that needs no allocation. A `Key` then takes 32 bytes.
+const INLINE_MAX: usize = 30;
+const NO_DATABASE: &str = "a stored key begins with its database";
+
 /// An owned key: the database byte, then the key name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Bytes")]
-pub struct Key(Bytes);
+#[derive(Clone)]
+pub struct Key(KeyBytes);
+
+#[derive(Clone)]
+enum KeyBytes {
+    Inline { name_len: u8, stored: [u8; INLINE_MAX] },
+    Shared(Arc<[u8]>),
+}
 
 impl TryFrom<Bytes> for Key {
     type Error = &'static str;
 
     fn try_from(stored: Bytes) -> Result<Self, &'static str> {
-        Self::from_stored(stored).ok_or("a stored key begins with its database")
+        Self::from_stored(stored).ok_or(NO_DATABASE)
     }
 }
 
 impl Borrow<[u8]> for Key {
+    #[inline]
     fn borrow(&self) -> &[u8] {
-        &self.0
+        self.stored()
     }
 }
 
 impl Key {
     /// Creates the key `name` in database `db`.
+    #[inline]
     pub fn new(db: Db, name: &[u8]) -> Self {
-        let mut bytes = BytesMut::with_capacity(name.len() + 1);
-        bytes.put_u8(db.get());
-        bytes.put_slice(name);
-        Self(bytes.freeze())
+        let mut stored = [db.get(); INLINE_MAX];
+        match (stored.get_mut(1..=name.len()), u8::try_from(name.len())) {
+            (Some(place), Ok(name_len)) => {
+                place.copy_from_slice(name);
+                Self(KeyBytes::Inline { name_len, stored })
+            }
+            _ => Self(KeyBytes::Shared([db.get()].iter().chain(name).copied().collect())),
+        }
     }
 
     /// Reads a key from its stored bytes; `None` if they are empty or name no database.
+    #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn from_stored(bytes: Bytes) -> Option<Self> {
-        Db::new(*bytes.first()?)?;
-        Some(Self(bytes))
+        Self::copy_of(&bytes)
+    }
+
+    /// Like [`Self::from_stored`], for borrowed bytes.
+    pub(super) fn copy_of(stored: &[u8]) -> Option<Self> {
+        let (db, name) = stored.split_first()?;
+        Some(Self::new(Db::new(*db)?, name))
     }
 
     /// Returns the key's database.
+    #[inline]
     pub fn db(&self) -> Db {
-        self.0.first().copied().and_then(Db::new).unwrap_or_default()
+        self.stored().first().copied().and_then(Db::new).unwrap_or_default()
     }
 
     /// Returns the key name as the client sent it.
+    #[inline]
     pub fn name(&self) -> &[u8] {
-        self.0.get(1..).unwrap_or_default()
+        self.stored().get(1..).unwrap_or_default()
     }
 
     /// Returns the stored bytes: database byte and name.
+    #[inline]
     pub fn stored(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            KeyBytes::Inline { name_len, stored } => &stored[..=usize::from(*name_len)],
+            KeyBytes::Shared(stored) => stored,
+        }
+    }
+}
+
+impl PartialEq for Key {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.stored() == other.stored()
+    }
+}
+
+impl Eq for Key {}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.stored().cmp(other.stored())
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.stored().hash(state);
+    }
+}
+
+impl Serialize for Key {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.stored())
+    }
+}
+
+impl<'de> Deserialize<'de> for Key {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct StoredBytes;
+        impl de::Visitor<'_> for StoredBytes {
+            type Value = Key;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a stored key")
+            }
+
+            fn visit_bytes<E: de::Error>(self, stored: &[u8]) -> Result<Key, E> {
+                Key::copy_of(stored).ok_or_else(|| E::custom(NO_DATABASE))
+            }
+        }
+        if deserializer.is_human_readable() {
+            return Bytes::deserialize(deserializer)?.try_into().map_err(de::Error::custom);
+        }
+        deserializer.deserialize_byte_buf(StoredBytes)
     }
 }
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Key({}, {} bytes)", self.db().get(), self.name().len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_of_any_length_is_ordered_and_encoded_as_its_bytes() {
+        let mut shorter = Key::new(Db(2), b"z");
+        for length in 0..300 {
+            let name = vec![0; length];
+            let key = Key::new(Db(3), &name);
+            assert_eq!((key.db(), key.name()), (Db(3), &*name));
+            let encoded = postcard::to_extend(key.stored(), Vec::new()).unwrap();
+            assert_eq!(postcard::to_extend(&key, Vec::new()).unwrap(), encoded);
+            assert_eq!(postcard::from_bytes::<Key>(&encoded).unwrap(), key);
+            assert!(shorter < key);
+            shorter = key;
+        }
+        postcard::from_bytes::<Key>(&[0]).unwrap_err();
+        postcard::from_bytes::<Key>(&[1, Db::COUNT]).unwrap_err();
     }
 }

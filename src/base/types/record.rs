@@ -96,7 +96,7 @@ impl RecordRef<'_> {
     /// Returns an owned copy; `None` if the stored key has no valid database byte.
     pub fn to_record(self) -> Option<Record> {
         Some(Record {
-            key: Key::from_stored(Bytes::copy_from_slice(self.key))?,
+            key: Key::copy_of(self.key)?,
             version: self.version,
             expires_at: self.expires_at,
             body: match self.body {
