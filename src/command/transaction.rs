@@ -24,7 +24,7 @@ use crate::table::spec::{CommandSpec, Runs};
 use crate::table::{self, Id, parse};
 
 /// The size of a header in bytes: command number, database and argument count.
-const HEADER_LEN: usize = 7;
+pub const HEADER_LEN: usize = 7;
 
 /// One command of an operation.
 #[derive(Clone, Copy, Debug)]
@@ -66,10 +66,16 @@ pub fn put(
     db: Db,
     args: impl ExactSizeIterator<Item = Bytes>,
 ) {
-    let count = u32::try_from(args.len()).unwrap_or(u32::MAX);
-    let header = [&row.id.wire().to_le_bytes()[..], &[db.get()], &count.to_le_bytes()].concat();
-    out.push(header.into());
+    out.push(Bytes::copy_from_slice(&header(row, db, args.len())));
     out.extend(args);
+}
+
+/// Returns the argument that precedes a command with `count` arguments.
+#[inline]
+pub fn header(row: &CommandSpec, db: Db, count: usize) -> [u8; HEADER_LEN] {
+    let [row_low, row_high] = row.id.wire().to_le_bytes();
+    let count = u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes();
+    [row_low, row_high, db.get(), count[0], count[1], count[2], count[3]]
 }
 
 /// Returns the commands of an operation: the operation itself, or the commands of its transaction.

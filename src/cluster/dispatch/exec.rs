@@ -23,6 +23,7 @@ use chickadee_command::table::parse::{keys, reads_other_keys};
 use chickadee_command::{Id, OwnedCommand, Runs, transaction};
 use chickadee_peer::wire::operation::{OperationContext, OperationOutcome, OperationReply};
 use chickadee_script::Sha;
+use futures_util::future::join;
 
 use super::Dispatcher;
 use super::pipeline::BacklogGuard;
@@ -47,10 +48,40 @@ const WORKSPACE_PART: usize = 4;
 /// runs as a script does, and has to stay well within a script's limits.
 const PUBLISHING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The arguments of an `EXEC` operation.
+#[derive(Default)]
+struct ExecArgs {
+    /// Its name, and the comparisons of watched keys.
+    start: Vec<Bytes>,
+    /// The header and the arguments of each command.
+    commands: Vec<([u8; transaction::HEADER_LEN], Vec<Bytes>)>,
+}
+
+impl ExecArgs {
+    fn borrowed(&self) -> Vec<&[u8]> {
+        let count: usize = self.commands.iter().map(|(_, args)| 1 + args.len()).sum();
+        let mut all: Vec<&[u8]> = Vec::with_capacity(self.start.len() + count);
+        all.extend(self.start.iter().map(|arg| &**arg));
+        for (header, args) in &self.commands {
+            all.push(header);
+            all.extend(args.iter().map(|arg| &**arg));
+        }
+        all
+    }
+
+    fn shared(&self) -> Vec<Bytes> {
+        let mut all = self.start.clone();
+        for (header, args) in &self.commands {
+            all.push(Bytes::copy_from_slice(header));
+            all.extend_from_slice(args);
+        }
+        all
+    }
+}
+
 /// Commands that run as one.
 struct Piece {
-    /// The arguments of an `EXEC` operation. They begin with the comparisons of watched keys.
-    args: Vec<Bytes>,
+    args: ExecArgs,
     /// The positions of its commands in the transaction.
     positions: Vec<usize>,
     span: KeySpan,
@@ -81,6 +112,8 @@ struct Execution {
     /// Whether each script runs alone, outside any piece.
     scripts_split: bool,
     replies: Vec<Bytes>,
+    /// The reply of a piece that has all commands. It replaces `replies` and `lookups`.
+    whole: Option<Bytes>,
     lookups: Lookups,
     /// The commands of the scripts in the pieces so far.
     trace: Option<Box<ScriptTrace>>,
@@ -115,7 +148,7 @@ impl Dispatcher {
         // outside any piece, and determines its slot when it runs.
         let scripts_split = confined_span == Some(KeySpan::Unbound);
         let Transaction { commands, watched, proto, port, reply_limit, order } = transaction;
-        let replies = vec![Bytes::new(); commands.len()];
+        let replies = commands.iter().map(|_| Bytes::new()).collect();
         let mut execution = Execution {
             dispatcher: Arc::clone(self),
             proto,
@@ -127,6 +160,7 @@ impl Dispatcher {
             contexts,
             scripts_split,
             replies,
+            whole: None,
             lookups: Lookups::default(),
             trace: None,
             has_begun: false,
@@ -143,7 +177,7 @@ impl Dispatcher {
 impl Piece {
     fn new(watched: &[WatchedKey]) -> Self {
         Self {
-            args: watches(watched),
+            args: ExecArgs { start: watches(watched), commands: Vec::new() },
             positions: Vec::new(),
             span: KeySpan::Unbound.with_keys(watched.iter().map(|watched| &*watched.key)),
             context: OperationContext::default(),
@@ -178,7 +212,7 @@ impl Piece {
         self.bytes += args_len(&borrowed);
         drop(borrowed);
         self.positions.push(position);
-        transaction::put(&mut self.args, row, db, args.into_iter());
+        self.args.commands.push((transaction::header(row, db, args.len()), args));
     }
 }
 
@@ -189,6 +223,8 @@ impl Execution {
         let bytes_max = self.dispatcher.context.transient_memory.limit() / WORKSPACE_PART;
         let defers_messages = Self::defers_messages(&commands);
         let mut piece = Piece::new(watched);
+        piece.args.commands.reserve(commands.len().min(ATOMIC_KEYS_MAX));
+        piece.positions.reserve(commands.len().min(ATOMIC_KEYS_MAX));
         for (position, command) in commands.into_iter().enumerate() {
             let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
             if is_full && self.is_spread(&piece) && watched.is_empty() && command.row().is_some() {
@@ -247,7 +283,7 @@ impl Execution {
     fn program_of(&self, piece: &Piece) -> Program {
         let Self { proto, reply_limit, .. } = *self;
         let command =
-            OwnedCommand { row: Id::Exec.row(), db: Db::default(), args: piece.args.clone() };
+            OwnedCommand { row: Id::Exec.row(), db: Db::default(), args: piece.args.shared() };
         Program { command, context: piece.context.clone(), proto, reply_limit }
     }
 
@@ -270,17 +306,27 @@ impl Execution {
     }
 
     async fn run_piece(&mut self, mut piece: Piece) -> Result<(), Bytes> {
-        let publisher = Arc::clone(&self.dispatcher.publisher);
-        let queries = piece.channels.iter().map(|(_, query)| query.clone()).collect();
-        let (audience, reply) =
-            tokio::join!(biased; publisher.audience(queries), self.reply_in_turn(&mut piece));
+        let (audience, reply) = if piece.channels.is_empty() {
+            (None, self.reply_in_turn(&mut piece).await)
+        } else {
+            let publisher = Arc::clone(&self.dispatcher.publisher);
+            let queries = piece.channels.iter().map(|(_, query)| query.clone()).collect();
+            let both = join(publisher.audience(queries), self.reply_in_turn(&mut piece));
+            let (audience, reply) = Box::pin(both).await;
+            (Some(audience), reply)
+        };
         if let Some(mut reply) = reply {
-            reply.bytes.truncate(self.lookups.add_trailer(&reply.bytes));
             match (&mut self.trace, reply.details.trace.take()) {
                 (Some(trace), Some(next)) => trace.append(*next),
                 (None, next) => self.trace = next,
                 (Some(_), None) => {}
             }
+            let is_array = matches!(*reply.bytes, [b'*', b'0'..=b'9', ..]);
+            if is_array && audience.is_none() && piece.positions.len() == self.replies.len() {
+                self.whole = Some(reply.bytes);
+                return Ok(());
+            }
+            reply.bytes.truncate(self.lookups.add_trailer(&reply.bytes));
             match elements(&reply.bytes).filter(|_| !is_null(&reply.bytes)) {
                 Some(replies) => {
                     self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
@@ -288,7 +334,9 @@ impl Execution {
                         self.replies[*position] = reply;
                     }
                     for (position, query) in &piece.channels {
-                        if let Some(count) = audience.get(query).and_then(|it| it.counts.first()) {
+                        if let Some(count) =
+                            audience.as_ref().and_then(|it| it.get(query)?.counts.first())
+                        {
                             self.replies[*position] = format!(":{count}\r\n").into();
                         }
                     }
@@ -325,7 +373,7 @@ impl Execution {
         let reply = run_to_reply(&dispatcher.context, proto, |out, details| {
             // A program that has to wait keeps a copy, so these arguments are freed at once.
             let args = std::mem::take(&mut piece.args);
-            let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
+            let args = args.borrowed();
             let alone = CommandCall::standalone(row, &args, order, dispatcher.context.wall());
             let call = CommandCall { proto, port, reply_limit, ..alone };
             dispatcher.start_planned(piece.span, &call, &piece.context, out, details)
@@ -359,12 +407,17 @@ impl Execution {
         error_reply(self.proto, &errors::after_writes(error.trim_end()))
     }
 
-    fn reply(&mut self) -> OperationReply {
+    fn joined_replies(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.replies.iter().map(Bytes::len).sum::<usize>() + 32);
         Encoder::new(&mut out, self.proto).array(self.replies.len());
         self.replies.iter().for_each(|reply| out.extend_from_slice(reply));
         self.lookups.put_trailer(&mut out);
-        let mut reply = OperationReply::new(OperationOutcome::Answered, out.into());
+        out.into()
+    }
+
+    fn reply(&mut self) -> OperationReply {
+        let bytes = self.whole.take().unwrap_or_else(|| self.joined_replies());
+        let mut reply = OperationReply::new(OperationOutcome::Answered, bytes);
         reply.details.trace = self.trace.take();
         reply
     }
