@@ -335,3 +335,10 @@ pub(crate) const BLOCKED_REMOTE_MAX: usize = 2_048;
 pub(crate) const USE_TIMES: usize = 128 * 1024;
 /// The slots that `RANDOMKEY` tries at a node. One fails if its keys have expired.
 pub(crate) const RANDOM_KEY_ATTEMPTS: usize = 8;
+
+// --- wide transactions --------------------------------------------------------------------------
+
+/// The slots whose locks a transaction requests at once after a conflict. Most have fewer.
+pub(crate) const LOCK_WINDOW_SLOTS: usize = 64;
+/// The factor by which that window grows. Five rounds then cover all slots.
+pub(crate) const LOCK_WINDOW_GROWTH: usize = 4;

@@ -30,6 +30,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::base::{BaseValue, FETCH_COST, SMALL_MAX};
+use super::key_table::KeyTable;
 use super::overdraft::Overdraft;
 use super::passing::{CopyTag, PassingString};
 use super::string_layer::StringLayer;
@@ -46,6 +47,11 @@ pub(crate) trait Source {
     /// Returns the base value of a key; `None` if the key is not available to the transaction yet,
     /// for example because the transaction has not locked it.
     fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>>;
+
+    /// Returns the number of keys that the program will probably load; 0 if that is unknown.
+    fn expected_keys(&self) -> usize {
+        0
+    }
 }
 
 /// The fixed inputs of a draft.
@@ -74,9 +80,10 @@ pub(super) struct Draft<'d> {
     pub(super) overdraft: Overdraft,
     writer: Option<WriterTag>,
     entries: Vec<Entry>,
-    positions: BTreeMap<Key, usize>,
-    /// The stored form of the key that is being looked up.
-    scratch: Vec<u8>,
+    /// The positions of all entries but the last, which is the most likely to be used again.
+    positions: KeyTable<usize>,
+    /// The positions of the first entries, by key. Only `KEYS` needs and updates them.
+    sorted: BTreeMap<Key, usize>,
     writes: BTreeMap<Slot, SlotWrites>,
     /// The current command's reads of values that are only partly loaded.
     partial: SmallVec<[PartialRead; 2]>,
@@ -257,6 +264,9 @@ impl Entry {
 
 impl<'d> Draft<'d> {
     pub(super) fn new(source: &'d mut dyn Source, options: DraftOptions) -> Self {
+        let expected = source.expected_keys();
+        let mut positions = KeyTable::new(options.hash_seed);
+        positions.reserve(expected);
         Self {
             source,
             options,
@@ -265,9 +275,9 @@ impl<'d> Draft<'d> {
             is_traceable: true,
             overdraft: Overdraft::Denied,
             writer: None,
-            entries: Vec::new(),
-            positions: BTreeMap::new(),
-            scratch: Vec::new(),
+            entries: Vec::with_capacity(expected),
+            positions,
+            sorted: BTreeMap::new(),
             writes: BTreeMap::new(),
             partial: SmallVec::new(),
             misses: 0,
@@ -307,13 +317,16 @@ impl<'d> Draft<'d> {
 
     /// Returns the written keys that begin with `prefix`, and whether each exists now.
     pub(super) fn written_under<'k>(
-        &'k self,
+        &'k mut self,
         prefix: &'k Key,
     ) -> impl Iterator<Item = (&'k [u8], bool)> {
-        let onward = self.positions.range::<Key, _>(prefix..);
+        let entries = &self.entries;
+        let unsorted = entries.iter().enumerate().skip(self.sorted.len());
+        self.sorted.extend(unsorted.map(|(position, entry)| (entry.key.clone(), position)));
+        let onward = self.sorted.range::<Key, _>(prefix..);
         onward
             .take_while(|(key, _)| key.stored().starts_with(prefix.stored()))
-            .map(|(_, position)| &self.entries[*position])
+            .map(move |(_, position)| &entries[*position])
             .filter(|entry| entry.written.is_some())
             .map(|entry| (entry.key.name(), !matches!(entry.content, Content::Absent)))
     }
@@ -349,6 +362,9 @@ impl<'d> Draft<'d> {
     /// was not loaded, counts a miss, and records the command so that the primary can work out
     /// which blocks to send.
     pub(super) fn end_command(&mut self, row: &CommandSpec, args: &[&[u8]]) {
+        if self.partial.is_empty() {
+            return;
+        }
         for PartialRead { position, owner, substitutes, .. } in std::mem::take(&mut self.partial) {
             if !self.entries[owner].base.as_deref().is_some_and(BaseValue::take_miss) {
                 continue;
@@ -390,17 +406,19 @@ impl<'d> Draft<'d> {
 
     /// Returns the position of a key's entry, which is created at the first access.
     fn position(&mut self, name: &[u8], wants_value: bool) -> usize {
-        self.scratch.clear();
-        self.scratch.push(self.db.get());
-        self.scratch.extend_from_slice(name);
-        if let Some(position) = self.positions.get(self.scratch.as_slice()) {
-            return *position;
+        if let Some((Entry { key, .. }, earlier)) = self.entries.split_last() {
+            if key.name() == name && key.db() == self.db {
+                return earlier.len();
+            }
+            if let Some(position) = self.positions.get(self.db, name) {
+                return *position;
+            }
+            self.positions.insert(key.clone(), earlier.len());
         }
         let key = Key::new(self.db, name);
         let base = self.source.load(&key, wants_value);
         self.misses += usize::from(base.is_none());
         self.bytes += KEY_OVERHEAD + name.len();
-        self.positions.insert(key.clone(), self.entries.len());
         self.entries.push(Entry {
             key,
             base,

@@ -68,7 +68,7 @@ impl KeyListing {
         &self,
         db: Db,
         pattern: &[u8],
-        draft: &Draft<'_>,
+        draft: &mut Draft<'_>,
     ) -> Option<BTreeSet<Vec<u8>>> {
         let prefix = Key::new(db, literal_prefix(pattern));
         let is_covered = prefix.stored().starts_with(self.prefix.as_ref()?.stored());

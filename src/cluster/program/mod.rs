@@ -2,6 +2,7 @@
 //!
 //! - `steps`, `runner`: the commands of a program, and one run of them.
 //! - `draft`, `base`: the buffered writes, and the values that they apply to.
+//! - `key_table`: finds a program's keys by hash.
 //! - `string_layer`: the parts of a large string that a draft uses.
 //! - `passing`: the large strings that a draft reads without keeping them.
 //! - `patch`: the changes to a table of which a draft has only chunks.
@@ -20,6 +21,7 @@ pub(super) mod draft;
 pub(super) mod group;
 pub(super) mod history;
 mod info;
+pub(super) mod key_table;
 pub(super) mod listing;
 mod overdraft;
 mod passing;

@@ -635,7 +635,7 @@ impl Runner<'_> {
         }
         if let (Id::Keys, [_, pattern]) = (row.id, args)
             && glob::check_length(&[pattern]).is_ok()
-            && let Some(names) = history.listing.candidates(db, pattern, &self.draft)
+            && let Some(names) = history.listing.candidates(db, pattern, &mut self.draft)
         {
             keys_reply(&self.matching(pattern, names)?, reply);
             return Ok(());

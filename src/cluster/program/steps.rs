@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use chickadee_base::resp::{Encoder, errors};
-use chickadee_base::types::{Blocks, Key};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{Blocks, Db, Key, Slot};
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse;
 use chickadee_command::transaction::{Step, steps};
@@ -26,7 +27,7 @@ pub(crate) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
     let mut mode = LockMode::Shared;
     for step in steps(whole.row, whole.db, whole.args).filter(|step| !is_message(step.row)) {
         if let Some((name, _)) = step.compared() {
-            keys.entry(Key::new(step.db, name)).or_insert(false);
+            keys.insert(Key::new(step.db, name), false);
             continue;
         }
         if step.row.is_write() && !is_read_only(step.row) {
@@ -35,7 +36,7 @@ pub(crate) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
         let replaces = step.row.id.has(Property::RemovesKeys)
             || step.row.is_write() && parse::is_repeatable(step.row, step.args);
         for name in parse::keys(step.row, step.args) {
-            *keys.entry(Key::new(step.db, name)).or_insert(false) |= !replaces;
+            keys.insert(Key::new(step.db, name), !replaces);
         }
     }
     (keys, mode)
@@ -191,5 +192,62 @@ pub(crate) const fn is_function_call(row: &CommandSpec) -> bool {
 }
 
 /// The keys that a program (a command, a script or a `MULTI`) needs, and whether it needs their
-/// values.
-pub(crate) type WantedKeys = BTreeMap<Key, bool>;
+/// values. They are ordered by slot, as they are locked.
+#[derive(Default)]
+pub(crate) struct WantedKeys(BTreeMap<(Slot, Key), bool>);
+
+impl WantedKeys {
+    pub(crate) const fn new() -> Self {
+        Self(BTreeMap::new())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Adds a key. A value that is wanted already stays wanted.
+    pub(crate) fn insert(&mut self, key: Key, wants_value: bool) {
+        *self.0.entry((slot_of(key.name()), key)).or_default() |= wants_value;
+    }
+
+    pub(crate) fn add_all(&mut self, other: &Self) {
+        for (key, wants_value) in &other.0 {
+            *self.0.entry(key.clone()).or_default() |= wants_value;
+        }
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.0.keys().map(|(_, key)| key)
+    }
+
+    /// Returns the slot of each key.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.0.keys().map(|(slot, _)| *slot)
+    }
+
+    pub(crate) fn wants_any_value(&self) -> bool {
+        self.0.values().any(|wants_value| *wants_value)
+    }
+
+    /// Returns the keys of this slot and of all higher ones.
+    pub(crate) fn starting_at(&self, slot: Slot) -> impl Iterator<Item = (Slot, &Key, bool)> {
+        let onward = self.0.range((slot, Key::new(Db::default(), b""))..);
+        onward.map(|((slot, key), wants_value)| (*slot, key, *wants_value))
+    }
+}
+
+impl Extend<(Key, bool)> for WantedKeys {
+    fn extend<I: IntoIterator<Item = (Key, bool)>>(&mut self, keys: I) {
+        for (key, wants_value) in keys {
+            self.insert(key, wants_value);
+        }
+    }
+}
+
+impl FromIterator<(Key, bool)> for WantedKeys {
+    fn from_iter<I: IntoIterator<Item = (Key, bool)>>(keys: I) -> Self {
+        let mut wanted = Self::new();
+        wanted.extend(keys);
+        wanted
+    }
+}

@@ -139,6 +139,8 @@ mod tests {
         undeclared.note(&finishing("b"), ["b:lock", "meta", "y"].map(key).iter());
         let mut wanted = WantedKeys::new();
         undeclared.predict(&finishing("c"), &mut wanted);
-        assert!(wanted.into_keys().eq(["c:lock", "meta"].map(key)));
+        let mut predicted: Vec<Key> = wanted.keys().cloned().collect();
+        predicted.sort();
+        assert_eq!(predicted, ["c:lock", "meta"].map(key));
     }
 }

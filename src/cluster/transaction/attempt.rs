@@ -4,7 +4,9 @@
 //! Locks are requested from all slots at once, without waiting. If a slot is *busy* (it cannot
 //! grant the locks yet, as when another transaction holds them), the attempt releases that slot and
 //! all higher ones, waits for the busy slot, and requests the rest again. So a transaction never
-//! waits for a slot while it holds locks in a higher one, which rules out deadlocks.
+//! waits for a slot while it holds locks in a higher one, which rules out deadlocks. It requests the
+//! rest in growing *windows* of slots, so that another conflict costs only as much as the progress
+//! before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,14 +25,18 @@ use super::Transactor;
 use super::rounds::{Envelope, Messenger};
 use crate::context::transfer_time;
 use crate::fault_injection::Rule;
-use crate::limits::FETCH_ROUND_BYTES;
+use crate::limits::{FETCH_ROUND_BYTES, LOCK_WINDOW_GROWTH, LOCK_WINDOW_SLOTS};
 use crate::locks::table::{LEASE, lease_for};
 use crate::program::base::BaseValue;
+use crate::program::key_table::KeyTable;
 use crate::program::steps::WantedKeys;
 use crate::transient_memory::{MEMORY_BUSY, MemoryPermit};
 
 /// The base values of the locked keys: their stored values when the locks were granted.
-pub(super) type LockedValues = BTreeMap<Key, Arc<BaseValue>>;
+pub(super) type LockedValues = KeyTable<(Slot, Arc<BaseValue>)>;
+
+/// Keys that are not locked yet, by ascending slot.
+type PendingKeys = Vec<(Slot, Vec<KeyRequest>)>;
 
 /// The reason why an attempt has ended without a commit.
 #[derive(Debug)]
@@ -83,6 +89,16 @@ pub(super) struct Attempt<'a, 'c> {
 }
 
 impl Leases {
+    fn add(&self, slots: impl Iterator<Item = (Slot, NodeId)>) {
+        let mut held = lock(&self.0);
+        if held.is_empty() {
+            // This builds the tree in one pass.
+            *held = slots.collect();
+        } else {
+            held.extend(slots);
+        }
+    }
+
     pub(super) fn snapshot(&self) -> BTreeMap<Slot, NodeId> {
         lock(&self.0).clone()
     }
@@ -132,6 +148,11 @@ impl From<SlotResponse> for Interruption {
     }
 }
 
+/// Returns whether a request for locks may have been granted.
+const fn may_hold(response: &SlotResponse) -> bool {
+    matches!(response, SlotResponse::Granted(_) | SlotResponse::Unconfirmed)
+}
+
 /// Sends rounds of fetches one after the other, until one fails. Returns the responses in order.
 async fn fetch_rounds(
     transactor: &Arc<Transactor>,
@@ -169,7 +190,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
             read_only,
             newest_lock: None,
             is_local,
-            values: Arc::default(),
+            values: Arc::new(KeyTable::new(transactor.context.store.hash_seed())),
             permit: transactor.context.transient_memory.empty_permit(),
             waited: Duration::ZERO,
         }
@@ -197,8 +218,13 @@ impl<'a, 'c> Attempt<'a, 'c> {
         may_wait: bool,
     ) -> Result<(), Interruption> {
         let contention = &self.transactor.transactions.contention;
+        // All wanted keys in lower slots are locked.
+        let mut start = Slot::FIRST;
+        let mut window = usize::MAX;
         loop {
-            let mut pending = self.pending(wanted.iter());
+            let mut pending = self.pending(wanted, start, window);
+            let Some(&(end, _)) = pending.last() else { return Ok(()) };
+            let is_all = pending.len() < window;
             let now = self.transactor.context.clock.wall();
             let highest = lock(&self.leases.0).last_key_value().map(|(slot, _)| *slot);
             // Choose a slot whose locks to wait for in its queue, without first trying to get them
@@ -210,12 +236,12 @@ impl<'a, 'c> Attempt<'a, 'c> {
                 pending.len() == 1 || highest.is_none() && contention.is_busy(*slot, now)
             };
             let mut queue = pending
-                .keys()
-                .copied()
+                .iter()
+                .map(|(slot, _)| *slot)
                 .filter(|slot| may_wait && Some(*slot) > highest)
                 .find(is_worth_waiting);
             if let Some(slot) = queue {
-                pending.split_off(&slot);
+                pending.retain(|(lower, _)| *lower < slot);
             }
             if let Some(busy) = self.try_lock(pending).await? {
                 contention.note_busy(busy, now);
@@ -224,40 +250,51 @@ impl<'a, 'c> Attempt<'a, 'c> {
                 }
                 self.release_from(busy).await?;
                 queue = Some(busy);
+                window = LOCK_WINDOW_SLOTS;
             }
-            let Some(slot) = queue else { return Ok(()) };
-            let keys = self.pending(wanted.iter()).remove(&slot).unwrap_or_default();
-            self.wait_for_lock(slot, keys).await?;
+            start = queue.unwrap_or(end);
+            match queue {
+                Some(slot) => self.wait_for_lock(slot, wanted).await?,
+                None if is_all => return Ok(()),
+                None => window = window.saturating_mul(LOCK_WINDOW_GROWTH),
+            }
         }
     }
 
     /// Returns the requests for the locks of a program that reads nothing. They are sent with its
     /// writes, which saves a round.
     pub(super) async fn blind_locks(&mut self, wanted: &WantedKeys) -> BTreeMap<Slot, LockRequest> {
-        let pending = self.pending(wanted.iter());
-        let slots: Vec<Slot> = pending.keys().copied().collect();
+        let pending = self.pending(wanted, Slot::FIRST, usize::MAX);
+        let slots: Vec<Slot> = pending.iter().map(|(slot, _)| *slot).collect();
         let nodes = self.locate(&slots).await;
-        lock(&self.leases.0).extend(slots.into_iter().zip(nodes));
+        self.leases.add(slots.into_iter().zip(nodes));
         let request = |keys| LockRequest { mode: self.mode, extends: false, has_copy: true, keys };
         pending.into_iter().map(|(slot, keys)| (slot, request(keys))).collect()
     }
 
     /// Locks one more key if it is free, and returns its value.
     pub(super) async fn extend(&mut self, key: Key, wants_value: bool) -> Option<Arc<BaseValue>> {
-        let pending = self.pending(std::iter::once((&key, &wants_value)));
-        self.try_lock(pending).await.ok()?;
-        self.values.get(&key).cloned()
+        let wanted = WantedKeys::from_iter([(key.clone(), wants_value)]);
+        self.try_lock(self.pending(&wanted, Slot::FIRST, 1)).await.ok()?;
+        self.values.get(key.db(), key.name()).map(|(_, base)| Arc::clone(base))
     }
 
-    /// Groups the keys that are not locked yet by slot.
-    fn pending<'k>(
-        &self,
-        wanted: impl Iterator<Item = (&'k Key, &'k bool)>,
-    ) -> BTreeMap<Slot, Vec<KeyRequest>> {
-        let mut pending = BTreeMap::<Slot, Vec<KeyRequest>>::new();
-        for (key, wants_value) in wanted.filter(|(key, _)| !self.values.contains_key(*key)) {
-            let request = KeyRequest { key: key.clone(), wants_value: *wants_value };
-            pending.entry(slot_of(key.name())).or_default().push(request);
+    /// Returns the keys that are not locked yet, in up to `count` slots from `start` on.
+    fn pending(&self, wanted: &WantedKeys, start: Slot, count: usize) -> PendingKeys {
+        let unlocked = wanted.len().saturating_sub(self.values.len());
+        let mut pending = PendingKeys::with_capacity(unlocked.min(count));
+        for (slot, key, wants_value) in wanted.starting_at(start) {
+            if self.values.get(key.db(), key.name()).is_some() {
+                continue;
+            }
+            let request = KeyRequest { key: key.clone(), wants_value };
+            if let Some((_, keys)) = pending.last_mut().filter(|(last, _)| *last == slot) {
+                keys.push(request);
+            } else if pending.len() < count {
+                pending.push((slot, vec![request]));
+            } else {
+                break;
+            }
         }
         pending
     }
@@ -275,45 +312,60 @@ impl<'a, 'c> Attempt<'a, 'c> {
         nodes
     }
 
-    fn lock_request(&self, slot: Slot, keys: Vec<KeyRequest>) -> LockRequest {
+    /// Returns a function that builds lock requests. It keeps the leases locked.
+    fn lock_requests(&self) -> impl Fn(Slot, Vec<KeyRequest>) -> LockRequest {
         let view = self.transactor.context.view.load();
-        let has_copy = self.is_local || view.placement.holds(view.me, slot);
-        let extends = lock(&self.leases.0).contains_key(&slot);
-        let mode = if self.read_only.contains(&slot) { LockMode::Shared } else { self.mode };
-        LockRequest { mode, extends, has_copy, keys }
+        let leases = lock(&self.leases.0);
+        move |slot, keys| {
+            let has_copy = self.is_local || view.placement.holds(view.me, slot);
+            let mode = if self.read_only.contains(&slot) { LockMode::Shared } else { self.mode };
+            LockRequest { mode, extends: leases.contains_key(&slot), has_copy, keys }
+        }
     }
 
     /// Requests locks without waiting. Returns the lowest slot that is busy.
-    async fn try_lock(
-        &mut self,
-        pending: BTreeMap<Slot, Vec<KeyRequest>>,
-    ) -> Result<Option<Slot>, Interruption> {
+    async fn try_lock(&mut self, pending: PendingKeys) -> Result<Option<Slot>, Interruption> {
         if pending.is_empty() {
             return Ok(None);
         }
-        let slots: Vec<Slot> = pending.keys().copied().collect();
+        let (slots, counts): (Vec<Slot>, Vec<usize>) =
+            pending.iter().map(|(slot, keys)| (*slot, keys.len())).unzip();
         let nodes = self.locate(&slots).await;
-        let envelopes = pending.iter().zip(&nodes).map(|((slot, keys), node)| {
-            let request = SlotRequest::Lock(self.lock_request(*slot, keys.clone()));
-            Envelope { slot: *slot, node: *node, request }
-        });
-        let round = self.transactor.send_round(self.id, envelopes.collect(), Duration::ZERO);
-        if slots.len() > SLOTS_PER_YIELD {
+        let targets = || slots.iter().copied().zip(nodes.iter().copied());
+        let mut requested = Vec::with_capacity(counts.iter().sum());
+        let envelopes = {
+            let request = self.lock_requests();
+            let envelopes = pending.into_iter().zip(&nodes).map(|((slot, keys), node)| {
+                requested.extend_from_slice(&keys);
+                Envelope { slot, node: *node, request: SlotRequest::Lock(request(slot, keys)) }
+            });
+            envelopes.collect()
+        };
+        let round = self.transactor.send_round(self.id, envelopes, Duration::ZERO);
+        let is_wide = slots.len() > SLOTS_PER_YIELD;
+        if is_wide {
             // Renew the first locks while the answers for the others are outstanding. The caller
             // releases the slots that turn out to be busy.
-            lock(&self.leases.0).extend(slots.iter().copied().zip(nodes.iter().copied()));
+            self.leases.add(targets());
         }
         let last = round.last;
         let responses = round.responses().await;
         let answered_at = self.transactor.context.clock.now();
+        if !is_wide {
+            let held = targets().zip(&responses).filter(|(_, response)| may_hold(response));
+            self.leases.add(held.map(|(target, _)| target));
+        }
+        Arc::make_mut(&mut self.values).reserve(requested.len());
         let mut busy = None;
         let mut failure = None;
-        let answered = pending.into_iter().zip(nodes).zip(responses);
-        for (position, (((slot, keys), node), response)) in answered.enumerate() {
+        let mut rest = requested.as_slice();
+        for (position, response) in responses.into_iter().enumerate() {
             if (position + 1).is_multiple_of(SLOTS_PER_YIELD) {
                 tokio::task::yield_now().await;
             }
-            match self.note_lock(slot, node, keys, response) {
+            let slot = slots[position];
+            let keys = rest.split_off(..counts[position]).unwrap_or_default();
+            match self.note_lock(slot, nodes[position], keys, response) {
                 Ok(()) => {}
                 Err(SlotResponse::Busy | SlotResponse::Contended) => busy = busy.or(Some(slot)),
                 Err(response) => failure = Some(response),
@@ -324,46 +376,43 @@ impl<'a, 'c> Attempt<'a, 'c> {
         failure.map_or(Ok(busy), |response| Err(response.into()))
     }
 
-    async fn wait_for_lock(
-        &mut self,
-        slot: Slot,
-        keys: Vec<KeyRequest>,
-    ) -> Result<(), Interruption> {
+    /// Waits for the locks of a slot in which the attempt lacks some.
+    async fn wait_for_lock(&mut self, slot: Slot, wanted: &WantedKeys) -> Result<(), Interruption> {
+        let Some((slot, keys)) = self.pending(wanted, slot, 1).pop() else { return Ok(()) };
         let clock = &self.transactor.context.clock;
         let node = self.locate(&[slot]).await[0];
-        let request = self.lock_request(slot, keys.clone());
+        let request = self.lock_requests()(slot, keys.clone());
         let since = clock.now();
         let response = self.transactor.wait_for_lock(self.id, slot, node, request).await;
         self.waited += clock.now().saturating_since(since);
         self.newest_lock = Some((slot, clock.now()));
-        self.note_lock(slot, node, keys, response).map_err(|response| match response {
+        if may_hold(&response) {
+            lock(&self.leases.0).insert(slot, node);
+        }
+        self.note_lock(slot, node, &keys, response).map_err(|response| match response {
             SlotResponse::Busy => Interruption::Timeout,
             other => other.into(),
         })
     }
 
-    /// Processes the response to a request for locks. Returns the response if the locks were not
-    /// granted.
+    /// Keeps the values in the response to a request for locks. Returns the response if the locks
+    /// were not granted.
     fn note_lock(
         &mut self,
         slot: Slot,
         node: NodeId,
-        keys: Vec<KeyRequest>,
+        keys: &[KeyRequest],
         response: SlotResponse,
     ) -> Result<(), SlotResponse> {
         self.messenger.note(slot, node, &response);
-        if matches!(response, SlotResponse::Granted(_) | SlotResponse::Unconfirmed) {
-            lock(&self.leases.0).insert(slot, node);
-        }
         let stored = match response {
             SlotResponse::Granted(stored) if stored.len() == keys.len() => stored,
             other => return Err(other),
         };
         let store = &self.transactor.context.store;
         let values = Arc::make_mut(&mut self.values);
-        for (KeyRequest { key, .. }, stored) in keys.into_iter().zip(stored) {
-            let base = Arc::new(BaseValue::new(store, slot, &key, stored));
-            values.insert(key, base);
+        for (KeyRequest { key, .. }, stored) in keys.iter().zip(stored) {
+            values.insert(key.clone(), (slot, Arc::new(BaseValue::new(store, slot, key, stored))));
         }
         Ok(())
     }
@@ -371,8 +420,10 @@ impl<'a, 'c> Attempt<'a, 'c> {
     /// Releases the locks of a slot and of all higher ones.
     async fn release_from(&mut self, lowest: Slot) -> Result<(), Interruption> {
         let highest = if Rule::WaitUpward.is_broken() { lowest } else { Slot::LAST };
-        let mut envelopes = self.leases.envelopes(&SlotRequest::Release);
-        envelopes.retain(|envelope| (lowest..=highest).contains(&envelope.slot));
+        let envelopes: Vec<Envelope> = lock(&self.leases.0)
+            .range(lowest..=highest)
+            .map(|(&slot, &node)| Envelope { slot, node, request: SlotRequest::Release })
+            .collect();
         if envelopes.is_empty() {
             return Ok(());
         }
@@ -385,7 +436,7 @@ impl<'a, 'c> Attempt<'a, 'c> {
         }
         let is_kept = |slot: &Slot| !(lowest..=highest).contains(slot);
         lock(&self.leases.0).retain(|slot, _| is_kept(slot));
-        Arc::make_mut(&mut self.values).retain(|key, _| is_kept(&slot_of(key.name())));
+        Arc::make_mut(&mut self.values).retain(|(slot, _)| is_kept(slot));
         Ok(())
     }
 
@@ -405,7 +456,10 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let slot = slot_of(key.name());
             let node = lock(&self.leases.0).get(&slot).copied();
             // The slot may have been released since the program ran.
-            let (Some(base), Some(node)) = (self.values.get(&key), node) else { continue };
+            let (Some((_, base)), Some(node)) = (self.values.get(key.db(), key.name()), node)
+            else {
+                continue;
+            };
             let wanted = base.take_wanted();
             let envelopes = rounds.entry(bytes / FETCH_ROUND_BYTES).or_default();
             bytes += base.bytes_of(&wanted);
@@ -428,7 +482,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         transactor.key_locks.fetches.note(self.id, bytes, transactor.context.clock.now());
         let fetched = fetch_rounds(transactor, self.id, rounds, transfer_time(max_bytes));
         // `acquire` deals with busy slots and with wide rounds. It may release the fetched slots.
-        let pending = Some(self.pending(keys.iter())).filter(|it| it.len() <= SLOTS_PER_YIELD);
+        let pending = self.pending(keys, Slot::FIRST, SLOTS_PER_YIELD + 1);
+        let pending = Some(pending).filter(|it| it.len() <= SLOTS_PER_YIELD);
         let (responses, locked) =
             tokio::join!(biased; fetched, self.try_lock(pending.unwrap_or_default()));
         locked?;

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chickadee_base::ring::slot_of;
 use chickadee_base::runtime::tasks::{lock, requeue};
 use chickadee_base::types::Instant;
 use smallvec::SmallVec;
@@ -80,13 +79,13 @@ impl Transactor {
     /// Returns the peers that hold the keys, or `None` if the transaction should run alone.
     fn cohort_peers(&self, keys: &WantedKeys) -> Option<PeerSet> {
         // A transaction that reads nothing saves the round for its locks, but only alone.
-        if keys.len() > MEMBER_KEYS_MAX || !keys.values().any(|wants_value| *wants_value) {
+        if keys.len() > MEMBER_KEYS_MAX || !keys.wants_any_value() {
             return None;
         }
         let view = self.context.view.load();
         let now = self.context.clock.wall();
         let mut peers = PeerSet::new();
-        for slot in keys.keys().map(|key| slot_of(key.name())) {
+        for slot in keys.slots() {
             if self.transactions.contention.is_busy(slot, now) {
                 return None;
             }

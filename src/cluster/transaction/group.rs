@@ -66,17 +66,11 @@ struct GroupCommitter<'c> {
     expected: usize,
 }
 
-fn add_keys(wanted: &mut WantedKeys, keys: &WantedKeys) {
-    for (key, wants_value) in keys {
-        *wanted.entry(key.clone()).or_default() |= wants_value;
-    }
-}
-
 /// Returns the keys that any of the programs declares.
 pub(super) fn keys_of(programs: &[Arc<Program>]) -> WantedKeys {
     let mut keys = WantedKeys::new();
     for program in programs {
-        add_keys(&mut keys, &program.with_step(declared_keys).0);
+        keys.add_all(&program.with_step(declared_keys).0);
     }
     keys
 }
@@ -235,7 +229,7 @@ impl GroupCommitter<'_> {
                 next.answer(GroupOutcome::default());
                 continue;
             }
-            add_keys(wanted, &next.keys);
+            wanted.add_all(&next.keys);
             for program in &next.programs {
                 transactor.programs.undeclared.predict(program, wanted);
             }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::{Encoder, Proto, errors};
-use chickadee_base::ring::slot_of;
 use chickadee_base::types::{Blocks as _, Instant, Key, Slot};
 use chickadee_command::transaction::has_script;
 use chickadee_command::{Id, OwnedCommand};
@@ -32,7 +31,7 @@ use crate::program::history::{History, Record, as_scan};
 use crate::program::listing::LISTING_BYTES_MAX;
 use crate::program::runner::{Checkpoint, Completion, Pace, RunOptions, RunResult, Scope};
 use crate::program::scripts::{NODE_STOPPING, stop_error};
-use crate::program::steps::{declared_keys, walks_values};
+use crate::program::steps::{WantedKeys, declared_keys, walks_values};
 
 /// The runs of a program see the same current time until that time is this many milliseconds old. A
 /// program that derives key names from the time thus touches the same keys in each run.
@@ -95,7 +94,7 @@ impl LockedSource {
 
 impl Source for LockedSource {
     fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>> {
-        if let Some(base) = self.values.get(key) {
+        if let Some((_, base)) = self.values.get(key.db(), key.name()) {
             return Some(Arc::clone(base));
         }
         // One failure closes the channel: a late answer must not be mistaken for the next key's.
@@ -104,6 +103,10 @@ impl Source for LockedSource {
         let base = line.values.recv_timeout(KEY_TIMEOUT).ok()??;
         self.line = Some(line);
         Some(base)
+    }
+
+    fn expected_keys(&self) -> usize {
+        self.values.len()
     }
 }
 
@@ -222,7 +225,7 @@ impl Policy for LoneProgram {
 
     fn retries(&mut self, driver: &mut Driver<'_>, is_busy: bool) -> bool {
         let Transactor { context, roles, .. } = &**driver.transactor;
-        if !is_busy && driver.wanted.keys().any(|key| roles.has_no_live_copy(slot_of(key.name()))) {
+        if !is_busy && driver.wanted.slots().any(|slot| roles.has_no_live_copy(slot)) {
             return false;
         }
         // A busy slot has a primary, so this wait may last as long as one for a lock. One attempt
@@ -241,7 +244,7 @@ impl LoneProgram {
         Self {
             program,
             pace: if is_script { Pace::Brief } else { Pace::Plain(None) },
-            is_blind: !is_script && !driver.wanted.values().any(|wants_value| *wants_value),
+            is_blind: !is_script && !driver.wanted.wants_any_value(),
             is_heavy: false,
             has_written: false,
             needs_main_thread: false,
@@ -296,7 +299,7 @@ impl LoneProgram {
             for record in records {
                 history.push(record);
             }
-            driver.wanted.clear();
+            driver.wanted = WantedKeys::new();
             self.retries_until = None;
             if let Some(next) = next {
                 self.has_written |= next.command.row.is_write();
@@ -318,7 +321,7 @@ impl LoneProgram {
 
     /// Returns whether a program without scripts reads large values, or many, in full.
     fn walks_many_values(&self, attempt: &Attempt<'_, '_>) -> bool {
-        let bytes = || attempt.values().values().map(|base| base.bytes()).sum::<usize>();
+        let bytes = || attempt.values().values().map(|(_, base)| base.bytes()).sum::<usize>();
         matches!(self.pace, Pace::Plain(_))
             && (attempt.values().len() > WIDE_ROUND_KEYS || bytes() > HEAVY_BYTES)
             && self.program.with_step(walks_values)
