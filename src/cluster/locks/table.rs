@@ -13,6 +13,8 @@ use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{Instant, Slot, Term};
 use chickadee_peer::wire::transaction::{LockMode, TransactionId};
 use chickadee_store::{Shard, Store};
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -61,7 +63,7 @@ struct Holder {
 pub(crate) struct SlotLocks<W> {
     /// The term under which the locks were granted.
     term: Term,
-    holders: Vec<Holder>,
+    holders: SmallVec<[Holder; 1]>,
     queue: VecDeque<W>,
     /// The thread that is draining the queue by executing its first waiter. `must_queue` is false
     /// on that thread, so that the waiter does not queue again.
@@ -71,7 +73,16 @@ pub(crate) struct SlotLocks<W> {
 }
 
 /// The slots of one store shard that have locks or waiters.
-type ShardLocks<W> = Mutex<BTreeMap<Slot, SlotLocks<W>>>;
+type ShardLocks<W> = Mutex<HashTable<(Slot, SlotLocks<W>)>>;
+
+/// The capacity up to which such a table keeps its memory when it is empty.
+const KEPT_CAPACITY: usize = 32;
+
+/// Spreads the slots of a shard, whose numbers have some bits in common.
+fn slot_hash(slot: Slot) -> u64 {
+    let product = u64::from(slot.get()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    product ^ (product >> 32)
+}
 
 /// The slots that have locks or waiters, by store shard.
 #[derive(Debug)]
@@ -82,17 +93,21 @@ impl<W> LockTable<W> {
         Self((0..shards).map(|_| Mutex::default()).collect())
     }
 
-    /// Returns the slots that have locks or waiters.
+    /// Returns the slots that have locks or waiters, in no particular order.
     pub(crate) fn slots(&self) -> Vec<Slot> {
-        self.0.iter().flat_map(|slots| lock(slots).keys().copied().collect::<Vec<_>>()).collect()
+        let mut all = Vec::new();
+        for slots in &self.0 {
+            all.extend(lock(slots).iter().map(|(slot, _)| *slot));
+        }
+        all
     }
 }
 
 impl<W> SlotLocks<W> {
-    const fn new(term: Term) -> Self {
+    fn new(term: Term) -> Self {
         Self {
             term,
-            holders: Vec::new(),
+            holders: SmallVec::new(),
             queue: VecDeque::new(),
             drainer: None,
             has_changed: false,
@@ -124,19 +139,18 @@ impl<W> SlotLocks<W> {
         &mut self,
         id: TransactionId,
         mode: LockMode,
-        keys: KeyHashes,
+        mut keys: KeyHashes,
         now: Instant,
     ) {
         debug_assert!(keys.iter().all(|key| !self.conflicts(Some(id), mode, *key)));
-        let position = self.holders.iter().position(|holder| holder.id == id);
-        let position = position.unwrap_or_else(|| {
-            self.holders.push(Holder { id, mode, keys: KeyHashes::new(), renewed_at: now });
-            self.holders.len() - 1
-        });
-        let holder = &mut self.holders[position];
-        holder.renewed_at = now;
-        holder.keys.extend(keys);
-        holder.keys.sort_unstable();
+        if let Some(holder) = self.holders.iter_mut().find(|holder| holder.id == id) {
+            holder.renewed_at = now;
+            holder.keys.extend(keys);
+            holder.keys.sort_unstable();
+        } else {
+            keys.sort_unstable();
+            self.holders.push(Holder { id, mode, keys, renewed_at: now });
+        }
     }
 
     /// Extends the lease of a transaction. Returns `false` if it has none.
@@ -261,7 +275,12 @@ impl KeyLocks {
         let header = shard.header_mut(slot);
         let mut slots = lock(&self.table.0[self.context.store.shard_index(slot)]);
         let term = header.copy.term();
-        let locks = slots.entry(slot).or_insert_with(|| SlotLocks::new(term));
+        let mut entry = match slots.entry(slot_hash(slot), |it| it.0 == slot, |it| slot_hash(it.0))
+        {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(entry) => entry.insert((slot, SlotLocks::new(term))),
+        };
+        let locks = &mut entry.get_mut().1;
         if locks.term != term || !header.copy.is_primary() {
             locks.term = term;
             locks.release_all();
@@ -273,7 +292,10 @@ impl KeyLocks {
         );
         header.has_locks = !locks.is_unused();
         if !header.has_locks {
-            slots.remove(&slot);
+            entry.remove();
+            if slots.is_empty() && slots.capacity() > KEPT_CAPACITY {
+                *slots = HashTable::new();
+            }
         }
         result
     }
@@ -318,6 +340,9 @@ pub(crate) fn has_intent(
     slot: Slot,
     mut keys: impl Iterator<Item = u64>,
 ) -> bool {
+    if !shard.header(slot).has_ledger() {
+        return false;
+    }
     let mut written = KeyHashes::new();
     ledger::each_intent_key(shard, slot, |name| written.push(lock_hash(store, name)));
     written.sort_unstable();
