@@ -11,7 +11,7 @@ use chickadee_command::transaction::{Step, steps};
 use chickadee_command::{CommandError, CommandSpec, Keyspace, OwnedCommand, WatchedState, table};
 use chickadee_peer::wire::raw::Raw;
 use chickadee_peer::wire::transaction::{
-    Change, Effect, LedgerRecord, Writes, WrittenKey, encode_ledger,
+    Change, Effect, LedgerRecord, Writes, WrittenKey, encode_indexed, intent_keys,
 };
 use chickadee_store::{EntryRef, Shard, Store};
 
@@ -147,11 +147,13 @@ fn splice(blocks: &mut dyn BlocksMut, splices: &[u8]) -> bool {
 }
 
 /// Replaces the slot's ledger. A replica stores it only when it has the values that the ledger's
-/// intents modify.
-fn write_ledger(keyspace: &mut SlotKeyspace<'_>, encoded: Option<&[u8]>) {
-    let records = ledger::records(encoded);
-    let intents = records.iter().filter_map(|record| Writes::decode(record.intent?.0));
-    for written in intents.flat_map(|writes| writes.keys).filter(|it| it.needs_base) {
+/// intents modify. `keys` are the keys that they write.
+fn write_ledger<'k>(
+    keyspace: &mut SlotKeyspace<'_>,
+    encoded: Option<&[u8]>,
+    keys: impl Iterator<Item = WrittenKey<'k>>,
+) {
+    for written in keys.filter(|it| it.needs_base) {
         keyspace.require_at_replicas(written.key.0);
     }
     keyspace.write_ledger(encoded);
@@ -210,7 +212,7 @@ impl SlotExecutor {
         let group = match end {
             GroupEnd::Receipt(receipt) => keyspace.end_with(receipt)?,
             GroupEnd::Ledger(ledger) => {
-                write_ledger(&mut keyspace, ledger);
+                write_ledger(&mut keyspace, ledger, intent_keys(&ledger::records(ledger)));
                 keyspace.end()?
             }
         };
@@ -267,8 +269,10 @@ impl SlotExecutor {
         let intent = writes.encode();
         let mut records = ledger::records(stored.as_deref());
         records.retain(|other| other.id != record.id);
+        let others: Vec<_> = intent_keys(&records).collect();
+        let keys = || others.iter().chain(&writes.keys).copied();
         records.push(LedgerRecord { intent: Some(Raw(&intent)), ..record });
-        write_ledger(&mut keyspace, Some(&encode_ledger(&records)));
+        write_ledger(&mut keyspace, Some(&encode_indexed(&records, keys())), keys());
         let group = keyspace.end_with(receipt)?;
         self.replication.queue_write(&view, shard, slot, &group, to_drive)
     }

@@ -379,16 +379,41 @@ impl<'a> Writes<'a> {
 impl Effect<'_> {
     /// Appends the encoded effect.
     pub fn put(&self, out: &mut Vec<u8>) {
+        let payload = match self.change {
+            Change::Set { value: Raw(bytes), .. }
+            | Change::Put { blocks: Raw(bytes), .. }
+            | Change::Splice { splices: Raw(bytes), .. }
+            | Change::Overwrite { part: Raw(bytes), .. }
+            | Change::Rename { from: Raw(bytes) } => bytes.len(),
+            Change::Expire(_)
+            | Change::FieldExpiry(_)
+            | Change::Remove
+            | Change::Announce
+            | Change::FieldsExpired
+            | Change::Writer(_) => 0,
+        };
+        out.reserve(payload.saturating_add(32));
         *out = append(self, std::mem::take(out));
     }
 }
 
+/// Returns the keys that the intents of these records write.
+pub fn intent_keys<'a>(records: &[LedgerRecord<'a>]) -> impl Iterator<Item = WrittenKey<'a>> {
+    records.iter().filter_map(|record| Writes::decode(record.intent?.0)).flat_map(|it| it.keys)
+}
+
 /// Encodes these records as the value of a slot's ledger entry.
 pub fn encode_ledger(records: &[LedgerRecord<'_>]) -> Vec<u8> {
-    let intents = || records.iter().filter_map(|record| record.intent);
-    let keys = intents().filter_map(|intent| Writes::decode(intent.0)).flat_map(|it| it.keys);
+    encode_indexed(records, intent_keys(records))
+}
+
+/// Like [`encode_ledger`], given the [`intent_keys`] of the records in any order.
+pub fn encode_indexed<'a>(
+    records: &[LedgerRecord<'_>],
+    keys: impl Iterator<Item = WrittenKey<'a>>,
+) -> Vec<u8> {
     let mut out = ledger_index::encode(keys.map(|written| written.key.0));
-    let bytes: usize = intents().map(|intent| intent.0.len()).sum();
+    let bytes: usize = records.iter().filter_map(|record| Some(record.intent?.0.len())).sum();
     out.reserve(records.len().saturating_mul(64).saturating_add(bytes));
     append(&records, out)
 }
@@ -398,6 +423,7 @@ pub fn decode_ledger(bytes: &[u8]) -> Option<Vec<LedgerRecord<'_>>> {
     postcard::from_bytes(ledger_index::split(bytes)?.1).ok()
 }
 
-fn append(value: &impl Serialize, out: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, out).expect("plain values can be written to a vector")
+fn append(value: &impl Serialize, mut out: Vec<u8>) -> Vec<u8> {
+    super::encoding::append(&mut out, value).expect("plain values can be written to a vector");
+    out
 }
