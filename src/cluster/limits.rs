@@ -342,3 +342,11 @@ pub(crate) const RANDOM_KEY_ATTEMPTS: usize = 8;
 pub(crate) const LOCK_WINDOW_SLOTS: usize = 64;
 /// The factor by which that window grows. Five rounds then cover all slots.
 pub(crate) const LOCK_WINDOW_GROWTH: usize = 4;
+/// The keys up to which a program runs in one go on a thread that serves clients, for a few
+/// milliseconds.
+pub(crate) const BRIEF_KEYS_MAX: usize = 2_048;
+/// The work that a brief script over several slots may add for each of them: about two commands.
+pub(crate) const BRIEF_KEY_WORK: usize = 300;
+/// The keys from which a script that has only read gets shared locks next time. A script with
+/// fewer may poll a queue, and write as soon as it finds a job.
+pub(crate) const WIDE_READ_KEYS: usize = 32;

@@ -232,3 +232,33 @@ fn simultaneous_transactions_without_a_common_key_share_commits() {
     }
     assert!(cluster.nodes[0].metric("chickadee_transactions_grouped_total", "") > 0.0);
 }
+
+#[test]
+fn a_script_with_a_thousand_undeclared_keys_runs_twice() {
+    let cluster = cluster();
+    let script = "local n = 0 for i = 1, 1000 do n = n + redis.call('incr', 'k' .. i) end return n";
+    assert_eq!(cluster.client(0).run(&["eval", script, "2", "a", "b"]), Reply::Int(1_000));
+    let count = |name| cluster.nodes[0].metric(name, "");
+    assert!(count("chickadee_transaction_reruns_total") <= 1.0);
+}
+
+#[test]
+fn wide_readers_see_all_of_a_wide_write_or_none() {
+    let script = "local first = redis.call('get', 'k1') for i = 1, 100 do \
+                  if redis.call('get', 'k' .. i) ~= first then return 'torn' end \
+                  if ARGV[1] == '0' then redis.call('incr', 'k' .. i) end end return 'whole'";
+    for cluster in [Cluster::started(1, &["node.threads=2"]), cluster()] {
+        std::thread::scope(|scope| {
+            for number in 0..CLIENTS {
+                let mut client = cluster.client(number % cluster.nodes.len());
+                scope.spawn(move || {
+                    for round in number..number + 8 {
+                        let turn = (round % 4).to_string();
+                        assert_eq!(client.run(&["eval", script, "0", &turn]), bulk("whole"));
+                    }
+                });
+            }
+        });
+        assert_eq!(cluster.client(0).run(&["get", "k100"]), bulk("12"));
+    }
+}

@@ -12,6 +12,7 @@
 //! - `group`: one run of several programs on a common draft.
 //! - `listing`, `undeclared`, `time`: repeated `KEYS`, the keys that a script will probably use,
 //!   and its `TIME`.
+//! - `habits`: the locks that a script will probably need.
 //! - `scripts`, `running`, `info`: the threads, limits and sources of scripts, the functions in
 //!   progress, and a script's `INFO`.
 //! - `shared_sources`: the cache of those sources.
@@ -19,6 +20,7 @@
 pub(super) mod base;
 pub(super) mod draft;
 pub(super) mod group;
+mod habits;
 pub(super) mod history;
 mod info;
 pub(super) mod key_table;
@@ -38,6 +40,7 @@ mod undeclared;
 
 use std::sync::Arc;
 
+use habits::ScriptSet;
 use scripts::Scripts;
 use time::ScriptClock;
 use undeclared::UndeclaredKeys;
@@ -56,6 +59,8 @@ pub(super) struct Programs {
 
     pub(super) scripts: Scripts,
     pub(super) undeclared: UndeclaredKeys,
+    /// The scripts that have read many keys, and have not written since.
+    pub(super) wide_readers: ScriptSet,
     script_clock: ScriptClock,
 }
 
@@ -74,6 +79,7 @@ impl Programs {
             registry: Arc::clone(registry),
             scripts,
             undeclared: UndeclaredKeys::default(),
+            wide_readers: ScriptSet::new(),
             script_clock: ScriptClock::default(),
         })
     }

@@ -49,8 +49,8 @@ use crate::call::{args_len, hazard};
 use crate::context::NodeContext;
 use crate::fault_injection::inject_into;
 use crate::limits::{
-    ATOMIC_KEYS_MAX, DRAFT_BYTES_MAX, FETCHED_STRINGS_DIVISOR, SCRIPT_CHANGES_MAX,
-    SCRIPT_MESSAGES_MAX,
+    ATOMIC_KEYS_MAX, BRIEF_KEY_WORK, BRIEF_KEYS_MAX, DRAFT_BYTES_MAX, FETCHED_STRINGS_DIVISOR,
+    SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
 };
 use crate::publisher::audience::{ChannelQuery, local_audience};
 
@@ -166,6 +166,13 @@ pub(crate) struct Completion {
     pub(crate) may_catch_oom: bool,
 }
 
+impl Completion {
+    /// Returns whether the run does more than read and reply.
+    pub(crate) fn has_effects(&self) -> bool {
+        !self.writes.is_empty() || !self.messages.is_empty() || self.checkpoint.is_some()
+    }
+}
+
 /// The point at which a script commits before its end.
 pub(crate) struct Checkpoint {
     /// The commands since the previous checkpoint, with their replies.
@@ -186,6 +193,8 @@ pub(super) struct Runner<'r> {
     /// Bytes of the published messages, and of the commands and replies recorded for the history.
     bytes: usize,
     work: usize,
+    /// The work that a brief run may add for each key of its draft.
+    key_work: usize,
     /// The value of `work` and the draft's number of misses, both as of the most recent miss.
     last_miss: (usize, usize),
     /// The number of commands so far.
@@ -256,6 +265,9 @@ impl Programs {
     ) -> RunResult {
         let draft = self.draft_options(options.now, options.random_seed, options.scope);
         let mut runner = self.runner(Draft::new(source, draft), options);
+        if options.scope == Scope::Cluster {
+            runner.key_work = BRIEF_KEY_WORK;
+        }
         let (ended, reply) = runner.run_whole(whole);
         runner.end(ended, reply)
     }
@@ -294,6 +306,7 @@ impl Programs {
             },
             bytes: if is_brief { 0 } else { options.history.bytes() },
             work: 0,
+            key_work: 0,
             last_miss: (0, 0),
             position: 0,
             scripts: 0,
@@ -738,8 +751,9 @@ impl Commands for Runner<'_> {
         if self.draft.misses() > 0 && !is_plain && self.work - self.last_miss.0 > BRIEF_WORK {
             return Err(Stop::Restart);
         }
+        let brief_work = BRIEF_WORK + self.key_work * self.draft.key_count().min(BRIEF_KEYS_MAX);
         match self.options.pace {
-            Pace::Brief if self.work > BRIEF_WORK => self.interrupt(RunResult::Long),
+            Pace::Brief if self.work > brief_work => self.interrupt(RunResult::Long),
             Pace::Brief | Pace::Plain(_) => Ok(()),
             Pace::Long(limits) => self.programs.check_script_limits(self.work, limits),
         }

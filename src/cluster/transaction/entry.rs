@@ -41,7 +41,10 @@ impl Transactor {
         let mut head = None;
         let mut reply = None;
         let mut waited = Duration::ZERO;
-        let declared = program.with_step(|step| fits_group(step).then(|| declared_keys(step)));
+        let declared = program.with_step(|step| {
+            let may_queue = fits_group(step) && !self.programs.wide_readers.contains(step);
+            may_queue.then(|| declared_keys(step))
+        });
         if let Some((keys, LockMode::Exclusive)) = declared {
             let anchor = lock(&self.transactions.anchors).route(&keys, began);
             if anchor.is_none() {

@@ -12,6 +12,7 @@ use chickadee_command::{Id, OwnedCommand};
 use chickadee_peer::wire::operation::{
     OperationOutcome, OperationReply, needs_many_slots, outcome_of,
 };
+use chickadee_peer::wire::transaction::LockMode;
 use chickadee_script::Stop;
 
 use super::Transactor;
@@ -23,6 +24,7 @@ use crate::call::program::Program;
 use crate::call::standalone::run_standalone;
 use crate::call::{ReplyOptions, error_reply};
 use crate::executor::queue::LOCKED;
+use crate::limits::{BRIEF_KEYS_MAX, WIDE_READ_KEYS};
 use crate::locks::table::LEASE;
 use crate::program::Programs;
 use crate::program::base::BaseValue;
@@ -53,6 +55,8 @@ const KEY_TIMEOUT: Duration = Duration::from_millis(50);
 struct LoneProgram {
     program: Arc<Program>,
     pace: Pace,
+    /// The mode that the program's commands allow. A wide reader tries shared locks instead.
+    declared_mode: LockMode,
     /// Whether the script has already written at a *checkpoint*: before a command over the whole
     /// keyspace, a script commits and continues in a new transaction (see `history`).
     has_written: bool,
@@ -201,11 +205,21 @@ impl Policy for LoneProgram {
             Arc::make_mut(&mut driver.history).pin_time(time);
         }
         match self.run_once(driver, attempt).await? {
-            RunResult::Complete(completion) => return Ok(Run::Complete(self.accept(completion))),
+            RunResult::Complete(completion) => {
+                self.note_habits(programs, &completion);
+                if driver.mode != self.declared_mode && completion.has_effects() {
+                    driver.mode = self.declared_mode;
+                    self.retries_until = None;
+                    return Err(Interruption::Retry(LOCKED));
+                }
+                return Ok(Run::Complete(self.accept(completion)));
+            }
             RunResult::Incomplete(missing) => {
                 let is_short = (1..=2).contains(&missing.keys.len());
                 self.short_runs = if is_short { self.short_runs + 1 } else { 0 };
-                if self.short_runs >= SHORT_RUNS_MAX && matches!(self.pace, Pace::Brief) {
+                let is_long =
+                    self.short_runs >= SHORT_RUNS_MAX || missing.keys.len() > BRIEF_KEYS_MAX;
+                if is_long && matches!(self.pace, Pace::Brief) {
                     self.pace = Pace::Long(driver.limits);
                 }
                 programs.undeclared.note(&self.program, missing.keys.iter().map(|(key, _)| key));
@@ -241,8 +255,14 @@ impl LoneProgram {
     fn new(program: Arc<Program>, driver: &mut Driver<'_>) -> Self {
         (driver.wanted, driver.mode) = program.with_step(declared_keys);
         let is_script = program.with_step(|step| has_script(step.row, step.args));
+        let declared_mode = driver.mode;
+        let readers = &driver.transactor.programs.wide_readers;
+        if is_script && program.with_step(|step| readers.contains(step)) {
+            driver.mode = LockMode::Shared;
+        }
         Self {
             program,
+            declared_mode,
             pace: if is_script { Pace::Brief } else { Pace::Plain(None) },
             is_blind: !is_script && !driver.wanted.wants_any_value(),
             is_heavy: false,
@@ -307,6 +327,18 @@ impl LoneProgram {
                 history.push(record);
             }
         }
+    }
+
+    /// Records what a valid run shows about the next runs of its script.
+    fn note_habits(&self, programs: &Programs, completion: &Completion) {
+        if matches!(self.pace, Pace::Plain(_)) {
+            return;
+        }
+        self.program.with_step(|step| {
+            if completion.has_effects() || completion.reads.len() >= WIDE_READ_KEYS {
+                programs.wide_readers.set(step, !completion.has_effects());
+            }
+        });
     }
 
     /// Keeps the result of a valid run, and returns its changes.

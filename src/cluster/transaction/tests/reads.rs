@@ -1,5 +1,7 @@
 //! Tests of transactions that only read.
 
+use chickadee_peer::wire::transaction::LockMode::{Exclusive, Shared};
+
 use super::*;
 
 const READ: &str = "return redis.call('get', KEYS[1]) .. redis.call('get', KEYS[2])";
@@ -39,4 +41,33 @@ async fn a_read_that_loses_its_first_lock_runs_again() {
     });
     assert_eq!(cluster.run(HOME, &["eval", READ, "2", "A", "B"]).await, "$2\r\n11\r\n");
     assert_eq!(*lock(&locks), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_script_that_has_read_many_keys_shares_its_locks_until_it_writes() {
+    let script = "for i = 1, 40 do redis.call('get', '{' .. KEYS[1] .. '}' .. i) end \
+                  return redis.call(ARGV[1], KEYS[2])";
+    let cluster = Cluster::new();
+    let modes = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&modes);
+    cluster.filter(move |_, _, request| {
+        if let Request::Round(round, _) = request
+            && let Some((_, SlotRequest::Lock(request))) = round.requests.first()
+        {
+            lock(&seen).push(request.mode);
+        }
+        Fate::Delivered
+    });
+    for (command, reply, expected) in [
+        ("exists", ":0\r\n", &[Exclusive][..]),
+        ("exists", ":0\r\n", &[Shared]),
+        ("incr", ":1\r\n", &[Shared, Exclusive]),
+        ("incr", ":2\r\n", &[Exclusive]),
+    ] {
+        assert_eq!(cluster.run(0, &["eval", script, "2", "A", "B", command]).await, reply);
+        let mut used = std::mem::take(&mut *lock(&modes));
+        used.dedup();
+        assert_eq!(used, expected);
+        tokio::time::sleep(LONG).await;
+    }
 }
