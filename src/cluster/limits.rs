@@ -350,3 +350,12 @@ pub(crate) const BRIEF_KEY_WORK: usize = 300;
 /// The keys from which a script that has only read gets shared locks next time. A script with
 /// fewer may poll a queue, and write as soon as it finds a job.
 pub(crate) const WIDE_READ_KEYS: usize = 32;
+/// The bytes of values above which a command that reads them whole runs on the script thread.
+pub(crate) const HEAVY_BYTES: usize = 256 * 1024;
+/// The bytes that a joint commit may always write to several slots.
+pub(crate) const JOINT_BYTES_MIN: usize = 64 * 1024;
+/// The most that it may write. This bounds the time for which it holds several store shards.
+pub(crate) const JOINT_BYTES_MAX: usize = 1024 * 1024;
+/// In between, it may write the memory limit divided by this number. That bounds the excess over
+/// the limit, because each slot is admitted by itself.
+pub(crate) const JOINT_MEMORY_DIVISOR: u64 = 128;

@@ -64,11 +64,13 @@ impl Dispatcher {
     ) -> StartResult {
         // A command under key locks opens the backlog before it starts, so it can lead a group.
         let is_locked = call.row.runs == Runs::Slot && class_of(call) == RequestClass::Program;
-        if call.order.has_backlog() || is_locked {
+        if call.order.has_backlog() || is_locked && self.forms_groups() {
             return self.defer(call, context).convert();
         }
         match self.start_with(call, context, out) {
-            StartResult::Waiting(reply) if is_message(call.row) => self.open_backlog(call, reply),
+            StartResult::Waiting(reply) if is_locked || is_message(call.row) => {
+                self.open_backlog(call, reply)
+            }
             started => started,
         }
     }
@@ -81,7 +83,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        if call.order.has_backlog() || span_of(call) == KeySpan::ManySlots {
+        if call.order.has_backlog() || span_of(call) == KeySpan::ManySlots && self.forms_groups() {
             return self.defer(call, context);
         }
         let from = out.len();
@@ -102,6 +104,11 @@ impl Dispatcher {
             }
             started => started,
         }
+    }
+
+    /// Returns whether a group of pipelined requests can save round trips.
+    fn forms_groups(&self) -> bool {
+        self.context.view.load().peers().next().is_some()
     }
 
     fn has_messages_in_flight(&self, call: &CommandCall<'_>) -> bool {
@@ -204,7 +211,7 @@ impl Dispatcher {
         if backlog.has_several()
             && let Some(program) = program()
             && port == Port::Client
-            && self.context.view.load().peers().next().is_some()
+            && self.forms_groups()
             && program.with_step(fits_group)
         {
             backlog.offer(guard.number, Offer { program: Arc::new(program), span });

@@ -176,7 +176,15 @@ impl Dispatcher {
                 slot,
                 ReplyTo::detailed(out, details),
             ),
-            Plan::Locked => self.coordinator.start_transaction(call, context),
+            Plan::Locked => {
+                let reply = ReplyTo::detailed(out, details);
+                if call.order.is_empty()
+                    && self.coordinator.executor.run_jointly(call, context, reply)
+                {
+                    return StartResult::Done;
+                }
+                self.coordinator.start_transaction(call, context)
+            }
             Plan::CrossSlot => call.refuse(errors::CROSSSLOT, out),
         }
     }

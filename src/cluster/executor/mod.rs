@@ -5,7 +5,7 @@
 //! - `script`, `apply`: run a script on a draft, and apply a draft's writes.
 //! - `estimate`: tells whether a `MULTI` needs a draft too.
 //! - `participant`, `grant`: the primary's half of a transaction.
-//! - `joint_commit`: the commit without intents in a cluster of one node.
+//! - `joint_run`, `joint_commit`: programs without key locks or intents, in a cluster of one node.
 //! - `inquiry`: tells whether an unanswered write has run.
 //! - `carry_over`: repeats the writes of a side that has lost a split.
 //! - `queue`: the requests that wait for key locks.
@@ -17,6 +17,7 @@ mod estimate;
 mod grant;
 mod inquiry;
 mod joint_commit;
+mod joint_run;
 mod local;
 pub(super) mod participant;
 pub(super) mod pending_answer;

@@ -23,7 +23,7 @@ use crate::program::history::History;
 use crate::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
 
 /// The number of conflicts after which a short script is treated as a long one.
-const CONFLICTS_MAX: usize = 4;
+pub(super) const CONFLICTS_MAX: usize = 4;
 
 /// The primary's store as the source of values for a draft that takes no key locks.
 struct StoreSource<'s, 'a> {

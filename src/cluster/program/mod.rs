@@ -61,6 +61,8 @@ pub(super) struct Programs {
     pub(super) undeclared: UndeclaredKeys,
     /// The scripts that have read many keys, and have not written since.
     pub(super) wide_readers: ScriptSet,
+    /// The scripts whose last run needed key locks even in a cluster of one node.
+    pub(super) lock_users: ScriptSet,
     script_clock: ScriptClock,
 }
 
@@ -80,6 +82,7 @@ impl Programs {
             scripts,
             undeclared: UndeclaredKeys::default(),
             wide_readers: ScriptSet::new(),
+            lock_users: ScriptSet::new(),
             script_clock: ScriptClock::default(),
         })
     }

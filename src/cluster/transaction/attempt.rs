@@ -60,7 +60,7 @@ pub(super) enum Interruption {
 pub(super) const NO_PRIMARY: &str = "a slot of the transaction has no primary at the moment";
 
 /// The number of slots after which a wide step lets renewals and other clients run.
-pub(super) const SLOTS_PER_YIELD: usize = 512;
+const SLOTS_PER_YIELD: usize = 512;
 /// The age up to which a lock may count as confirmed.
 const FRESH_LOCK: Duration = Duration::from_millis(2);
 

@@ -20,7 +20,7 @@ use chickadee_peer::wire::forwarding::ProposedCommit;
 use chickadee_peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse, Writes};
 use futures_util::future::try_join;
 
-use super::attempt::{Attempt, Interruption, NO_PRIMARY, SLOTS_PER_YIELD};
+use super::attempt::{Attempt, Interruption, NO_PRIMARY};
 use super::consent::Voter;
 use super::forget::FinishedCommit;
 use super::inquiry::WriteFate;
@@ -28,7 +28,7 @@ use super::rounds::{Envelope, RETRY_PAUSE};
 use crate::call::identity::OpenCall;
 use crate::context::transfer_time;
 use crate::fault_injection::Rule;
-use crate::limits::{FAILOVER_TIMEOUT, LINGERING_BYTES_MAX, LINGERING_SLOTS_MAX};
+use crate::limits::{BRIEF_KEYS_MAX, FAILOVER_TIMEOUT, LINGERING_BYTES_MAX, LINGERING_SLOTS_MAX};
 use crate::program::draft::SlotWrites;
 
 /// The granularity, in bytes, at which the sizes of the slots' writes are compared to choose the
@@ -140,7 +140,7 @@ impl Attempt<'_, '_> {
         let executor = &self.transactor.executor;
         let node = self.transactor.context.options.me;
         if writes.len() < 2
-            || leases.len() > SLOTS_PER_YIELD
+            || leases.len() > BRIEF_KEYS_MAX
             || !executor.is_alone()
             || leases.values().any(|it| *it != node)
         {
@@ -151,8 +151,7 @@ impl Attempt<'_, '_> {
             self.confirm(std::mem::take(locks).into_iter().map(envelope).collect()).await?;
         }
         let locked: Vec<Slot> = leases.keys().copied().collect();
-        let writes = writes.iter().map(|(slot, writes)| (*slot, writes.view(now))).collect();
-        let committed = executor.commit_jointly(self.id, &locked, &writes);
+        let committed = executor.commit_jointly(self.id, &locked, writes, now);
         committed.map_err(|error| Interruption::Refused(error.to_owned()))
     }
 

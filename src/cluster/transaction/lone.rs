@@ -24,7 +24,7 @@ use crate::call::program::Program;
 use crate::call::standalone::run_standalone;
 use crate::call::{ReplyOptions, error_reply};
 use crate::executor::queue::LOCKED;
-use crate::limits::{BRIEF_KEYS_MAX, WIDE_READ_KEYS};
+use crate::limits::{BRIEF_KEYS_MAX, HEAVY_BYTES, WIDE_READ_KEYS};
 use crate::locks::table::LEASE;
 use crate::program::Programs;
 use crate::program::base::BaseValue;
@@ -45,9 +45,6 @@ const SHORT_RUNS_MAX: usize = 8;
 /// The number of runs after which `TIME` stays the same, in case the script derives the names of
 /// its missing keys from it.
 const LIVE_TIME_RUNS: usize = 3;
-/// The total size of values, in bytes, above which a command that reads them entirely runs on the
-/// script thread.
-const HEAVY_BYTES: usize = 256 * 1024;
 /// How long the script thread waits for one missing key to be locked and fetched.
 const KEY_TIMEOUT: Duration = Duration::from_millis(50);
 
@@ -338,6 +335,10 @@ impl LoneProgram {
             if completion.has_effects() || completion.reads.len() >= WIDE_READ_KEYS {
                 programs.wide_readers.set(step, !completion.has_effects());
             }
+            let needs_locks = !matches!(self.pace, Pace::Brief)
+                || !completion.messages.is_empty()
+                || completion.reads.len() > BRIEF_KEYS_MAX;
+            programs.lock_users.set(step, needs_locks);
         });
     }
 

@@ -1,5 +1,9 @@
 //! The joint commit of a cluster of one node.
 
+use std::sync::atomic::Ordering;
+
+use chickadee_peer::wire::transaction::{KeyRequest, LockMode, LockRequest, Round};
+
 use super::*;
 use crate::locks::snapshot_read::ledger_age;
 
@@ -41,4 +45,30 @@ async fn a_refusal_for_lack_of_memory_changes_no_slot() {
     store.set_limit(chickadee_base::types::ByteSize(1 << 20));
     assert!(reply.starts_with(b"-OOM"), "{reply:?}");
     assert_eq!(cluster.increment().await, ":2\r\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_takes_locks_only_when_it_meets_one() {
+    let cluster = one_node();
+    let transactor = &cluster.nodes[0].services.transactor;
+    assert_eq!(cluster.increment().await, ":1\r\n");
+    assert_eq!(transactor.transactions.attempts.load(Ordering::Relaxed), 0);
+
+    let id = transactor.transactions.next_id();
+    let send = |request| {
+        let requests = vec![(cluster.slot(HOME), request)];
+        drop(transactor.executor.execute_round(&Round { id, requests }));
+    };
+    let keys = vec![KeyRequest { key: Key::new(Db::default(), b"a"), wants_value: true }];
+    send(SlotRequest::Lock(LockRequest {
+        mode: LockMode::Shared,
+        extends: false,
+        has_copy: true,
+        keys,
+    }));
+    let waiting = cluster.increment();
+    assert_eq!(cluster.run(0, &["get", "B"]).await, "$1\r\n1\r\n");
+    send(SlotRequest::Release);
+    assert_eq!(waiting.await, ":2\r\n");
+    assert!(transactor.key_locks.table.slots().is_empty());
 }
