@@ -169,10 +169,13 @@ pub(crate) fn read(
     now: WallMillis,
 ) -> LockedValue {
     let place = shard.place(slot, key.db(), key.name());
-    if prefetch != Prefetch::Nothing {
-        shard.get(&place, now);
-    }
-    let entry = shard.look(&place);
+    let entry = if prefetch != Prefetch::Nothing
+        && let hit @ Some(_) = shard.get(&place, now)
+    {
+        hit
+    } else {
+        shard.look(&place)
+    };
     let state = state_of(entry, now);
     let value = entry.filter(|_| state.is_live).map(|entry| {
         let blocks = blocks_of(entry);

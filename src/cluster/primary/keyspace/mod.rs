@@ -367,13 +367,14 @@ impl<'a> SlotKeyspace<'a> {
         let (db, name) = stored_key.split_first()?;
         self.db = Db::new(*db)?;
         let entry = self.look(name)?;
-        if entry.version().term < self.term.counter {
-            let unchanged = Edit { at: 0, part: &[], expires_at: entry.expires_at() };
-            let place = self.place(name);
-            let first = watch::last_change(self.shard, &place, self.seen(name));
-            self.edit(name, &unchanged, false).expect("a transaction's write is never refused");
-            self.shard.begin_span(&place, self.seen(name), first);
+        if entry.version().term >= self.term.counter {
+            return Some(entry.version());
         }
+        let unchanged = Edit { at: 0, part: &[], expires_at: entry.expires_at() };
+        let place = self.place(name);
+        let first = watch::last_change(self.shard, &place, self.seen(name));
+        self.edit(name, &unchanged, false).expect("a transaction's write is never refused");
+        self.shard.begin_span(&place, self.seen(name), first);
         self.look(name).map(EntryRef::version)
     }
 
