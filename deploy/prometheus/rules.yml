@@ -1,6 +1,6 @@
 # Alerts and recorded series for a Chickadee cluster. Prometheus must scrape it as job "chickadee" and
 # find it by the nodes' own service discovery (prometheus.yml), which sets the labels `cluster` and
-# `node`. `runbook` says what to look at first.
+# `node`. `runbook` names the section of src/manual/runbooks.md that has the steps.
 #
 # `increase` and `rate` miss what a node counts before its first scrape. So an alert that one burst
 # can raise also takes the whole counter of a process that has started within its window, or of a new
@@ -26,8 +26,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           runbook: >-
-            Is the host up? Run `systemctl status chickadee` and `journalctl -u chickadee -n 100`
-            there. On the other nodes `chickadee members` shows it as dead.
+            The node, its host or its admin port has failed.
+            See runbooks.md#a-node-is-down in the manual.
 
       - alert: ChickadeeNoTargets
         # Without targets there are no series, so no other alert can fire.
@@ -37,9 +37,8 @@ groups:
         annotations:
           summary: "Prometheus knows no Chickadee node"
           runbook: >-
-            No address in `http_sd_configs` has answered since Prometheus started. Try
-            `curl http://HOST:9400/v1/sd` from its host. `admin.listen` must reach beyond loopback,
-            and `admin.hosts` must allow the host name in the URL.
+            No address in `http_sd_configs` has answered since Prometheus started.
+            See runbooks.md#metrics-or-logs-are-missing in the manual.
 
       - alert: ChickadeeMinority
         expr: chickadee_minority == 1
@@ -48,8 +47,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees no majority of {{ $labels.cluster }}"
           runbook: >-
-            The node is cut off, or most nodes are down. `chickadee status` there names the silent
-            ones. Repair the network, start them, or give them up with `chickadee forget NODE`.
+            The node is cut off, or most nodes are down.
+            See runbooks.md#most-nodes-are-gone in the manual.
 
       - alert: ChickadeeNotReady
         expr: chickadee_ready == 0
@@ -58,8 +57,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not been ready for five minutes"
           runbook: >-
-            `chickadee status` says why: no cluster found (check seeds and secret), still being
-            synced (chickadee_sync_progress_ratio), or fenced.
+            The node may not be serving its clients.
+            See runbooks.md#a-node-is-not-ready in the manual.
 
       - alert: ChickadeeMembershipSplit
         expr: count by (cluster, namespace) (count by (cluster, namespace, placement_id) (chickadee_placement_info)) > 1
@@ -68,8 +67,8 @@ groups:
         annotations:
           summary: "Nodes of {{ $labels.cluster }} do not agree on the placement of slots"
           runbook: >-
-            Compare `chickadee members` at several nodes. Check the UDP and QUIC paths between the
-            hosts. Look for nodes with another secret (chickadee_gossip_packets_rejected_total).
+            The nodes see different members.
+            See runbooks.md#the-network-is-faulty in the manual.
 
       - alert: ChickadeeForeignCluster
         expr: chickadee_foreign_clusters > 0
@@ -78,8 +77,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has met another cluster with the same name and secret"
           runbook: >-
-            The node's log has the address. If it was reused, correct cluster.join. If the two are
-            meant to be one cluster, `chickadee status` shows the command that merges them.
+            The two clusters stay apart.
+            See runbooks.md#another-cluster-has-the-same-name in the manual.
 
       - alert: ChickadeePeerSuspect
         expr: count by (cluster, namespace, peer) (chickadee_peer_state{state="suspect"} == 1) >= 2
@@ -88,8 +87,8 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} is suspect at several nodes"
           runbook: >-
-            The node lacks CPU time, or packets to it are lost. Check load and steal time of its
-            host, chickadee_swim_health_score and chickadee_udp_receive_buffer_bytes.
+            The node lacks CPU time, or packets to it are lost.
+            See runbooks.md#the-network-is-faulty in the manual.
 
       - alert: ChickadeeMemberFlapping
         expr: >-
@@ -102,8 +101,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is suspected again and again"
           runbook: >-
-            The node answers late. Check the CPU of its host, other processes there, and the link.
-            With `gossip.profile = "wan"` the cluster waits longer.
+            The node answers probes late.
+            See runbooks.md#the-network-is-faulty in the manual.
 
       - alert: ChickadeeUnderReplicated
         expr: sum by (cluster, namespace) (chickadee_slots_under_replicated) > 0
@@ -112,8 +111,8 @@ groups:
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} lack a copy"
           runbook: >-
-            A node is missing, or there are fewer nodes than replicas. Bring the node back or add
-            one, and watch chickadee_sync_progress_ratio.
+            A further failure can lose keys.
+            See runbooks.md#a-node-is-down in the manual.
 
       - alert: ChickadeeKeysLost
         expr: max by (cluster, namespace) (chickadee_slots_lost) > 0
@@ -121,8 +120,8 @@ groups:
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} had no copy left and began empty"
           runbook: >-
-            `chickadee status` says when. The applications must write these keys again. Find out why
-            all nodes with a copy failed together; zones or more replicas make that less likely.
+            Applications miss the keys of these slots.
+            See runbooks.md#data-was-lost in the manual.
 
       - alert: ChickadeeRolledBack
         expr: max by (cluster, namespace) (chickadee_slots_rolled_back) > 0
@@ -130,8 +129,8 @@ groups:
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} went back to a snapshot"
           runbook: >-
-            All nodes with a copy had crashed, and any later writes are lost. Delete the keys whose
-            old values would do harm.
+            All nodes with a copy had crashed, and any later writes are lost.
+            See runbooks.md#data-was-lost in the manual.
 
       - alert: ChickadeeCommandQuarantined
         expr: max by (cluster, namespace) (chickadee_quarantined_commands) > 0
@@ -139,7 +138,8 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} refuses a command that has crashed or hung a node"
           runbook: >-
-            Stop the client that gets this error, and read the log of the node that failed.
+            Other commands still run.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeWritesDropped
         # A split can hide the node from Prometheus for longer than the window, so the counter is
@@ -155,8 +155,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} dropped acknowledged writes after a network split"
           runbook: >-
-            The node served without a majority, whose data has won. With `cluster.minority =
-            "refuse"`, such writes fail instead.
+            The node served without a majority, whose data has won.
+            See runbooks.md#data-was-lost in the manual.
 
       - alert: ChickadeeCommandsFailing
         expr: chickadee_symptom{kind="failing_commands"} == 1
@@ -165,8 +165,8 @@ groups:
         annotations:
           summary: "Commands keep failing at {{ $labels.instance }}"
           runbook: >-
-            `chickadee status` names the cause if it is known. The error replies give the reason,
-            and chickadee_command_errors_total counts them.
+            Clients get errors through no fault of their own.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeMessagesDropped
         expr: chickadee_symptom{kind="dropped_messages"} == 1
@@ -174,8 +174,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has dropped pub/sub messages or key events"
           runbook: >-
-            Subscribers may have missed them. Unless a node has just failed, check the load and
-            the links with `chickadee peers`.
+            Subscribers may have missed them. That is expected if a node has just failed.
+            See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeReplicaSlow
         expr: chickadee_symptom{kind="slow_writes"} == 1
@@ -184,8 +184,8 @@ groups:
         annotations:
           summary: "Writes at {{ $labels.instance }} wait for a slow replica"
           runbook: >-
-            `chickadee status` names the node or the link, and chickadee_replication_wait_seconds
-            has the wait for each peer. Check bandwidth, packet loss and load there.
+            Clients wait for that replica too.
+            See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeCpuStarved
         expr: chickadee_symptom{kind="stalls"} == 1
@@ -194,8 +194,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lacks CPU time"
           runbook: >-
-            Check the CPU limit of its container or unit, and steal time, swapping and other
-            processes on its host.
+            Its commands stall, and other nodes may suspect it.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeReplicationBacklog
         # Each store shard has its part of the limit, so that a few busy ones lose records long before
@@ -209,8 +209,8 @@ groups:
         annotations:
           summary: "The queue of {{ $labels.instance }} for {{ $labels.peer }} is {{ $value | humanizePercentage }} full"
           runbook: >-
-            The peer or the link is slow. `chickadee peers` shows round trips and queues. Nothing is
-            lost for good: repair sends later what does not fit.
+            The peer misses the writes that do not fit.
+            See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeReplicationMissing
         expr: sum by (cluster, namespace, instance) (rate(chickadee_replication_ops_total{result="missed"}[5m])) > 0
@@ -219,8 +219,8 @@ groups:
         annotations:
           summary: "Peers of {{ $labels.instance }} keep missing replicated records"
           runbook: >-
-            Repair mends these slots (chickadee_antientropy_keys_repaired_total). If it goes on, a
-            peer is slow or overloaded: see `chickadee peers`.
+            Some writes lack a copy until they are repaired.
+            See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeAntiEntropyStalled
         expr: time() - chickadee_antientropy_last_full_pass_timestamp_seconds > 900
@@ -229,9 +229,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not compared its slots with its peers for {{ $value | humanizeDuration }}"
           runbook: >-
-            A node does so once a minute. A living peer does not answer to the end: see `chickadee
-            peers`, and `repair was cut off` in the log with `log.level =
-            "info,chickadee::cluster=debug"`.
+            A node should do so once a minute, but a live peer does not answer to the end.
+            See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeEvictingHard
         expr: >-
@@ -243,8 +242,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} evicts more than one entry for every two writes"
           runbook: >-
-            The cache is too small for the keys in use. Raise memory.limit, add a node, or give keys
-            an expiry. If the hit ratio is still good, you need not act.
+            The cache may be too small for the keys in use.
+            See runbooks.md#memory-is-full in the manual.
 
       - alert: ChickadeeWritesRefused
         expr: >-
@@ -258,8 +257,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes because its memory is full"
           runbook: >-
-            The budget is used up by keys that memory.policy or memory.protect exempt from eviction,
-            or a value is too large to make room for. See chickadee_memory_bytes by kind.
+            Clients get OOM, but can still read and delete.
+            See runbooks.md#memory-is-full in the manual.
 
       - alert: ChickadeeDiskFull
         expr: chickadee_disk_shortfall_bytes > 0
@@ -268,8 +267,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} lacks {{ $value | humanize1024 }}B for a restart"
           runbook: >-
-            Do not restart the node: its snapshot does not fit, and its next start may fail. Free
-            space in node.data_dir. A read-only file system, or one without inodes, counts as full.
+            Its snapshot does not fit, and its next start may fail.
+            See runbooks.md#a-disk-is-full-or-failing in the manual.
 
       - alert: ChickadeeDiskWritesFailing
         expr: chickadee_snapshot_consecutive_failures + chickadee_node_file_consecutive_failures > 0
@@ -278,8 +277,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its snapshot or its node file"
           runbook: >-
-            Do not restart the node. Its log has the error. Free space in node.data_dir or repair
-            it; the alert ends with the next write that succeeds.
+            A restart may fail or lose keys.
+            See runbooks.md#a-disk-is-full-or-failing in the manual.
 
       - alert: ChickadeeTransactionStalled
         expr: chickadee_transaction_orphan_age_seconds > 10
@@ -288,8 +287,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot resolve a transaction"
           runbook: >-
-            Commands on the transaction's keys fail until the node that knows its outcome answers.
-            `chickadee doctor` on the instance names that node.
+            Commands on the transaction's keys fail meanwhile.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeOutcomesUnknown
         expr: sum by (cluster, namespace, instance) (rate(chickadee_outcome_unknown_total[5m])) > 0.1
@@ -298,8 +297,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not know whether some writes were executed"
           runbook: >-
-            Peers do not answer in time. See ChickadeePeerSuspect, chickadee_lane_timeouts_total,
-            and the load of the hosts.
+            Peers do not answer in time.
+            See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeSlow
         expr: >-
@@ -311,8 +310,8 @@ groups:
         annotations:
           summary: "One command in a hundred takes over 10 ms at {{ $labels.instance }}"
           runbook: >-
-            Check the CPU of the host. If only proxied commands are slow (route="proxied"), check
-            the peers. Very large values are slow too.
+            This counts reads and writes, with the time at other nodes.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeLinkBroken
         expr: chickadee_peers_relayed > 0
@@ -321,8 +320,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches a peer only through another node"
           runbook: >-
-            `chickadee status` names both ends of the link. Check routes and firewalls for the peer
-            port (UDP), in both directions.
+            The direct path to the peer port is broken.
+            See runbooks.md#the-network-is-faulty in the manual.
 
       - alert: ChickadeeOverloaded
         expr: chickadee_overloaded == 1
@@ -331,8 +330,8 @@ groups:
         annotations:
           summary: "Commands at {{ $labels.instance }} wait for a shard thread"
           runbook: >-
-            `SLOWLOG GET` there names long commands, and `chickadee hotkeys` busy keys. Otherwise add
-            nodes or processor cores.
+            The node has more work than its threads can do.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeHotKey
         expr: chickadee_hot_spot == 1
@@ -341,8 +340,8 @@ groups:
         annotations:
           summary: "One key or hash tag makes {{ $labels.instance }} much busier than the other nodes"
           runbook: >-
-            `chickadee hotkeys` on any node's host names it. More nodes do not help, because one node
-            serves a slot. Cache the key in the application, or split the key or the hash tag.
+            One node runs all writes of a slot.
+            See runbooks.md#commands-are-slow-or-fail in the manual.
 
       - alert: ChickadeeGossipRejected
         expr: >-
@@ -352,7 +351,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives gossip that it cannot open"
           runbook: >-
-            A node has another secret, or something else sends packets to the gossip port.
+            The node ignores these packets.
+            See runbooks.md#the-network-is-faulty in the manual.
 
       - alert: ChickadeeClientsRefused
         expr: >-
@@ -366,8 +366,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses clients: too many are connected"
           runbook: >-
-            Pool connections in the application, or raise client.max_clients and run `systemctl
-            reload chickadee`.
+            Clients that are logged in are still served.
+            See runbooks.md#too-many-clients-are-connected in the manual.
 
       - alert: ChickadeeConnectionsNearLimit
         expr: >-
@@ -378,8 +378,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the clients that its limit allows"
           runbook: >-
-            Pool connections in the application, or set client.idle_timeout. Or raise
-            client.max_clients and run `systemctl reload chickadee`; LimitNOFILE must be above it.
+            At the limit, the node refuses new clients.
+            See runbooks.md#too-many-clients-are-connected in the manual.
 
       - alert: ChickadeeClockSkew
         expr: max by (cluster, namespace, instance, peer) (abs(chickadee_peer_clock_offset_seconds)) > 1
@@ -388,8 +388,8 @@ groups:
         annotations:
           summary: "The clocks of {{ $labels.instance }} and {{ $labels.peer }} differ by {{ $value }} s"
           runbook: >-
-            Run `timedatectl` and `chronyc tracking` on both hosts. The nodes keep their own time
-            meanwhile, and nothing expires too early.
+            The nodes keep their own time meanwhile, and nothing expires too early.
+            See runbooks.md#a-clock-is-wrong in the manual.
 
       - alert: ChickadeeConfigReloadFailed
         expr: chickadee_config_last_reload_successful == 0
@@ -398,8 +398,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not reload its settings"
           runbook: >-
-            Run `chickadee config check` on that host, and read the node's log. The node goes on
-            with the old settings.
+            The node goes on with the old settings.
+            See runbooks.md#a-reload-has-failed in the manual.
 
       - alert: ChickadeeCertificateEnds
         expr: chickadee_tls_certificate_not_after_timestamp_seconds - time() < 7 * 24 * 3600
@@ -408,8 +408,8 @@ groups:
         annotations:
           summary: "The certificate for each {{ $labels.use }} of {{ $labels.instance }} ends within a week"
           runbook: >-
-            `chickadee cert show FILE` says when. Replace the files, and the node loads them. After
-            the end new connections fail, and open ones stay.
+            Nothing fails until then.
+            See runbooks.md#renew-a-certificate in the manual.
 
       - alert: ChickadeeCertificateExpired
         expr: chickadee_tls_certificate_not_after_timestamp_seconds - time() < 0
@@ -418,8 +418,8 @@ groups:
         annotations:
           summary: "The certificate for each {{ $labels.use }} of {{ $labels.instance }} has expired"
           runbook: >-
-            New connections fail. Replace the files, and restart no node until then. If the files
-            are new, the node's log says why they are not used.
+            Only the open connections still work.
+            See runbooks.md#renew-a-certificate in the manual.
 
       - alert: ChickadeeCertificateNotLoaded
         expr: chickadee_tls_renewal_failing > 0
@@ -428,8 +428,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its changed certificate files"
           runbook: >-
-            The node's log names the fault. The old certificate stays in use, but the next start
-            may fail.
+            The old certificate stays in use, but the next start may fail.
+            See runbooks.md#renew-a-certificate in the manual.
 
       - alert: ChickadeeLogBlocked
         expr: >-
@@ -443,5 +443,5 @@ groups:
         annotations:
           summary: "The log of {{ $labels.instance }} is delayed or loses lines"
           runbook: >-
-            Check the journal, or the collector that reads the node's stderr, and log.level. Clients
-            are not affected.
+            Clients are not affected.
+            See runbooks.md#metrics-or-logs-are-missing in the manual.

@@ -3,8 +3,8 @@
 //! | to | read |
 //! |---|---|
 //! | get started | [`tutorial`], [`concepts`] |
-//! | write an application | [`clients`], [`recipes`], [`guarantees`], [`commands`], [`embedding`] |
-//! | run a cluster | [`operations`], [`monitoring`], [`security`], [`migrating`], [`upgrading`], [`performance`] |
+//! | write an application | [`clients`], [`recipes`], [`guarantees`], [`commands`], [`edge_cases`], [`embedding`] |
+//! | run a cluster | [`installing`], [`kubernetes`], [`operations`], [`runbooks`], [`monitoring`], [`security`], [`migrating`], [`upgrading`], [`performance`] |
 //! | change the code | [`architecture`], [`protocol`], [`membership`], [`routing`], [`transactions`], [`decisions`], [`testing`], [`glossary`] |
 //! | look up a name | [`verbs`], [`settings`], [`metrics`] |
 
@@ -40,9 +40,13 @@ pages! {
     recipes: "recipes.md",
     guarantees: "guarantees.md",
     commands: "commands.md",
+    edge_cases: "edge-cases.md",
     embedding: "embedding.md",
 
+    installing: "installing.md",
+    kubernetes: "kubernetes.md",
     operations: "operations.md",
+    runbooks: "runbooks.md",
     monitoring: "monitoring.md",
     security: "security.md",
     migrating: "migrating.md",

@@ -51,7 +51,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "object|freq",
         "Grows with the cube root of the recent operations, which are sampled. `redis-cli --hotkeys` works under any policy.",
     ),
-    ("object|idletime", "An [estimate](#statistics-and-monitor)."),
+    ("object|idletime", "An [estimate](edge-cases.md#statistics-and-monitor)."),
     ("pfcount", "Does not cache its result in the value's header, so that it is not a write."),
     ("object|refcount", "Always 1."),
     ("wait", "Never blocks. Returns the number of replicas that a write currently waits for."),
@@ -83,7 +83,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "watch",
-        "A change of the primary can [abort](transactions.md#watch) it. `PFCOUNT` caches no \
+        "A change of the primary can [abort](edge-cases.md#watch) it. `PFCOUNT` caches no \
          count in the value, so it is no change. A `BITFIELD` that extends a string is one, \
          even if all its fields overflow.",
     ),

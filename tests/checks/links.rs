@@ -85,6 +85,18 @@ fn the_links_of_the_packaged_manual_resolve() {
 }
 
 #[test]
+fn every_alert_points_to_a_section_of_the_runbooks() {
+    let root = Path::new(ROOT);
+    let sections = anchors(&root.join("src/manual/runbooks.md"));
+    let rules = fs::read_to_string(root.join("deploy/prometheus/rules.yml")).unwrap();
+    assert!(rules.contains("- alert: "));
+    for alert in rules.split("- alert: ").skip(1) {
+        let section = alert.split_whitespace().find_map(|word| word.strip_prefix("runbooks.md#"));
+        assert!(section.is_some_and(|it| sections.contains(it)), "{alert}");
+    }
+}
+
+#[test]
 fn the_readme_links_to_every_page() {
     let root = Path::new(ROOT);
     let linked: Vec<_> = links(&root.join("README.md")).iter().map(|it| root.join(it)).collect();

@@ -1,6 +1,6 @@
-//! What a new user tries first: the suggestions of `dev`, the tutorial and the recipes.
+//! What a new user tries first: the suggestions of `dev`, and the examples of the manual.
 //!
-//! The examples of both pages are in Python, so the scripts in `tests/manual` run them.
+//! Most examples are in Python, so the scripts in `tests/manual` run them.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
@@ -34,6 +34,11 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
 #[test]
 fn the_recipes_work_in_a_full_cache_that_loses_a_node() {
     assert_script_passes("recipes.py", &[]);
+}
+
+#[test]
+fn the_users_of_the_example_can_run_a_client_library() {
+    assert_script_passes("users.py", &[]);
 }
 
 #[test]

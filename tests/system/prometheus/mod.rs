@@ -25,7 +25,7 @@ use server::Prometheus;
 
 use crate::support::resp::{Client, bulk, ok};
 use crate::support::skip::skip;
-use crate::support::{Cluster, namespace, now, pause, program};
+use crate::support::{Cluster, manual_page, namespace, now, pause, program};
 
 /// The repair interval of the nodes that Prometheus watches.
 const SHORT_REPAIR_INTERVAL: &str = "cluster.repair_interval=4s";
@@ -64,6 +64,11 @@ fn the_rules_name_metrics_of_the_catalog_only() {
         unknown_metrics("rate(chickadee_reads_totals[5m]) / chickadee_keys"),
         ["chickadee_reads_totals"]
     );
+}
+
+#[test]
+fn the_runbooks_name_metrics_of_the_catalog_only() {
+    assert_eq!(unknown_metrics(manual_page("runbooks.md")), Vec::<String>::new());
 }
 
 /// Runs `promtool` on `input`. Returns whether it succeeded, and its output, or `None` if it is not
