@@ -102,7 +102,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("client|tracking", "See [client-side caching](#client-side-caching)."),
     ("client|no-touch memory|purge", "Has no effect."),
-    ("client|maint_notifications", "Sends notices only on the client port without TLS."),
+    (
+        "client|maint_notifications",
+        "Sends [notices](edge-cases.md#notice-of-a-stop) only on the client port.",
+    ),
     ("client|list client|kill client|unblock", "See [other clients](#other-clients)."),
     ("client|pause client|unpause", "Covers only the clients of this node."),
     (
