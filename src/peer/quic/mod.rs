@@ -351,20 +351,20 @@ impl Transport {
         let mut observe = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             tokio::select! {
-                            biased;
-                            // This branch comes first. Otherwise a flood of connections would starve it, and
-                            // `check_liveness` would not return although the loop runs.
-                            () = self.ping.notified() => self.pong.notify_waiters(),
-                            () = &mut observe => {
-            self.adapt_lanes();
-                                self.observe();
-                                observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
-                            }
-                            incoming = self.port.endpoint.accept() => match incoming {
-                                Some(incoming) => self.intake.hand_over(incoming, self.port.endpoint.open_connections()),
-                                None => return,
-                            },
-                        }
+                biased;
+                // This branch comes first. Otherwise a flood of connections would starve it, and
+                // `check_liveness` would not return although the loop runs.
+                () = self.ping.notified() => self.pong.notify_waiters(),
+                () = &mut observe => {
+                    self.adapt_lanes();
+                    self.observe();
+                    observe.set(tokio::time::sleep(beat::pause(OBSERVE_EVERY)));
+                }
+                incoming = self.port.endpoint.accept() => match incoming {
+                    Some(incoming) => self.intake.hand_over(incoming, self.port.endpoint.open_connections()),
+                    None => return,
+                },
+            }
         }
     }
 

@@ -34,7 +34,7 @@ async fn resize(lanes: usize, steps: &[(usize, usize)]) {
     let cluster =
         Arc::new(GrowingCluster { addresses: Arc::clone(&flock.directory), peers: 2.into() });
     let directory = Arc::clone(&cluster) as Arc<dyn Directory>;
-    let options = TransportOptions { lanes, directory, ..options(CALLER, 2, &flock.directory) };
+    let options = TransportOptions { directory, lanes, ..options(CALLER, 2, &flock.directory) };
     let caller = Transport::bind(options).unwrap();
     let pools: Vec<_> = (1..=THREADS).map(|thread| caller.peers(thread.into()).unwrap()).collect();
     for &(peers, expected) in steps {
