@@ -232,7 +232,7 @@ impl SlotExecutor {
         let view = self.context.view.load();
         let mut keyspace =
             self.keyspace_for_group(&view, shard, slot, self.context.clock.wall(), bytes);
-        write_ledger(&mut keyspace, ledger);
+        write_ledger(&mut keyspace, ledger, intent_keys(&ledger::records(ledger)));
         let Some(group) = keyspace.end() else { return };
         self.replication.queue(&view, shard, slot, &group, to_drive);
     }
