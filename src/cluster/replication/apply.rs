@@ -227,7 +227,9 @@ impl Replication {
             // those it sends only the key and version, and later, if this copy lacks that version,
             // the value in parts.
             self.apply_large_changes(shard, wall, items);
-            items.iter().for_each(|_| outcomes(ApplyOutcome::MissingBase));
+            for _ in items {
+                outcomes(ApplyOutcome::MissingBase);
+            }
             return false;
         }
         // A group without a number is no new write. It may repair the copy.
