@@ -16,7 +16,8 @@ impl Cluster {
     /// Runs a script at node 0, as if that node had just met the locks of another coordinator.
     async fn run_forwarded(&self, script: &str) -> Bytes {
         let shared = &self.nodes[0].shared;
-        let keys = [(Key::new(Db::default(), self.keys[0].as_bytes()), true)].into();
+        let keys =
+            std::iter::once((Key::new(Db::default(), self.keys[0].as_bytes()), true)).collect();
         let now = shared.context.clock.now();
         lock(&shared.transactions.anchors).note(&keys, self.slot(HOME), None, now);
         self.run(0, &["eval", script, "2", "A", "B"]).await
