@@ -1,4 +1,25 @@
 //! The `chickadee` program.
+//!
+//! # Decision: a static program resolves names only by files and DNS
+//!
+//! Static glibc loads the other sources in `nsswitch.conf` as shared libraries, and systemd's
+//! `myhostname` then crashes it. One `unsafe` call selects the two sources that glibc contains from
+//! version 2.34. The price: no names from multicast DNS or LDAP.
+//!
+//! *Rejected:* musl, because large allocations go to the C library. A resolver crate, a large
+//! dependency for one call.
+//!
+//! # Decision: the program uses mimalloc for small allocations
+//!
+//! `Allocator` explains the division. The C library also holds the store's hash tables, which
+//! mimalloc would round up by a fifth. All threads share three heaps of glibc. Each keeps 16 MiB of
+//! freed memory, so large buffers cause fewer page faults. Shard threads beyond the fourth release
+//! mimalloc's empty pages twice a second. The price is `unsafe` code in this file. The library sets
+//! no allocator.
+//!
+//! *Rejected:* mimalloc for large buffers, which it retains without a bound. Buffer pools, which
+//! each cover only one use. jemalloc, which needs `make` and builds slowly. Returning free pages at
+//! once, prefetch instructions and huge pages, which gain nothing.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::process::ExitCode;
@@ -23,7 +44,7 @@ const fn is_large(bytes: usize) -> bool {
     bytes >= LARGE
 }
 
-#[expect(unsafe_code, reason = "an allocator cannot be written without; see the decisions")]
+#[expect(unsafe_code, reason = "an allocator cannot be written without; see above")]
 // SAFETY: Both allocators uphold the contract. The size alone selects the allocator, and it is the
 // same in `dealloc` as it was in `alloc`.
 unsafe impl GlobalAlloc for Allocator {
@@ -79,7 +100,7 @@ unsafe impl GlobalAlloc for Allocator {
 /// Makes glibc keep some freed memory for the next large buffers. By default it returns that memory
 /// at once, and each request or reply of 1 MB then takes hundreds of page faults.
 #[cfg(all(unix, target_env = "gnu"))]
-#[expect(unsafe_code, reason = "glibc has no other interface; see the decisions")]
+#[expect(unsafe_code, reason = "glibc has no other interface; see above")]
 fn reuse_large_buffers() {
     /// The freed bytes that a heap keeps at its end.
     const KEPT: libc::c_int = 16 * 1024 * 1024;
@@ -100,7 +121,7 @@ fn reuse_large_buffers() {
 /// that succeeded. Any other source in `nsswitch.conf` is a shared library, which can crash a
 /// static program. The program reads no other database of that file.
 #[cfg(all(unix, target_env = "gnu"))]
-#[expect(unsafe_code, reason = "glibc has no other interface; see the decisions")]
+#[expect(unsafe_code, reason = "glibc has no other interface; see above")]
 fn use_built_in_resolvers() -> bool {
     use std::ffi::{c_char, c_int};
 
@@ -113,7 +134,7 @@ fn use_built_in_resolvers() -> bool {
 }
 
 /// Makes the empty pages that mimalloc keeps for this thread available to all threads.
-#[expect(unsafe_code, reason = "the allocator's crate has no such function; see the decisions")]
+#[expect(unsafe_code, reason = "the allocator's crate has no such function; see above")]
 fn release_empty_pages() {
     // SAFETY: This is the signature in `mimalloc.h`, and any thread may call it at any time.
     unsafe extern "C" {

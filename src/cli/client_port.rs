@@ -3,6 +3,11 @@
 //! From the caller's host, a node's address may lead to another server: loopback and private
 //! addresses exist many times. So each connection asks for the node's id before it sends a password
 //! or a command. This prevents mistakes; it is no defence against an impostor.
+//!
+//! The question is `HELLO 2 NODEID`, which a node answers to any client. The verb goes on only if
+//! the admin API has shown that id. A node before 0.5.0 shows its id only in `INFO`, so it gets no
+//! password through a forwarded port. If the user may not run `INFO` there, the verb checks only
+//! that the server is a Chickadee node.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};

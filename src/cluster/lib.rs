@@ -17,13 +17,71 @@
 //! The coordinator chooses the node that runs an operation. The primary executes it under the shard
 //! lock. A peer never forwards an operation. No lock is held across an await or a call to a peer.
 //!
-//! Each module is a layer, and the manual's architecture page lists them in order. A *subsystem* is
-//! a struct that owns its state and its methods, and holds the lower subsystems that it needs.
-//! Those that call peers exist once for each thread, and the others once for the node. `assemble`
-//! builds them, and `facade` forwards the calls of the rest of the program.
+//! # Layers
+//!
+//! Each module is a layer, and imports only from those after it in the table below. A *subsystem*
+//! is a struct that owns its state and its methods, and holds the lower subsystems that it needs.
+//! Those that call peers (marked \*) exist once for each thread, and the others once for the node.
+//! `assemble` builds them, and `facade` forwards the calls of the rest of the program.
+//!
+//! | in `src/cluster/` | subsystem | purpose |
+//! |---|---|---|
+//! | `serve` | `PeerService`\* | dispatches the requests of peers |
+//! | `aliases`, `facade` | | the methods that the rest of the program calls |
+//! | `assemble`, `state` | | build and hold the subsystems |
+//! | `maintenance/` | `Maintenance`\* | removes expired entries, hash fields and old tombstones |
+//! | `status/` | `StatusReporter` | data for the admin interface |
+//! | `dispatch/` | `Dispatcher`\* | carries out the plan for a command, script, `MULTI` or blocking command |
+//! | `script/` | `ScriptCatalog`\* | `SCRIPT` and `FUNCTION` |
+//! | `coordinator/` | `Coordinator`\* | sends, retries and fans out operations |
+//! | `transaction/` | `Transactions`, `Transactor`\* | the coordinator's half of the two-phase commit; groups; forwarding; inquiries |
+//! | `keyspace/` | `KeyspaceCommands`\* | `SCAN`, `FLUSHALL` and the like |
+//! | `executor/` | `SlotExecutor`\* | the entry to a primary; its half of scripts and transactions |
+//! | `program/` | `Programs` | runs a command, script or `MULTI` on a draft; the overdraft |
+//! | `registry/` | `Registry`, `RegistryExchange`\* | values of `CONFIG SET`, function libraries, and the masters of Sentinel clients |
+//! | `ownership/` | `Ownership`, `Reconciler`\* | rounds, handover and failover; counts lost slots |
+//! | `recovery/` | `Recovery`, `CopyTransfer`\* | sync, repair and snapshots |
+//! | `replica_reads/` | `HeldLeases`, `ReplicaReader`\* | reads at a replica, under a lease |
+//! | `primary/` | `Primary`, `Evictor`\* | reads and writes under the shard lock; eviction, also for a full replica |
+//! | `key_events/`, `snapshot_requests` | `EventReader`\*, `SnapshotRequester`\* | keyspace events; `SAVE` |
+//! | `publisher/` | `Summaries`, `Publisher`\* | sends messages to the nodes that have subscribers, in commit order; spools them for a stalled node |
+//! | `usage/` | `Usage`, `UsageCollector`\* | samples operations, and gathers the figures of all nodes |
+//! | `replication/` | `Replication`, `Replicator`\* | queues, sends and applies writes; grants read leases |
+//! | `locks/` | `KeyLocks` | key locks and ledgers |
+//! | `remote_clients` | `RemoteClients`\* | asks other nodes about their clients |
+//! | `peer_calls` | `PeerCalls`\* | calls other nodes, and notes whether they answer |
+//! | `roles/` | `Roles` | who is the primary of each slot; routing; the quorum and the fence; provisional writes |
+//! | `observers/` | `Observers` | what is told about changed keys: events, blocked clients |
+//! | `links` | `Links` | the link to each member |
+//! | `call/` | | a command, its plan, its order in the connection, and its outcome |
+//! | `context` | `NodeContext` | settings, store, clock, view and metrics |
+//! | `view`, `link/` | | the placement; one peer's replication queues and health |
+//! | `transient_memory`, `fault_injection` | | the memory of commands in flight; rules that tests break |
 //!
 //! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
 //! replicated bytes.
+//!
+//! # State that threads share
+//!
+//! A plain local command locks its store shard. Other state of the node is kept off its path:
+//!
+//! | state | when a command locks or changes it |
+//! |---|---|
+//! | wait queues | If a client awaits its key, or another key in the same one of 65,536 hash buckets. |
+//! | event log | Each thread buffers its events, and readers merge them. One shared counter orders the events. The first event after a poll wakes the readers. |
+//! | script sources | On a thread's first use of a source, and again after many new sources. |
+//! | memory budget | If it allocates or frees a page, a table or a large value, changes a tombstone, or runs near the limit. |
+//! | usage samples | For about 1,600 commands a second, and for the keys that the hit ratio model follows. |
+//! | index of expiring hash fields | If it gives a field an expiry. |
+//!
+//! # Decision: each subsystem of the cluster layer owns its state and its methods
+//!
+//! A subsystem's fields show what it can reach. Those that call peers are built for each thread: a
+//! future then clones one `Arc` that no other thread uses. The price is a pointer for each step
+//! between subsystems, and the list in `assemble`.
+//!
+//! *Rejected:* a task for each owner. A write checks the role, stores and queues under one shard
+//! lock, and messages between tasks would lose that order.
 
 mod aliases;
 mod assemble;

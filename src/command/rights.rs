@@ -6,6 +6,13 @@
 //! The server checks each request of a client. The selectors are also sent with a script, to the
 //! node that runs it, as [`Rights`] in the context of the script's operation, so their
 //! encoding is part of the protocol between nodes.
+//!
+//! # Decision: a script carries its user's permissions
+//!
+//! Each node reads its own ACL file, and the files differ during a rollout. The price is about 100
+//! bytes and the user's patterns for each script of a restricted user.
+//!
+//! *Rejected:* sending the user's name.
 
 use chickadee_base::types::Db;
 use serde::{Deserialize, Serialize};

@@ -3,6 +3,9 @@
 //! Each change of the placement moves slots. So in a large cluster, joins that arrive together are
 //! collected into one change. The delay is safe, because the protocol must tolerate slow gossip
 //! anyway. Every other change is passed on at once, unless the node file must be written first.
+//!
+//! Joins are collected above eight members: for 25 ms per member and at most three seconds, up to
+//! four times in a row.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,16 @@
 //! A client reads its map at any node, and may connect to the masters much later. So that node
 //! tells each master which slots it has shown for it. A master forgets that when it restarts. It
 //! then redirects all foreign slots, if the registry says that an outdated map may exist.
+//!
+//! A stopping node redirects all slots of other masters. It keeps answering `MOVED` while its
+//! cluster clients are active, for at most three seconds.
+//!
+//! # Decision: a node redirects the slots that clients were told it has
+//!
+//! The price: a client without a map also gets `MOVED` for those slots.
+//!
+//! *Rejected:* guessing from a connection's accuracy whether it has a map. Pools open new
+//! connections with old maps.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! If the caller is the replica of its own write, the server sends the records and a *provisional
 //! answer* together. The caller applies the records, and only then accepts the answer. It confirms
-//! them with its next call. If it declines them or does not confirm in time, the server replicates
-//! and answers in the usual way.
+//! them with its next call, after 10 ms, or when the server asks. If it declines them or does not
+//! confirm within 50 ms, the server replicates and answers in the usual way.
 
 use std::task::Waker;
 use std::time::Duration;

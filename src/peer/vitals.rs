@@ -3,6 +3,8 @@
 //! A shard thread that runs a long command answers no call. A caller therefore also asks for a
 //! *heartbeat* on the gossip port. The gossip thread answers it, and says whether a shard thread is
 //! behind. Heartbeats are sent only on request, so an idle cluster has none.
+//!
+//! A node counts as busy until one task has occupied a shard thread for 20 seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -4,6 +4,8 @@
 //! popular once would stay for ever. So its clock is recorded at regular *checkpoints*, and the
 //! entries from before an old checkpoint are *overdue*. Time is measured in *turnovers*: in one, as
 //! many bytes are evicted as the cache holds.
+//!
+//! A key that is no longer used thus goes after four to nine times the cache's size in new keys.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;

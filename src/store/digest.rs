@@ -1,6 +1,6 @@
 //! Digests and key hashes.
 //!
-//! A slot's digest is the XOR of one hash per value, over its key, version, expiry, kind and
+//! A slot's *digest* is the XOR of one hash per value, over its key, version, expiry, kind and
 //! length. It does not depend on the order of the writes, and a write updates it by XOR with the
 //! hashes of the old and the new value. Tombstones are excluded, so that a replica that has removed
 //! them has the same digest as one that has not. Expired values are included until they are

@@ -10,9 +10,10 @@
 //! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
 //! the same age) at a time, a few entries per step. Entries that were used often enough move to the
 //! end of the main queue: that takes two uses in a short small queue, and normally one otherwise.
-//! The others are dropped unless they are exempt, and the ghost queue remembers their keys. A page
-//! is freed when its last entry is gone. If pages are sparse, the sparsest one is *cleaned*
-//! instead: its live entries are compacted into a page that takes its position in the queue.
+//! The others are dropped unless they are exempt, and the *ghost queue* remembers the hashes of
+//! their keys. A page is freed when its last entry is gone. If pages are sparse, the sparsest one
+//! is *cleaned* instead: its live entries are compacted into a page that takes its position in the
+//! queue.
 //!
 //! Entries whose primary is another node are evicted when that node says so, which this node can
 //! request ([`super::nominations`]). It drops them by itself only as a last resort. An entry may be

@@ -1,4 +1,12 @@
 //! Exemptions from eviction. Only [`Shard::exemption`] decides them.
+//!
+//! # Decision: exempt entries have their own queue
+//!
+//! Eviction never visits the keys that `memory.policy` or `memory.protect` exempts. The price:
+//! `memory.protect` needs a restart.
+//!
+//! *Rejected:* skipping them in turn. A store full of them would copy them all for each refused
+//! write.
 
 use chickadee_base::types::{Slot, ledger_index, ledger_key};
 use smallvec::SmallVec;

@@ -4,6 +4,16 @@
 //! kept here because they must be read and changed under the same lock as the data. The private
 //! fields are sums over the data (counts, digest) and floors, which only the store maintains. In
 //! this module, a *value* is an entry that is neither a tombstone nor the slot's ledger.
+//!
+//! Besides the state of the copy, the header holds:
+//!
+//! | field | meaning |
+//! |---|---|
+//! | term | the term that the copy follows, as (counter, node); also the highest term that any member is known to have seen |
+//! | followers | nodes outside the replica set that receive every write: sync targets and former replicas |
+//! | watermarks | for each other copy, the clock up to which it was proved equal to this one |
+//! | as of | the clock up to which an out-of-sync copy should be complete |
+//! | eviction watermark | the highest clock of evicted entries and of retired tombstones |
 
 use chickadee_base::types::{Db, NodeId, Version, ledger_slot};
 use smallvec::SmallVec;

@@ -10,6 +10,10 @@
 //! ```
 //!
 //! The key ends with the extent, so that it can change without moving the value.
+//!
+//! A value above an eighth of a page (8 KiB if `memory.limit` is at least 512 MiB) is rounded up to
+//! a multiple of 32 bytes, and above 2 MiB of 4 KiB. A large string grows by at least 3 %, and that
+//! spare capacity counts as used.
 
 use std::sync::Arc;
 

@@ -12,6 +12,14 @@
 //! What a shard has published (its `Summary`) may be about a page out of date. That only guides the
 //! choice: the chosen shard checks under its lock whether it can still do the chosen task. So all
 //! atomics are relaxed.
+//!
+//! # Decision: all store shards evict as one queue
+//!
+//! Memory then follows demand: a write evicts from the shard with the oldest entries before it
+//! takes its own lock. The price is a second lock for every eight entries.
+//!
+//! *Rejected:* a budget for each shard, which follows a growing value or a busy hash tag too
+//! slowly. One age for a whole page, which can hold the headers of hundreds of large values.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};

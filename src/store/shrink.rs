@@ -6,6 +6,13 @@
 //! eighth of its data is compacted once, as soon as it has stopped shrinking. Afterwards, pages are
 //! moved out of sparsely used slabs (the large allocations that hold them), so that those can be
 //! freed too.
+//!
+//! # Decision: a shard is compacted when it has stopped shrinking
+//!
+//! The price: the remaining entries are copied, and the memory falls only some seconds after the
+//! data.
+//!
+//! *Rejected:* always allowing less dead space, which copies several entries for each write.
 
 use super::shard::Shard;
 

@@ -1,7 +1,7 @@
 //! Removes tombstones: by age, and the oldest ones while they exceed their share of the budget.
 //!
-//! *Retiring* a tombstone replaces it with the slot's eviction watermark, which takes no memory. An
-//! entry at or below the watermark that this copy lacks counts as removed. That is less precise
+//! *Retiring* a tombstone replaces it with the slot's *eviction watermark*, which takes no memory.
+//! An entry at or below the watermark that this copy lacks counts as removed. That is less precise
 //! than a tombstone, so tombstones stay while a copy is away and there is capacity for them.
 //!
 //! Some tombstones are *pinned*, because their version is still needed. They are never retired.

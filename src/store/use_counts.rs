@@ -1,5 +1,8 @@
 //! Applies a primary's use counts on behalf of the slot's other copies: counts the reads of a
 //! replica, judges its nominees, and passes the counts to the next primary.
+//!
+//! A *use count* is the recent reads and writes of an entry, up to three, by which eviction spares
+//! it.
 
 use chickadee_base::types::Slot;
 use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};

@@ -1,5 +1,27 @@
 // Histories records the operations of clients at three real nodes during faults, and checks them
 // with Porcupine. The script `run` creates the network and starts this program.
+//
+// Three nodes run in network namespaces. The objects are registers, counters, locks, and pairs of
+// keys in two slots that a `MULTI` writes. Each object has a client at every node. A scenario
+// causes each of its faults at another node:
+//
+//   - control: flushes that the histories omit. The checker must reject a history of each kind of
+//     object.
+//   - kill, restart: SIGKILL or SIGTERM, and a start after the others have served alone.
+//   - stall: SIGSTOP for 0.6 and 3 seconds.
+//   - isolate: no network for 1, 2 and 2 seconds, with default settings.
+//   - refuse: no network for 2 seconds and beyond `cluster.ring_grace`, with
+//     `cluster.minority = "refuse"`.
+//
+// All writes to an object must be linearizable, together with the reads of any one client. A
+// refused write must have no effect, and one with an unknown outcome at most one. A lock command
+// that changes nothing counts as a read. Two kinds of reads are exempt:
+//
+//   - those at a cut-off node, until the cluster has recovered;
+//   - those within 0.1 seconds of the start of a fault, which can show a write that is never
+//     acknowledged.
+//
+// A scenario also fails if a client is not served again, or if the checker times out.
 package main
 
 import (

@@ -3,6 +3,14 @@
 //! Most tests read the fixtures that `tests/releases/record` made with the program of each release.
 //! The ignored ones run an earlier release beside this one: `tests/releases/run` builds it and
 //! runs them.
+//!
+//! `fixtures` has a folder for each release:
+//!
+//! | fixture | contents |
+//! |---|---|
+//! | `surface.txt` | settings, verbs, flags, routes, JSON fields, metrics and commands |
+//! | `data`, `secret`, `contents.json` | a data folder, its test secret, and its expected contents |
+//! | `answers.json` | admin HTTP responses, which are replayed to the command line |
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its fixtures has failed")]
 

@@ -3,6 +3,14 @@
 //!
 //! Environment variables, flags, `config example`, `config show` and the manual page are generated
 //! from it.
+//!
+//! # Decision: settings are one table
+//!
+//! Unknown names are errors, because an ignored misspelling is found only when the setting is
+//! needed.
+//!
+//! *Rejected:* derive macros for each source, which drift apart. figment and config, which lose a
+//! value's origin and accept unknown keys.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -14,6 +14,13 @@
 //! For the first two rules, every computation starts with all members empty, and ignores the
 //! cluster's earlier placements. If it started from an earlier placement, new members would get too
 //! few slots, and nodes that had seen different placements would compute different results.
+//!
+//! # Decision: a slot's ring position is its number
+//!
+//! `CLUSTER SLOTS` then has hundreds of ranges instead of over ten thousand. Balance and movement
+//! are unaffected.
+//!
+//! *Rejected:* hashing the slot number.
 
 use std::fmt;
 

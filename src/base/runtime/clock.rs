@@ -3,6 +3,15 @@
 //! All other code receives `now` or a [`Clock`]. A real node reads the operating system's clocks. A
 //! simulated node runs in the virtual time of its host's runtime, and its wall clock has an offset.
 //! A node wraps either kind of clock in a [`SteadyClock`]. Timers always come from the runtime.
+//!
+//! # Decision: a suspension of the machine counts as a stall
+//!
+//! On Linux, a node's monotonic time is `CLOCK_BOOTTIME`. So a node that resumes fences itself, and
+//! its read leases and keys have expired. The price: the runtime's timers use another clock, and
+//! those set before the suspension end late. A node misses a pause that a hypervisor hides from its
+//! guest, and may miss a suspension on other systems.
+//!
+//! *Rejected:* watching for jumps of the wall clock. Setting the time would fence healthy nodes.
 
 use std::pin::Pin;
 use std::sync::Arc;

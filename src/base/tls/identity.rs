@@ -11,6 +11,9 @@
 //! - `<node id>.<cluster>.chickadee`, to connect to a known node;
 //! - `peer.<cluster>.chickadee`, to connect to a seed;
 //! - the URI `chickadee://<cluster>/node/<node id>`, from which a listener reads the id.
+//!
+//! A leaf is valid for ten years, from a day before the start. Its private key is never written to
+//! disk.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Finds the lines of a PEM file that the PEM parser skips without an error, or rejects without
 //! naming the line.
+//!
+//! A PEM section that has no end, or is joined to other text, is refused. In a bundle, PKCS7, a
+//! `TRUSTED CERTIFICATE` and a certificate without its BEGIN line are skipped with a warning.
 
 use memchr::memmem;
 

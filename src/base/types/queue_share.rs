@@ -7,6 +7,19 @@
 //! both queues are equally likely to return. The keys of a scan never return, and win no memory.
 //!
 //! Threads may overwrite each other's updates. That loses one small step, so no lock is needed.
+//!
+//! New keys get 10 to 95 % of the memory. A scan does not raise that share, so it leaves the keys
+//! in use that fit into the rest.
+//!
+//! # Decision: the share for new keys follows the misses
+//!
+//! S3-FIFO gives new keys a tenth of the memory, and keeps the rest until other keys earn it. Here
+//! a request for a recently evicted key enlarges the queue that lost it, and the main queue also
+//! ages without new entries. The price: a miss reads the ghost queue, and a loop over slightly more
+//! keys than fit gets fewer hits.
+//!
+//! *Rejected:* aging alone, which is either too slow for a moving working set or too fast for a
+//! stable one. Equal steps for both queues, which drift towards LRU under stable popularity.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,4 +1,12 @@
 //! Versions order the writes of a key; terms order the primaries of a slot.
+//!
+//! A term is a counter and a *node tag*, which is a 32-bit form of the node id. The origin of a
+//! version is such a tag too.
+//!
+//! # Decision: a term counter has 16 bits
+//!
+//! A version then fits twelve bytes: term 2, clock 6, origin 4. At one handover a day the counter
+//! lasts 180 years. The price: at its maximum it stops, and the node's tag breaks ties.
 
 use serde::{Deserialize, Serialize};
 

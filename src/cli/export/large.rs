@@ -6,6 +6,8 @@
 //! unnoticed: its elements repeat, or are too large for pages to overlap. The read of a collection
 //! can fail with `Changed` too, for example if a set has become empty, or if a list has shifted so
 //! far that the position to continue at is lost.
+//!
+//! A string or list that changes too fast for four attempts is read whole.
 
 use chickadee_base::limits::REPLY_LIMIT_MIN;
 use chickadee_base::resp::Reply;

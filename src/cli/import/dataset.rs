@@ -5,6 +5,13 @@
 //!
 //! A key is *lost* once a write to it cannot be replayed, or depends on a lost key. Unless a later
 //! write replaces it, it is reported and deleted from the cluster.
+//!
+//! # Decision: the file is replayed in memory
+//!
+//! Unlike commands, final values can be retried. The price is memory for all the data.
+//!
+//! *Rejected:* sending the commands to the cluster. A session whose expiry was extended would be
+//! lost, and `INCR` and `FLUSHALL` would act on keys that the cluster had before.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,11 @@
 //! Tracks one server of the source and its *relatives*: its master and its replicas. It tells
 //! whether the server has all writes, and finds its successor after a failover.
+//!
+//! If the server is a replica and the import cannot ask its master, the lag is the time since the
+//! replica heard from the master. After Ctrl-C, the import waits up to 15 seconds for the replica
+//! to hear from it again.
+//!
+//! After a failover, the import reads those keys again whose last writes the new master lacks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -24,6 +24,13 @@
 //! | `follow`, `translate`, `replay`, `databases` | applying that server's later writes |
 //! | `stale`, `fields`, `lifetimes` | the keys and fields for which that is not enough |
 //! | `url`, `replies` | parsing the address of a source, and replies such as `INFO` and `HELLO` |
+//!
+//! # Memory
+//!
+//! The import needs memory for its largest string and for the pending entries of one consumer
+//! group, and a checksum for each key that is not copied. A value that it reads by `DUMP` is held
+//! whole, with others up to 64 MiB by the source's `MEMORY USAGE`, or 16 at a time if that is
+//! refused.
 
 mod append_only;
 mod batch;

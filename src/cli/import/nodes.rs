@@ -2,6 +2,11 @@
 //!
 //! Any node takes any key on its client port. Sending each key straight to its primary saves a hop,
 //! so the slot map is only a hint: a wrong or missing one costs time, not data.
+//!
+//! A stop is orderly if one other node stays active, and the import reaches the client ports. The
+//! import warns if a kill during such a stop would have lost keys. Any other stop counts as a
+//! crash. Keys may be lost if as many nodes crash as `cluster.acks` requires, or if one crashes and
+//! as many have stopped as a slot has copies.
 
 use std::cell::RefCell;
 use std::convert::Infallible;

@@ -8,6 +8,20 @@
 //!
 //! - A key or field that gets an expiry must have had one.
 //! - A modified key without an expiry must have none at the source either.
+//!
+//! Writes keep their order for each key, but the commands of a transaction take effect one by one.
+//! The first expiry of a new key makes the key stale, whereas that of a hash field fetches only the
+//! field.
+//!
+//! # Decision: an import repeats commands, and fetches keys when that fails
+//!
+//! Repeating the source's commands costs the source nothing, even for large values. But Chickadee
+//! lacks some of them, and must not repeat one whose outcome is unknown. Such keys are read by
+//! `DUMP` together with the replication offset, which tells which later commands they already
+//! include.
+//!
+//! *Rejected:* fetching every changed key, which reads a whole list for each push. `REPLICAOF` in
+//! the nodes, which would put a second replication protocol into every cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -3,6 +3,8 @@
 //!
 //! The subscription begins before the scan. Each notification causes a later fetch of its key, so
 //! the cluster ends with the newest value whether the scan or a notification reports the key first.
+//!
+//! After a broken connection, the import scans and counts the current database again.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,5 +1,9 @@
 //! Classifies a client's request by its plan. The *class* decides what may be in flight with the
 //! request: the connection's barrier and its backlog both read it.
+//!
+//! A script, an `EXEC`, a message and a non-blocking command under key locks wait for all earlier
+//! commands. Requests behind them wait in the connection's *backlog*, and may run as a transaction
+//! group. Consecutive messages of up to 4 KiB share a lane instead.
 
 use chickadee_base::resp::Args;
 use chickadee_command::pubsub::{is_message, subscribes};

@@ -1,4 +1,12 @@
 //! Makes slow commands yield, and identifies a command for the quarantine.
+//!
+//! A command's *fingerprint* is a hash of the command and its arguments. For a command that takes
+//! constant time only the key counts, and for `GET` and `SET` only the slot. The source of a script
+//! counts only if it is short and sent by `EVAL`.
+//!
+//! A shard thread that has not yielded for ten seconds answers `MemoryBusy` to slow commands until
+//! it has. So a pipeline of them does not get its node stuck. Those that time out or are overtaken
+//! get `TRYAGAIN`.
 
 use chickadee_command::work::may_be_slow;
 use chickadee_command::{CommandSpec, Id, Property};

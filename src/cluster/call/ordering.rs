@@ -11,6 +11,20 @@
 //!
 //! In every other case, and before any retry, a command waits for its *turn*: until all earlier
 //! commands on the slot have finished.
+//!
+//! A command is not retried if a later one may have run. It ends as `TRYAGAIN` or *outcome
+//! unknown*. A write waits for an earlier `MGET` or `EXISTS` over several slots, which may run
+//! again.
+//!
+//! Across slots, `class`, `backlog` and `waves` decide the order.
+//!
+//! # Decision: a command names its primary's term
+//!
+//! Commands on one slot can then be pipelined, and a retry cannot be overtaken. The price: a
+//! command waits when the term is unknown or changes.
+//!
+//! *Rejected:* awaiting each reply, which costs a round trip for each command. Sequence numbers,
+//! which every node would keep for every connection of every peer.
 
 use std::future::poll_fn;
 use std::iter::successors;

@@ -2,6 +2,13 @@
 //!
 //! The decision depends only on the program's keys and the client's port.
 //! `dispatch::start` carries it out.
+//!
+//! # Decision: one function plans how a program runs
+//!
+//! Commands, scripts and `MULTI` then agree on when they need key locks. The price: a `MULTI` under
+//! key locks copies its arguments once more.
+//!
+//! *Rejected:* running everything on a draft, which would slow down commands on one slot.
 
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::Slot;

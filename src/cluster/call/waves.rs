@@ -8,6 +8,9 @@
 //!    on the command's own slot, it may join that wave, because a slot keeps its order.
 //!
 //! So alternating writes and deletions of different slots need two waves in all.
+//!
+//! On the client port, a batch with over twelve waves goes to the backlog instead, unless the
+//! client uses tracking. A request above 32 KiB is not held: the connection waits with it.
 
 use std::collections::BTreeMap;
 

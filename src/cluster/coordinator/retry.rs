@@ -1,5 +1,17 @@
 //! Sends a command to the believed primary of its slot, and retries until the command has a reply,
 //! times out, or cannot safely be sent again.
+//!
+//! A peer that does not execute an operation answers `NotPrimary` with the primary that it knows,
+//! or `MemoryBusy` if other commands hold the memory that it needs. The coordinator retries in both
+//! cases. Each operation carries a size limit for its reply. The primary answers an error, and
+//! changes nothing, if the reply would exceed it.
+//!
+//! If the primary does not answer a read, an in-sync replica does. A read waits for a primary
+//! instead while its client watches keys, if it was pipelined with a write, or if another replica
+//! alone may have acknowledged a write.
+//!
+//! While a primary pauses or leaves, coordinators try its successor first, so that no write is in
+//! flight when it exits.
 
 use std::mem;
 use std::ops::ControlFlow;

@@ -9,6 +9,16 @@
 //! On the client port the keys may be in several slots. The command then tries one key after the
 //! other, and waits at all their slots. A stream read does not stop at the first stream with
 //! entries, but merges all that fit in the reply.
+//!
+//! A stream's `$` is resolved to the last id before the wait.
+//!
+//! # Decision: a blocked client is woken, and runs its command again
+//!
+//! A change of primary then needs no special rule. The price: a second call, and a new client can
+//! overtake the woken one.
+//!
+//! *Rejected:* running the command at the primary during the push, which loses elements to departed
+//! clients.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! One request to wait in a primary's queues: how a coordinator sends it, and how it is served.
+//!
+//! The coordinator renews its request after two seconds, or when the primary loses the slot. A node
+//! queues up to 65,536 wait groups, and 2,048 from each peer. Further ones poll once a second.
 
 use std::sync::Arc;
 use std::time::Duration;

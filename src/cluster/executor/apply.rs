@@ -1,4 +1,8 @@
 //! Applies the writes of a draft at the primary of their slot.
+//!
+//! An intent applies only to the version that the draft read. If that version is from an earlier
+//! term, storing the intent first gives the value a version of the current term. An unacknowledged
+//! write of a deposed primary then cannot replace the value under the intent.
 
 use std::collections::BTreeMap;
 

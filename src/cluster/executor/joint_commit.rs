@@ -2,6 +2,9 @@
 //!
 //! Intents keep a transaction whole while its slots fail over, or are repaired, one by one. Without
 //! another copy, the locks of the store shards are enough.
+//!
+//! This covers the writes to up to 2,048 slots, unless they publish or `cluster.acks_shortfall` is
+//! `error`. They may take 1/128 of `memory.limit`, but 64 KiB to 1 MiB.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Runs a brief program over several slots without key locks, in a cluster of one node.
 //!
 //! As with a script on one slot, the draft reads the store, and commits if nothing that it has
-//! loaded has changed. Whatever has to wait, publishes or takes long is left to a transaction.
+//! loaded has changed. Whatever has to wait, publishes or takes long is left to a transaction, as
+//! is a program that has had four conflicts.
 
 use std::sync::Arc;
 

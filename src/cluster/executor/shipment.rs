@@ -2,6 +2,14 @@
 //!
 //! The records pass through the replication queues as always, which keeps each slot's order. Only
 //! the first message of the queues that a turn has opened takes this way.
+//!
+//! This applies if the coordinator is the only replica of a request's writes. That holds for
+//! commands, scripts, `MULTI` and the steps of a commit over several slots. The exceptions are long
+//! scripts, requests that wait for key locks or for subscribers on other nodes, and messages above
+//! 32 KiB.
+//!
+//! The coordinator accepts the answers only if it can apply all records: the call must be within
+//! its deadline, the copy in sync under the same term, and each record its slot's next write.
 
 use std::sync::Arc;
 use std::task::Waker;

@@ -5,6 +5,23 @@
 //! `observers::event_log`). If events are missing, or a node does not answer, caching clients are
 //! told of a *gap*; `source` decides when. Subscribers to notifications cannot be told of a gap, so
 //! it is logged as a warning.
+//!
+//! The reply to a node's first `CLIENT TRACKING` waits until all logs are read. There is a *gap*
+//! when the reader falls behind, when a node is silent for a second, and after a failover. The
+//! reader then invalidates all that its clients cache.
+//!
+//! Joins, orderly stops and handovers leave no gap, unless a handover had to be repeated or the
+//! next primary lacks keys. A stopping node waits up to a second until its log is read.
+//!
+//! Clients are told of a flush when its coordinator logs the end, or after a second without that.
+//!
+//! | notifications are lost when | metric |
+//! |---|---|
+//! | writes fill the log faster than a node reads it | `chickadee_events_dropped_total`, at the reader |
+//! | a key expires shortly before a failover of its slot | `chickadee_events_withheld_total`, at the new primary |
+//! | a node dies before its log was read | `chickadee_events_missed_total` |
+//!
+//! The price of polling is that each written key is sent to every node that listens for key events.
 
 mod source;
 

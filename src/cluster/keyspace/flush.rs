@@ -1,4 +1,8 @@
-//! `FLUSHDB` and `FLUSHALL`: sets a floor in each slot. Versions at or below it count as deleted.
+//! `FLUSHDB` and `FLUSHALL`: sets a *floor* in each slot. Versions at or below it count as deleted.
+//!
+//! A floor is acknowledged like any write, and repair and claims transfer floors first. The
+//! coordinator retries the remaining slots until `client.op_timeout`, and then reports how many
+//! have an unknown outcome.
 //!
 //! A slot that has not been written since its last floor needs no new floor, provided that no node
 //! can hold entries of the slot that the primary lacks. No node can hold such entries if every

@@ -4,6 +4,15 @@
 //! while that one is unanswered. Any other group joins the message that its thread is about to
 //! send, or begins a message in an idle queue. So a thread usually fills one queue, which no other
 //! thread uses, and no order is needed between the messages in flight.
+//!
+//! # Decision: a write chooses its replication queue
+//!
+//! The price is a table of 16 KiB for each peer.
+//!
+//! *Rejected:* a fixed queue for each store shard, which scatters every batch. One shared queue,
+//! which a large value would block. Encoding straight into the queue, which locks it while a
+//! command runs. Numbering acknowledgements as well as counting them, which complicates leases and
+//! shipments for little gain.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize};

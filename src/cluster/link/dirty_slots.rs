@@ -4,6 +4,18 @@
 //! A slot is *dirty* from the moment a replicated write for the peer is dropped until it is
 //! repaired. During the repair, the bit moves to a second set, so that another dropped write can
 //! mark the slot as dirty again. The slot does not count as clean until the repair has ended.
+//!
+//! A slot's writes are numbered. A replica that misses one applies the next and answers `Gap`,
+//! which makes the slot dirty. If the primary did not already know of the loss, it increments
+//! `chickadee_replication_ops_total{result="gap"}`. That should stay 0, and the simulation asserts
+//! it.
+//!
+//! # Decision: dirty slots record missed writes
+//!
+//! The price: one missed write causes a comparison of the whole slot.
+//!
+//! *Rejected:* write numbers alone. A gap shows only with the next write, and an idle slot has
+//! none.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

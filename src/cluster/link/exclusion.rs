@@ -1,4 +1,4 @@
-//! The record that other members have continued without a peer.
+//! An *exclusion*: the record that other members have continued without a peer.
 //!
 //! Until the peer has confirmed a notice of it, nothing that it says about roles and copies counts,
 //! and it gets no vote from this node. Any two majorities share a member, so the peer cannot regain

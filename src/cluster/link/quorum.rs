@@ -1,4 +1,21 @@
 //! Counts the acknowledgements of a write, and decides when there are enough. Does no I/O.
+//!
+//! | a replica's answer | meaning | the primary |
+//! |---|---|---|
+//! | `InSync` | applied | counts it |
+//! | `OutOfSync` | applied, but the copy is still syncing | does not count it |
+//! | `Superseded` | has a newer version | counts it if that version has the same origin |
+//! | `Gap` | applied, but the preceding write is missing | counts it, and repairs the slot |
+//! | `MissingBase` | lacks the version that the change applies to | sends the full value |
+//! | `Partial` | has only parts of a large collection | does not count it, and repairs the slot |
+//! | `Unwanted` | has dropped the slot | stops sending it |
+//! | `Deposed` | knows a higher term | gives up its role |
+//!
+//! A write waits for a silent replica until a quorum has excluded it, even if the write could not
+//! be queued or delivered. It does not wait for a paused member without a connection.
+//!
+//! Followers do not count, but a write with too few acknowledgements waits for them. So a leaving
+//! node has every write until its replacement is in sync.
 
 use std::future::poll_fn;
 use std::ops::Range;

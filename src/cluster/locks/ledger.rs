@@ -1,9 +1,15 @@
-//! The ledger of a slot: its intents and commit records.
+//! The *ledger* of a slot: its intents and commit records.
 //!
 //! The ledger is one entry of the slot, under a key that no client can name. Replication, sync,
 //! repair and snapshots treat it like any other entry. It is never evicted, and a flush of one
 //! database leaves it as it is at each copy: a replica that has missed a finish still needs that
-//! intent. A flush of all databases stores it again at once, under a version above the floor.
+//! intent. (At cluster level 4, a flush of database 0 can remove it there.) A flush of all
+//! databases stores it again at once, under a version above the floor. Either flush cancels the
+//! intents' writes to the flushed database.
+//!
+//! Eviction and expiry also spare the keys that the intents write, which `types::ledger_index`
+//! lists. The slot's other keys stay evictable, so a busy hash tag cannot fill the node. A replica
+//! refuses to read a key that has an intent.
 
 use chickadee_base::log;
 use chickadee_base::types::level::LEVEL_FIVE;

@@ -1,8 +1,10 @@
 //! Keeps the values that intents rename.
 //!
-//! Such an intent only names the old key, its *source*. At the primary, commands and flushes wait
-//! for the intent. But a copy that has missed the finish may get a later write of the source. Just
-//! before that, the copy *inlines* the renames: it puts their values into the intent.
+//! For a value above 4 KiB, the intent of a `MOVE`, or of a `RENAME` within a slot, only names the
+//! old key, its *source*. At the primary, commands and flushes wait for the intent, as `FLUSHDB`
+//! does for a `MOVE` out of its database. But a copy that has missed the finish may get a later
+//! write of the source. Just before that, the copy *inlines* the renames: it puts their values into
+//! the intent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,11 @@
 //! A key is locked by the hash of its name, in all databases at once. So a command that names
 //! another database, such as `MOVE`, needs no special case. A hash collision only causes a needless
 //! wait.
+//!
+//! The *lease* of a transaction's locks expires 500 ms after the coordinator last renewed it. An
+//! attempt that has lost a lock is retried. A node with locks in more than 64 slots adds a
+//! millisecond to its leases for each further slot, up to five seconds. A transaction that fetches
+//! large values gains a second for each 4 MiB, also up to five.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

@@ -1,5 +1,25 @@
 //! Periodic maintenance of the store: removes expired entries, old tombstones, and followers that
 //! no longer need a slot's writes, and updates the gauges that are derived from slot headers.
+//!
+//! # Tombstones
+//!
+//! Each node retires its tombstones by itself, which raises the eviction watermark
+//! (`store::tombstones`).
+//!
+//! | situation | a tombstone is retired |
+//! |---|---|
+//! | All replicas are present and have missed nothing. | after ten seconds |
+//! | A replica is away or behind. | after `cluster.tombstone_grace` |
+//! | Tombstones exceed 2 % of the memory budget. | by later deletions in its store shard, oldest first |
+//!
+//! The watermark is part of the snapshot, and keeps the key from returning. A late duplicate of the
+//! write is ignored, as is a record of it that the primary fetches, and any other copy of the value
+//! is dropped by the next sync or repair. The tombstone of a ledger stays for at least a minute.
+//!
+//! An expired value leaves a tombstone if a replica may have an older value. To avoid that, the
+//! primary waits up to 250 ms for its writes to arrive before it removes expired values. A hash
+//! whose last field has expired is deleted like any key, but leaves no tombstone in a cluster of
+//! one member.
 
 pub(super) mod carry_over;
 mod field_expiry;

@@ -8,9 +8,11 @@
 //! A write does not lock the log. It draws the event's offset from a counter, which orders the
 //! events of all threads, and *stages* the event in a buffer of its thread. Readers merge those.
 //!
-//! Expiry produces events faster than any reader takes them, so the background removal of expired
-//! keys waits while a reader is far behind ([`EventLog::has_capacity`]). An expiry is reported at
-//! most once: only by the node that was the primary when the key expired.
+//! While a log has readers, keys are removed as soon as they expire. Expiry produces events faster
+//! than any reader takes them, so the background removal of expired keys waits while a reader is
+//! far behind ([`EventLog::has_capacity`]), unless the primary must evict. An expiry is reported at
+//! most once: only by the node that was the primary when the key expired. After a failover, that
+//! holds if the clocks agree.
 //!
 //! A log whose number is the node's generation has every event since the node's start. So a reader
 //! can read a new or restarted member from position 0, without a gap.

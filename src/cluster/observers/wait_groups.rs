@@ -5,6 +5,10 @@
 //! further clients come and go without any message.
 //!
 //! The clients with the same keys in all slots form a *cohort*, which joins each group only once.
+//!
+//! A wait group can also wait for the creation of its keys. Until that request is answered, new
+//! commands on several slots skip those keys. So a worker that polls many empty queues beside other
+//! workers causes no message.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -3,8 +3,8 @@
 //! Such a client is a *waiter*. It is *woken* when one of its keys receives data, and then runs its
 //! command again as an ordinary operation. Waiters are woken in the order in which their commands
 //! reached the cluster, one at a time for each key. If the key still has data, the next is woken
-//! when the previous one has taken an item, has left, or has not run its command in time. A waiter
-//! that finds no data returns to its place in the queue.
+//! when the previous one has taken an item, has left, or has not run its command within 100 ms. A
+//! waiter that finds no data returns to its place in the queue.
 //!
 //! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
 //! non-blocking pop waits, so that it does not take the waiter's item. It waits in the slot's queue

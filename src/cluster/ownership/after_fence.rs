@@ -1,9 +1,14 @@
 //! Lifts a fence, after finding out which of this node's copies are still valid.
 //!
-//! The node asks all other members for their terms. For each slot, it counts the in-sync copies
-//! that follow each term, including its own copy. If another term has more copies than this node's
-//! term, or has equally many and is higher, the cluster continued without this node: this node's
-//! copy is stale and must be synced. Slots without a primary are then claimed in the usual way.
+//! The node sends `Terms` for its in-sync slots to all reachable members. All must answer, except
+//! paused ones. None may see a live member that this node does not, since that member may be the
+//! primary. Without a quorum, or if it knows of live members and none answers, it stays fenced.
+//!
+//! For each slot, it counts the in-sync copies that follow each term, including its own copy. If
+//! another term has more copies than this node's term, or has equally many and is higher, the
+//! cluster continued without this node: this node's copy is stale and must be synced. A copy with
+//! all writes is not stale merely because the same primary began a new term. Slots without a
+//! primary are then claimed in the usual way.
 //!
 //! The terms of a node that has lost a split mean nothing. `after_split` gives up its copies.
 

@@ -1,4 +1,21 @@
 //! Settles this node's copies and provisional writes after a split, when it lifts its fence.
+//!
+//! A member is *defeated* if a majority has excluded it, and has removed it from the ring or the
+//! member has served provisionally. Its terms then count for nothing:
+//!
+//! 1. It drops its replication queues and describes its copies to nobody. It passes the exclusion
+//!    on to the members of its side, some of which the majority may not know.
+//! 2. When it lifts its fence, it gives up each copy that the other side has in sync. It drops
+//!    those that its side has written. The others stay as stale copies until a sync has replaced
+//!    them.
+//! 3. It sends the keys of its journal (`roles::provisional`) in `CarryOver`, with the clock of the
+//!    slot's last write before the split. The primary applies one unless the key has a later
+//!    version or, for a missing key, the slot has a later floor or eviction watermark. A flush
+//!    raises the floor to the last version from before that clock.
+//!
+//! A member that a majority has excluded only briefly keeps its copies, unless another follows a
+//! higher term. If such a stale copy still differs after two sync attempts, it is dropped, so that
+//! its unacknowledged writes do not appear later. With `cluster.acks = "one"` it is merged instead.
 
 use std::collections::BTreeMap;
 

@@ -15,6 +15,18 @@
 //! member that does not answer counts as one whose clock has not stepped. So in a cluster of two,
 //! neither node follows a step that the other has not made. The only node of a cluster follows
 //! every step that persists.
+//!
+//! The nodes agree to within a round trip and about 2 ms. If the median changes by less than a
+//! second, as it may with a join, each node follows in its next rounds.
+//!
+//! # Decision: nodes keep an agreed clock
+//!
+//! A step of one system clock would expire keys early. The price: a real correction also takes five
+//! minutes. Below a second, nodes follow the median at once, so that an expiry means the same at
+//! all of them.
+//!
+//! *Rejected:* slewing. A machine that boots in 1970 would never catch up. Giving a transaction the
+//! clock of one primary: its other keys would still expire by other clocks.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,27 @@
 //! Handover: the next primary of a slot asks the current one for the role.
+//!
+//! Node A is the next primary, and B is the current one. A first fetches the slots' `use_counts`,
+//! for up to a second. It fetches any others after the handover, while B still has its copy.
+//!
+//! 1. A sends `HandoverWithEvents` with the slots. If both are primaries after a split, A first
+//!    compares their copies.
+//! 2. B checks in its own view that A is in the replica set, and that A precedes B, unless B is
+//!    paused or outside the set. It omits slots that are dirty or under repair for A, so A lacks no
+//!    acknowledged write.
+//! 3. Under each slot's lock, B gives up the role and records A as its successor.
+//! 4. B waits until its queue for A has drained. It then answers with the term, the clock, the
+//!    watermarks and the followers, and says which followers have every write.
+//! 5. A takes the role under the next term, and continues to send writes to those followers.
+//!
+//! | failure | result |
+//! |---|---|
+//! | The queue takes over a second, or A misses a write. | B takes the role back. |
+//! | The answer is lost. | A asks again and B repeats it, unless B was fenced or the slot was claimed. While A waits, it rejects claims. |
+//! | A finds B unreachable, and another node claims the slot. | A ignores a late answer. |
+//! | A dies. | The slot has no primary, and the next node claims it. |
+//! | A follower or replica did not get all of B's writes. | The slot is dirty for it, and A repairs it. |
+//! | A does not know a follower yet. | That copy is compared once it is in the replica set. |
+//! | A repair is running. | It stops for this slot, and leaves it dirty. |
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

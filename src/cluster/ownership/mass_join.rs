@@ -1,5 +1,7 @@
 //! Rules that keep the work small when many nodes start at once.
 //!
+//! Joining nodes avoid calling each other, and wait up to 30 seconds to become active together.
+//!
 //! None of these rules changes who may acknowledge a write or take a role, so none can lose data.
 
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
 //! Ownership: decides which node is the primary of each slot.
 //!
-//! The rules are in the manual's `protocol.md`. A slot's copy changes state only through the
-//! methods of `store::SlotCopy`. The diagram shows the flow of data among the steps and modules.
+//! The manual's `protocol.md` has the main rules, and each module their details. A slot's copy
+//! changes state only through the methods of `store::SlotCopy`. The diagram shows the flow of data
+//! among the steps and modules.
 //!
 //! ```text
 //!  table ─► view                    the nodes that should hold a slot

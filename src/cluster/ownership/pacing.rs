@@ -3,10 +3,14 @@
 //! A full round asks every member, so its cost in the cluster grows with the square of the number
 //! of nodes. Two rules bound that cost:
 //!
-//! - A node spaces its rounds so that it sends a limited number of requests per second. It may
-//!   exceed the rate briefly, so that a failover in an otherwise idle cluster never waits.
+//! - A node spaces its rounds so that it sends at most 100 requests a second, and half as many in
+//!   idle rounds. It may exceed the rate briefly, so that a failover in an otherwise idle cluster
+//!   never waits.
 //! - If many members answer late in the same round, the likely cause is load and not their failure.
 //!   The node then stretches its timeouts, and lowers its rate by the same factor.
+//!
+//! A report is late after half of its timeout. If more than six and more than a quarter are late,
+//! timeouts and intervals double, up to eightfold. If most are late, they grow eightfold at once.
 //!
 //! In a cluster of up to seven nodes no timeout is stretched, and the rate limit delays no round,
 //! even while slots move.

@@ -4,6 +4,24 @@
 //! The module `plan` selects the slots, and `round` merges the other copies into this node's before
 //! it calls these functions. Every change happens under the slot's shard lock. A change of role
 //! also raises the revision (the change counter) of this node's slot report.
+//!
+//! # Promoting a copy
+//!
+//! If a slot has no in-sync copy, the node with the most recent copy from before a restart declares
+//! it in sync, even if it is empty or outside the replica set. If no node kept a copy, the first of
+//! the replica set declares its own, which is usually empty. Either merges stale copies first, as
+//! in a claim.
+//!
+//! Promotion waits for any node that may have a newer copy:
+//!
+//! - It waits while a member of the replica set is gone, or any paused member is still on the ring.
+//!   A copy from before a restart also waits for every dead member, which may have been a
+//!   custodian.
+//! - A restarted node waits up to `ring_grace` for all its stored voters, because a stopped cluster
+//!   starts node by node.
+//!
+//! A slot that starts empty while members are dead gets a *hollow term*, with the counter 0. Every
+//! other term beats it, because this node may be the one that is cut off.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,6 +2,18 @@
 //! this node's own.
 //!
 //! A node requests terms after a fence, and when it claims slots without a primary.
+//!
+//! # New terms
+//!
+//! A new primary announces its term at once through the replication queue. Otherwise a replica that
+//! takes over an idle slot could choose the same counter, and the old primary could depose it.
+//!
+//! A primary also begins a new term when a node leaves the replica set. If that node returns, its
+//! older term shows that it may have missed writes. Its copy still counts if the primary and the
+//! number of writes are unchanged.
+//!
+//! A repair tells the term to a replica that follows a lower one. If both have the same counter,
+//! the primary first increments its own, unless the replica acts as a primary too.
 
 use chickadee_base::types::{NodeId, SlotSet, Term};
 use chickadee_peer::wire::message::{CopyDescription, Terms};

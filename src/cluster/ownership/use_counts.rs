@@ -3,6 +3,9 @@
 //! A replica misses reads. Without the counts it would evict its oldest entries first, which are
 //! the ones that have been in use the longest. It fetches them before the handover, because a
 //! stopping primary exits right after it.
+//!
+//! A join, leave or restart preserves which keys are in use. After a crash, the new primary learns
+//! that from the next reads.
 
 use std::sync::Arc;
 use std::time::Duration;

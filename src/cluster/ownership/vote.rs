@@ -3,6 +3,16 @@
 //! The slot reports show whether a quorum answers. Only then does the node ask these *witnesses* to
 //! exclude the silent members, so that a minority excludes nobody. Once a quorum has recorded that,
 //! writes stop waiting for those members, and their slots may be claimed.
+//!
+//! The node sends `Exclude` again only for a new exclusion or a new witness. Survivors without a
+//! majority exclude nobody, unless they are one of two.
+//!
+//! An excluded member learns of it by `Readmit`. It ignores an exclusion that is older than its
+//! last round with a majority. While it has that majority, it also ignores one that a member
+//! outside of it reports for a mere half.
+//!
+//! A suspicion only causes a ping. A node without a majority gossips deaths as suspicions, so that
+//! healthy members refute them when it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,28 @@
 //! Lets a replica that is short of memory have its primaries evict.
 //!
+//! A full node does so once its primary slots hold a fifth less than its replica slots.
+//!
 //! 1. The replica's store nominates its oldest entries, and the replica sends them in `Nominate`.
-//! 2. The primary evicts those that are not in use, from all copies, and ages the others.
-//! 3. The replica nominates more while it is over its limit.
+//! 2. The primary evicts those that are neither in use nor exempt, from all copies, and lowers the
+//!    use counts of those in use. It evicts nothing for a copy that is stale or from before a
+//!    restart, and only names the entries that it no longer has.
+//! 3. The replica nominates more while it is over its limit. While the nominees exceed a twentieth
+//!    of its budget, it delays syncs and acknowledgements, each by up to a quarter of
+//!    `peer.call_timeout`.
 //!
 //! So all copies keep the same keys, and only the slots on the full node lose any.
+//!
+//! If too many nominees are unanswered, the node evicts from its primary slots, and finally drops
+//! entries of replica slots. It reports those, and their slots become dirty.
+//!
+//! # Decision: a full replica nominates, and the primary decides
+//!
+//! Only the replica knows that it is full, and only the primary knows which keys are in use. The
+//! price: each nominee is copied once, and the replica exceeds its limit until the answer arrives.
+//!
+//! *Rejected:* asking the primary for a number of bytes, or giving all nodes the smallest limit.
+//! Both evict from slots that the full node does not hold, so one large hash tag could empty the
+//! cluster. Replicating use counts continuously, which adds work to reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

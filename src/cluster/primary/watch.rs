@@ -1,7 +1,28 @@
 //! Determines since when a key has not changed for `WATCH`, from its span (`store::watches`).
 //!
-//! The watch of a missing key records the time in place of a version. The key has changed if it may
-//! have had a value after that time.
+//! `WATCH` records the version of a key. `EXEC` compares that with the key's last change, which the
+//! primary reports with the lock. The watch of a missing key records the time in place of a
+//! version. The key has changed if it may have had a value after that time.
+//!
+//! As in Redis, *silent writes* do not count: deleting a missing key, `XSETID`, and the commands of
+//! consumer groups. A primary tracks them for at least the last 224 watches of missing keys and
+//! streams in each store shard. For an older watch, or after a change of the primary, it assumes a
+//! change if:
+//!
+//! - the key has had a silent write; or
+//! - the key is missing, and its slot was flushed or synced since, or has lost an entry that is
+//!   newer than the watch.
+//!
+//! While a slot has traces of a clock that is over 500 ms ahead, the watch of a missing key can
+//! miss a value that has expired, was evicted or flushed, or whose tombstone is gone.
+//!
+//! # Decision: a primary may forget a watch
+//!
+//! `UNWATCH` and a disconnect then need no message, and watches take bounded memory. The price: a
+//! primary that lacks a key's history may abort a transaction needlessly.
+//!
+//! *Rejected:* replicating watches, which makes each `WATCH` a write. Caching the count of
+//! `PFCOUNT` in the value, as Redis does, because a replica could then not answer it.
 
 use chickadee_base::hlc::DRAG_MAX_MILLIS;
 use chickadee_base::types::{Kind, Version, WallMillis};

@@ -13,6 +13,27 @@
 //! |---|---|
 //! | string | 0 is the whole string, and the chunks follow |
 //! | collection | the blocks; the lengths of the tables; the first chunk of each table, the second, … |
+//!
+//! # Large collections
+//!
+//! A draft loads only the blocks that its commands read: *leaves* of about 2 KiB with the items,
+//! and the *tables* that index them. Above 256 blocks, tables load in chunks of 256 bytes. So a
+//! push, a pop, a lookup or a random choice takes a few leaves, however large the collection is. An
+//! intersection loads its smallest operand, and a difference its first; both look those members up
+//! in the others. These need more:
+//!
+//! | access | loads |
+//! |---|---|
+//! | a rank, an index or a range of scores | two bytes for each leaf between that position and the nearer end |
+//! | a command or lookups above 64 KiB | the whole tables: up to 14 bytes for each leaf |
+//! | a script that needs more than three fetches of one value's leaves, or six of its chunks | a growing range of neighbouring leaves, or the whole tables |
+//! | `COPY`, and `RENAME` to another slot | the whole value |
+//!
+//! # Large strings
+//!
+//! A draft loads a string above 64 KiB in *chunks* of 1 KiB for `GETBIT`, `SETBIT`, `BITFIELD`,
+//! `GETRANGE`, `SETRANGE` and `APPEND`. Its length, type and expiry need no chunk. Other reads load
+//! the whole string, as do a range above 64 KiB and a script that keeps missing chunks.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

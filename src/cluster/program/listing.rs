@@ -2,7 +2,7 @@
 //!
 //! From the second `KEYS` on, the coordinator also lists all names with the prefix that the
 //! patterns have in common. Until the next checkpoint, a pattern with that prefix is matched
-//! against this listing and the script's own writes.
+//! against this listing and the script's own writes. A listing has at most 4 MiB.
 
 use std::collections::BTreeSet;
 

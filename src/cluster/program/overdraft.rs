@@ -6,6 +6,9 @@
 //!
 //! Only the commit shows whether a script's writes fit. If they do not, the script runs once more,
 //! and the commands that would be its first addition fail. So `redis.pcall` can catch the error.
+//!
+//! The *overdraft* of scripts comes on top of the limit, or of a higher usage that the first of
+//! them finds.
 
 use chickadee_command::{CommandSpec, Property};
 use chickadee_peer::wire::transaction::Change;

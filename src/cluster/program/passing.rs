@@ -1,5 +1,8 @@
 //! The large strings that a draft reads whole without keeping them. It has a copy of one at a time,
 //! so a transaction can count or combine more bitmaps than fit in its memory.
+//!
+//! This applies beyond 8 MiB of such strings. Each is then copied only for the command that reads
+//! it.
 
 use chickadee_command::OwnedEntry;
 

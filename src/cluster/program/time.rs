@@ -4,6 +4,10 @@
 //! round trip, and a rate limiter would credit that difference with every call. So the messages of
 //! transactions carry the last reading, as in a Lamport clock: it reaches a primary with the
 //! writes, and the next coordinator with the locks.
+//!
+//! A reading has microseconds. A script reads a later time than the previous writer of its keys,
+//! whichever nodes run them. Only scripts that overlap can commit out of this order: on different
+//! threads within one slot, or if one needs more than three rounds to find its undeclared keys.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

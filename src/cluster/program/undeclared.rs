@@ -1,8 +1,9 @@
 //! Remembers the undeclared keys that a script keeps using, so that its first round locks them.
 //!
-//! A script is identified by its source and its first key. A key is remembered when it is missing
-//! for the second time, which leaves out the keys of single jobs. A key that extends a declared
-//! one, as `job:7:lock` does, is remembered by its suffix, and so applies to the next job too.
+//! A script is identified by its source and its first key, and has up to eight remembered keys. A
+//! key is remembered when it is missing for the second time, which leaves out the keys of single
+//! jobs. A key that extends a declared one, as `job:7:lock` does, is remembered by its suffix, and
+//! so applies to the next job too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

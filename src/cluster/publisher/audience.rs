@@ -1,7 +1,9 @@
 //! The subscribers of the whole cluster, as a script or a `MULTI` sees them.
 //!
 //! A program cannot wait for other nodes, and its messages leave only after its commit. So the
-//! replies to its `PUBLISH` and `PUBSUB` commands are fetched separately.
+//! replies to its `PUBLISH` and `PUBSUB` commands are fetched separately, just before the commit. A
+//! script that uses such a reply runs twice, with up to two more round trips; one that discards it
+//! pays nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Pub/sub commands: sends a message to the nodes where someone may listen, or queries the
-//! subscribers of every node.
+//! subscribers of every node. The reply to a message is the sum of their receivers.
 //!
-//! The messages of one connection arrive in order, because small ones share a lane, and a large
-//! one is in flight alone.
+//! The messages of one connection arrive in order, because small ones share a lane, and a large one
+//! is in flight alone. They also arrive after the connection's earlier writes.
 
 use std::sync::Arc;
 

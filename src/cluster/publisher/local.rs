@@ -4,6 +4,9 @@
 //! subscriber. So a large message waits for a crowded mailbox to drain, and its publisher with it.
 //! A subscriber that is too slow for that is not waited for again until it has caught up. All
 //! such subscribers share one `wait_budget`.
+//!
+//! A message is large above 4 KiB. A subscriber is fast enough if it reads at least 16 MiB a
+//! second.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //! They are added under the shard lock of their commit, and one thread at a time sends them. So
 //! they arrive in the order of the commits. A program's reply waits for its messages, which keeps
 //! the client's next message from overtaking them.
+//!
+//! A transaction under key locks keeps the same order by publishing before it releases them.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,8 +1,28 @@
 //! Sends a message to one peer, and decides how long its publisher waits.
 //!
 //! A publisher waits as long as the peer keeps answering messages. If the peer stalls, the
-//! publisher soon goes on. Its message stays in flight, and later ones wait in the peer's `spool`.
-//! A message is never sent twice, and one that may not have arrived is counted.
+//! publisher soon goes on, and its reply omits that peer's subscribers. Its message stays in
+//! flight, and later ones wait in the peer's `spool`, which holds 16 MiB. When the peer resumes,
+//! publishers wait until the spool is empty. A message is never sent twice, and one that may not
+//! have arrived is counted.
+//!
+//! | the member is | publishers wait once, for | messages are dropped |
+//! |---|---|---|
+//! | silent | 0.8 s | after 5 s, or when the spool is full |
+//! | busy | 2 s, or 5 s if the spool fills | when the spool is still full after that |
+//!
+//! Messages in flight are also dropped when their connection breaks. The publisher's node logs a
+//! warning, and counts each in `chickadee_messages_unanswered_total`. Nothing is sent or counted
+//! for a member that has stopped or is declared dead.
+//!
+//! # Decision: publishers wait, but not for a stalled node
+//!
+//! Waiting slows publishers to the rate that the cluster carries, and keeps their messages in
+//! order. Every message may concern every node, so a stalled node gets a bounded spool instead. The
+//! price: a node's death delays publishers by 0.8 s, and the reply to a spooled message counts too
+//! few receivers.
+//!
+//! *Rejected:* resending, which needs sequence numbers at every receiver to deliver at most once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

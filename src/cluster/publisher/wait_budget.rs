@@ -2,6 +2,10 @@
 //!
 //! Such waits add up to a *debt*, which shrinks slowly. The higher it is, the less a subscriber may
 //! lag. A wait for a subscriber that keeps up costs nothing.
+//!
+//! Together, the slow subscribers of a node delay its messages by about a second plus 5 % of the
+//! time. As they use that up, the pause that any subscriber may make during a burst falls from
+//! 500 ms to 80 ms, and finally to zero.
 
 use std::ops::Range;
 use std::time::Duration;

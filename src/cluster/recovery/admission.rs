@@ -1,4 +1,5 @@
-//! Limits the syncs that run at once, and delays those from a source that keeps failing.
+//! Limits the syncs that run at once to eight in each direction, and delays those from a source
+//! that keeps failing.
 //!
 //! A sync that waits for its turn costs nothing. Without the limits, the syncs of many nodes that
 //! join at once would compete for the same processors, time out together, and start again.

@@ -3,6 +3,15 @@
 //! Each part is read under a short lock, and enters the replication queue in order with the
 //! collection's changes, so clients can keep writing. The next part is sent once the replica has
 //! accepted the previous one.
+//!
+//! Sync and repair do this for a collection above 256 KiB. The replica builds it beside the old
+//! one, and switches with the last part. If the replica is in sync, writes to the collection wait
+//! for that part.
+//!
+//! The transfer is abandoned if a part does not fit or none arrives for ten seconds, and the next
+//! sync or repair restarts it. An in-sync replica stores a ledger only after the values that its
+//! intents modify. A collection travels whole in a claim, in a snapshot file, and when a command
+//! such as `COPY` writes all of it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

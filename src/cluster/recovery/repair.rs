@@ -8,14 +8,17 @@
 //!    count too, because their replication may have failed.
 //! 3. Entries that are missing or older on the replica are sent through the replication queue.
 //!    Entries that are older on the primary are fetched. An entry that the primary lacks is fetched
-//!    if it is newer than the replica's watermark. Otherwise the primary once had it and has since
-//!    removed it, so the replica drops it too.
+//!    if it is newer than both the replica's watermark and the eviction watermark. Otherwise the
+//!    primary once had it and has since removed it, so the replica drops it too.
 //!
 //! A slot is *dirty* when a replica missed one of its writes. Dirty slots are repaired within a
 //! second. All slots are repaired every `cluster.repair_interval`, and when a member is gone or has
 //! restarted. Such a member may have taken slots over and informed only one of their replicas.
 //! Without a repair, the primary that this member displaced would keep its old term, while the
 //! informed replica follows the new term.
+//!
+//! Values are sent first, then removals, and the ledger last. An interrupted repair thus does not
+//! delete the old key of a renamed value while the new one is still to be sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -7,6 +7,9 @@
 //!
 //! A slot's first record may be its eviction watermark: a tombstone of the ledger, with that clock
 //! and with term and origin 0. For a release that does not know it, any real ledger replaces it.
+//!
+//! A damaged piece is skipped, and so is a record of a collection type from a later release. Any
+//! other unknown record loses the rest of its piece, and a damaged length the rest of the file.
 
 use bytes::BufMut;
 use chickadee_base::hlc;

@@ -3,14 +3,25 @@
 //! It also records the masters of Sentinel clients, and the slot maps that clients have read.
 //!
 //! A *subject* is one setting or one library, and its *entry* holds its latest value or its
-//! deletion. The last writer wins for each subject (see `table`). The node that makes a change
-//! sends it to all live members before it replies. A member that missed a change gets it later,
-//! when nodes compare their copies (see the module `exchange`).
+//! deletion. The last writer wins for each subject (see `table`), and the newest 4,096 deletions
+//! are kept. The node that makes a change sends it to all live members before it replies. A member
+//! that missed a change gets it later, when nodes compare their copies (see the module `exchange`).
+//! A starting node is not ready before its first comparison.
 //!
 //! The registry only stores the values, and does not act on them. The `node` module watches the
-//! registry's [`Revisions`], applies the settings, writes the libraries to disk, and reports back
-//! when each is done. A node waits for that report, up to a timeout, before it answers the client
-//! or peer that sent the change.
+//! registry's [`Revisions`], applies the settings, writes the libraries to the file `functions`,
+//! and reports back when each is done. A node waits for that report, up to a timeout, before it
+//! answers the client or peer that sent the change. The client's reply waits up to
+//! `client.op_timeout` for all live members.
+//!
+//! # Decision: every node has all function libraries
+//!
+//! Libraries and the values of `CONFIG SET` are small, rarely change, and are needed everywhere. A
+//! call sees its library as it was loaded, so it can be repeated like a script. The price is the
+//! differences from Redis that the manual lists.
+//!
+//! *Rejected:* a reserved key, which is lost with its slot's copies and must be exempt from every
+//! flush and eviction. Gossip, whose datagrams are too small for code.
 
 pub(super) mod exchange;
 pub(super) mod libraries;

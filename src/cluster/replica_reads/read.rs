@@ -1,4 +1,17 @@
 //! Decides whether a replica may answer a read, and runs the read on this node's copy.
+//!
+//! The primary answers all reads if `cluster.acks` does not cover all copies. It also answers:
+//!
+//! - the library, clients with `WATCH` or `CLIENT TRACKING`, and those on the cluster port without
+//!   `READONLY`;
+//! - scripts, `MULTI`, `XREAD`, `SORT_RO`, scans of the keyspace, `OBJECT` and `MEMORY USAGE`;
+//! - reads within 350 ms of the key's expiry, or behind an unfinished transaction or pipelined
+//!   command on its slot;
+//! - up to a quarter of the misses, to estimate the hit ratio;
+//! - during the first 100 ms of reads, during joins and leaves, while a copy is away or needs
+//!   repair, and while the two clocks differ by over 50 ms.
+//!
+//! A connection that pipelines several commands on one slot uses no replica on another node.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,5 +1,12 @@
 //! Renews read leases and reports reads to the primaries. One task does both, and ends when the
 //! reads do.
+//!
+//! While reads flow, the replica sends `ReadLease` every 100 ms. A lease lasts 300 ms from the
+//! request. One lease covers all slots that the two nodes share.
+//!
+//! With each renewal the replica sends `Reads`: its usage samples, and the hits that raise an
+//! entry's use count. Once either node has used three quarters of its memory, it reports all hits,
+//! up to 65,536 at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

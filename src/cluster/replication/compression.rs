@@ -4,6 +4,12 @@
 //! The sender alone decides whether to compress, and the message says whether it is compressed. A
 //! receiver accepts both forms whatever its own setting, so the nodes of a cluster need not have
 //! the same setting.
+//!
+//! # Decision: data is compressed only on costly links
+//!
+//! LZ4 is used by default only between zones and sites: within one, it costs more CPU time than it
+//! saves in encryption. Each message is compressed by itself, so it can be resent or reordered. The
+//! price: small writes gain nothing.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 

@@ -4,7 +4,15 @@
 //!
 //! A former replica may have acknowledged a write that is still in flight to a new replica. So it
 //! keeps its copy and receives every write until the replica set has all data. The primary then
-//! *dismisses* it: tells it to drop its copy.
+//! *dismisses* it: tells it to drop its copy. That happens when the whole replica set reports being
+//! in sync, all queued writes have arrived there and at the former replica, and nothing is dirty.
+//!
+//! # Decision: former replicas stay until they are dismissed
+//!
+//! The price is a temporary extra copy.
+//!
+//! *Rejected:* joint consensus over both replica sets. With two copies, every write during a change
+//! would wait for three nodes.
 
 use std::collections::BTreeMap;
 

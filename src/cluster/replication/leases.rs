@@ -3,6 +3,29 @@
 //! A lease is recorded first, and granted only when all earlier writes have reached the replica.
 //! So a write can be missed only under the leases that were recorded before it. Its reply is *held*
 //! until every copy has answered it, or those leases have ended. No lease is ever revoked.
+//!
+//! The primary grants a lease for the slots of which it is the preferred primary, that are not
+//! dirty, and whose whole replica set is active and answers. It records the lease with a margin of
+//! 25 ms.
+//!
+//! It delays whatever else shows a held write: replies, the values of locked keys, key events, and
+//! a script's messages. Only a plain read of the primary's own client does not wait.
+//!
+//! | event | result |
+//! |---|---|
+//! | The replica is silent. | Writes wait for at most 325 ms, while its failure is being detected. |
+//! | A handover is due. | The primary grants no further lease, and hands over when the last one has ended. |
+//! | The replica receives a claim, finds a gap, lacks a base, or drops an entry for lack of memory. | It stops reading the slot, and its next request asks for a repair. |
+//! | The replica is fenced, or follows another primary. | The lease does not apply. |
+//!
+//! # Decision: a read lease ends, and is never revoked
+//!
+//! A replica that misses a write usually cannot be told so. So the write outwaits the lease, which
+//! is shorter than the detection of the failure. The price: ten calls a second between two nodes
+//! while reads flow, and a proxied read waits for a write in flight on its slot.
+//!
+//! *Rejected:* reads without a lease, which are too weak for a default. A version in every reply,
+//! which each connection would have to keep for each slot.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

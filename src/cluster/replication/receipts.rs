@@ -1,4 +1,22 @@
 //! Stores and replicates receipts, and records when a copy may have writes without their receipts.
+//!
+//! A *receipt* is the id and the reply of a write. `transaction::inquiry` describes its use. The
+//! reply is not stored if it exceeds 1 MiB, or if replication is congested.
+//!
+//! Sync and repair carry no receipts. Instead, each copy records when it last changed other than by
+//! the next write of its primary: by a sync, repair, claim, gap, missing base or new term of
+//! another node. The answer has the time since then, the *horizon*. If the write is older, its
+//! outcome is unknown. Both spans come from monotonic clocks.
+//!
+//! An operation that writes nothing needs no receipt, unless it is *chained*: pipelined before a
+//! write on its slot, or behind one in an earlier call. If a bundle leaves before its batch ends,
+//! all its writes are chained. So are its reads, if the connection has recently sent a write behind
+//! such a read. These receipts keep replies of up to 30 KiB.
+//!
+//! Each id names the oldest open call from its thread to its receiver, which frees the receipts of
+//! earlier calls. Others expire after a minute. A store shard keeps about 4 MiB at most. Once a
+//! second, a node cuts the total to a sixteenth of its memory limit, or 4 MiB if that is more.
+//! Dropping a needed receipt shortens the horizon. Receipts are not part of `memory.limit`.
 
 use chickadee_base::config::AcksShortfall;
 use chickadee_base::metrics::level;

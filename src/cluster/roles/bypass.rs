@@ -1,5 +1,8 @@
 //! The members that have continued without this node, and may have writes that its doubtful copies
 //! lack.
+//!
+//! The notice of an exclusion names them. While one of them is absent and on the ring, this node
+//! claims no doubtful copy of their common slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

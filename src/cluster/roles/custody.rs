@@ -1,13 +1,20 @@
 //! Custody: a running node holds the slots whose replica sets have stopped entirely.
 //!
-//! When every member of a replica set is paused or dead, the view adds one active node to the set,
-//! the *custodian*. The custodian syncs the slot from its primary, which has announced its pause
-//! but is still running, and asks for the role, as any new member of a set does. When a member of
-//! the set returns, the custodian is treated like any other former replica.
+//! When every member of a replica set is paused or dead, and at least one is paused, the view adds
+//! one active node to the set, the *custodian*. The custodian syncs the slot from its primary,
+//! which has announced its pause but is still running, and asks for the role, as any new member of
+//! a set does. When a member of the set returns, the custodian is treated like any other former
+//! replica.
 //!
 //! A custodian never evicts to make space for these slots. When its memory runs short, it declines
 //! the remaining slots and reports that in the statistics that it sends to its peers, so that the
 //! pausing primary does not wait for it to take these slots.
+//!
+//! A slot is not handed over if no active node remains, the custodian would exceed nine tenths of
+//! its memory, or `leave_timeout` passes. The stopping node then logs a warning and has that time
+//! again for its snapshot. The slot has no primary until a returning node promotes its copy. The
+//! custodian checks its memory only between messages, so very large collections can still make it
+//! evict.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -3,7 +3,7 @@
 //!
 //! 1. The coordinator suspects the primary, or gets no answer from it. If the write was certainly
 //!    not executed, or is harmless to repeat, it goes to the next member of the replica set, with a
-//!    request for a failover.
+//!    request for a failover. Any other write first needs a `transaction::inquiry`.
 //! 2. That replica marks the primary as unresponsive, so the replica's next round pings the
 //!    primary.
 //! 3. The replica waits for the result. Either the replica becomes the primary, or the existing

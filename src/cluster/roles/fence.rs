@@ -3,14 +3,34 @@
 //! A node is fenced in three cases:
 //!
 //! - it learns that other members have continued without it;
-//! - it loses its quorum, or has served without one and sees other members return;
+//! - it loses its quorum, or has served without one and sees a dead member return without a
+//!   restart;
 //! - its periodic timer is late, which means that it has stalled.
 //!
+//! The timer ticks ten times a second, and is late if a batch of requests begins more than 400 ms
+//! after its last tick. A failover takes at least 450 ms by default. Without peers, the limit is a
+//! second.
+//!
 //! A fenced node drops its roles before it executes anything else, and abandons all attempts to
-//! take new ones. The outcome of its writes in flight is unknown, because other nodes may take the
-//! slots over before the writes reach the replicas. A starting node has no roles to drop.
+//! take new ones. Its writes in flight are still sent, but their outcome is unknown, because other
+//! nodes may take the slots over before the writes reach the replicas. Unless all copies must
+//! acknowledge, one could do so after that takeover. A starting node has no roles to drop.
 //!
 //! `ownership::after_fence` then determines which copies are still valid.
+//!
+//! # A long stall
+//!
+//! Clients of a stalled node may have given up and written elsewhere, so its buffered requests
+//! could overwrite newer values. After a stall of `client.op_timeout` or more, the node therefore
+//! closes all earlier client connections, including those not yet accepted. It answers requests
+//! that it has already read with `TRYAGAIN`. The price: clients reconnect. A command can still run
+//! late if its client gives up before `client.op_timeout`, or after a suspension that the node's
+//! clock misses.
+//!
+//! *Rejected:* refusing only the buffered writes. They cannot be told from new ones.
+//!
+//! The transport rejects old messages from peers (`quic::freshness`). The timeouts for declaring a
+//! suspect dead, and for removing a dead member from the ring, restart after a stall.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,8 +2,12 @@
 //! have more of their keys.
 //!
 //! The node reports the loss, and names the gaps to those voters when they return. They send their
-//! copies to the primaries (`recovery::restore`). If enough of them have kept their data, the node
-//! then retracts the report.
+//! copies to the primaries before they sync or drop them (`recovery::restore`), which needs cluster
+//! level 5. If enough of them have kept their data, the node retracts the report once the cluster
+//! has settled.
+//!
+//! A gap lasts a day at most. The file `provisional-writes` keeps it over a restart. Meanwhile all
+//! nodes keep their tombstones for `cluster.tombstone_grace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

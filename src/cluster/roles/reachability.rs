@@ -4,6 +4,14 @@
 //! answer ends that state. Routing skips an unresponsive member, and this node pings it at once,
 //! directly and through others. If the pings fail too, the member is *unreachable*. Once a quorum
 //! has excluded it, no write waits for it, and the next in-sync members take over its roles.
+//!
+//! If no other member is alive, the node's own ping is enough. A member whose address is still
+//! unknown is not unreachable. An incoming connection ends the backoff after a failed dial, so a
+//! member that has returned is reachable at once.
+//!
+//! Before a node names a Sentinel master or shows a slot map, it pings the nodes concerned. After
+//! 30 ms without an answer it sends one byte to the peer port. If the host reports that port as
+//! closed, the member is unresponsive at once.
 
 use chickadee_base::log;
 use chickadee_base::types::{NodeId, Phase};

@@ -1,4 +1,9 @@
 //! Slot reports, in which each node lists its primary roles and its in-sync copies.
+//!
+//! A report also lists the doubtful slots, and those with a copy from before a restart. It tells
+//! whether the node is fenced, how recent those copies are, its clocks, and the members that it
+//! considers alive, if they differ from the requester's. A node without a copy of a slot corrects
+//! its route to the slot's primary from these reports.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,8 +1,13 @@
 //! Looks up the node that this node believes to be a slot's primary, and ends this node's own role
 //! as the primary.
 //!
-//! A node that learns of a higher term than its own is no longer the primary. `deposed` describes
-//! the exception for a hollow term.
+//! A node that learns of a higher term than its own is no longer the primary. A replica that knows
+//! a higher term answers a write with `Deposed`, that term, and its primary if known. The sender
+//! gives up its role, and its copy is stale. Writes that awaited the acknowledgement are
+//! *unconfirmed*: another node that sent one inquires, and a local client gets *outcome unknown*.
+//! With a hollow term (see `ownership::take`), the sender yields only to a primary that is not
+//! gone, and otherwise moves above the replica's term. A primary also yields when it receives a
+//! write of a higher term.
 
 use std::sync::atomic::Ordering;
 

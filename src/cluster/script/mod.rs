@@ -2,13 +2,16 @@
 //!
 //! 1. The coordinator finds the script's source code and the slot, and sends the script to the
 //!    slot's primary like any operation. A script that declares no keys runs at the coordinator at
-//!    first. If it touches a key, it starts again at the primary of that key's slot. A long
-//!    source is named by its hash, and follows only if the primary lacks it.
+//!    first. If it touches a key, it starts again at the primary of that key's slot. `EVALSHA` and
+//!    `FCALL` with declared keys send a source above 256 bytes only if the primary lacks it. A
+//!    `MULTI` or a forwarded transaction always carries its sources.
 //! 2. The primary (`executor::script`) runs the script without locks on a *draft*, a private view
-//!    of the keyspace that buffers its writes. A *long* script, one that would block a shard
-//!    thread, runs on a script thread instead (`transaction::long_script`).
-//! 3. The writes are applied atomically if nothing that the script read has changed. After a
-//!    conflict the script runs again under key locks, which block other writers.
+//!    of the keyspace that buffers its writes. A *long* script, which needs more than about a
+//!    millisecond, or 100 ms for its commands, starts again on a script thread
+//!    (`transaction::long_script`).
+//! 3. The writes are applied atomically if nothing that the script read has changed. After one
+//!    conflict for a long script, or four for a short one, it runs again under key locks, which
+//!    block other writers.
 //!
 //! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
 //! transaction (`cluster::transaction`). A script that is stopped by `SCRIPT KILL`, or by its time

@@ -1,12 +1,15 @@
 //! One attempt of a transaction at its coordinator: the locks that it holds, and the values of the
 //! locked keys.
 //!
+//! Locks are exclusive, or shared if the transaction cannot write. A script that has read 32 keys
+//! or more without writing also gets shared locks next time, and starts again if it then writes.
+//!
 //! Locks are requested from all slots at once, without waiting. If a slot is *busy* (it cannot
 //! grant the locks yet, as when another transaction holds them), the attempt releases that slot and
 //! all higher ones, waits for the busy slot, and requests the rest again. So a transaction never
-//! waits for a slot while it holds locks in a higher one, which rules out deadlocks. It requests the
-//! rest in growing *windows* of slots, so that another conflict costs only as much as the progress
-//! before it.
+//! waits for a slot while it holds locks in a higher one, which rules out deadlocks. It requests
+//! the rest in growing *windows* of slots, so that another conflict costs only as much as the
+//! progress before it. The first window has 64 slots, and each further one four times as many.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

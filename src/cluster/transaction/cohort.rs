@@ -3,7 +3,14 @@
 //! A *cohort* is the transactions that begin in one turn of the event loop, and whose declared keys
 //! have their copies on the same nodes. It commits as a group, so each node gets the locks and the
 //! intents of all members in one call. A cohort waits neither for a lock nor for subscribers. Its
-//! members run alone instead.
+//! members run alone instead, and the node then forms no cohort for 200 ms.
+//!
+//! - No timer collects the members, so a transaction at an idle node starts at once.
+//! - A slow or dead node delays no member that does not use it, unless another member has an
+//!   undeclared key there.
+//! - As in any group, the members wait for each other's fetches, and share an unknown outcome.
+//! - A transaction joins no cohort if it is read-only, reads nothing, or declares more than eight
+//!   keys.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

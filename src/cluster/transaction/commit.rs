@@ -1,12 +1,45 @@
 //! The commit of an *attempt*, which is one try at running a transaction. *Prepare* stores an
 //! intent in each written slot but the home. *Commit* stores the home's intent and the commit
-//! record. *Finish* applies the intents, and *forget* removes the commit record. If only one slot
-//! is written, *commit* applies the writes at once, without an intent or a commit record. A slot in
-//! which only missing keys are deleted stores their tombstones, and then counts as only read.
+//! record. *Finish* applies the intents, and *forget* removes the commit record.
+//!
+//! The home is the slot with the largest writes; among similar ones, a slot of the coordinator. The
+//! reply waits at most a second for the finish. After that, an intent blocks its keys until
+//! recovery applies it.
+//!
+//! In the coordinator's own slots, the reply does not wait for the replicas to get the finish: they
+//! have the intent. The finish shares the message of the next write, or leaves after 10 ms. This
+//! covers transactions of up to 16 written slots and 32 KiB, unless such a slot is under a read
+//! lease.
 //!
 //! `Commit` is sent once. If its answer is lost, the attempt succeeds if the home has its commit
 //! record or its receipt. Another attempt follows only if the home guarantees that this one never
-//! commits. So a timeout cannot cause the writes to be applied twice or in part.
+//! commits. So a timeout cannot cause the writes to be applied twice or in part. If the home cannot
+//! tell, the client gets *outcome unknown*.
+//!
+//! The lock of a key that is only read is confirmed one round trip before the commit, so it can end
+//! in between with its primary's term.
+//!
+//! # Transactions that skip steps
+//!
+//! - A `MULTI` that only sets strings runs first, and locks in the prepare step.
+//! - If only one slot is written and nothing is published, *commit* applies the writes at once,
+//!   without an intent or a commit record.
+//! - If nothing is written, the locks are released after the run. With only one remote slot, that
+//!   takes no further round trip.
+//! - A slot in which only missing, unwatched keys are deleted replicates their tombstones instead
+//!   of an intent, and then counts as only read.
+//! - A cluster of one node usually needs no intent (`executor::joint_commit`).
+//!
+//! # Decision: calls are shared by node, and intents are stored by slot
+//!
+//! Most of a small transaction's cost is in its calls, which a cohort shares. Slots fail over, move
+//! and are repaired one by one, so each stores its own intent, except in a cluster of one node. The
+//! price: a member that writes one slot takes all steps of the commit.
+//!
+//! *Rejected:* no intent if all slots have the same replica set, which saves less than a tenth of
+//! the CPU time. One intent for each replica set, which saves more only for wide transactions: a
+//! third at 100 keys. With either, a crash during a repair would leave half of a transaction.
+//! Cohorts across all nodes, where one bad node would delay every transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
 //! Removes the commit records of finished transactions, usually without a message of their own.
 //!
 //! A *forget* travels with the thread's next commit whose home has the same primary and replicas,
-//! so it shares both the call and the replication. A task sends those that find no such commit. If
-//! one is lost, the home's lease expires, and module `recovery` removes the record.
+//! so it shares both the call and the replication. Below cluster level 5, it travels in a call
+//! beside that commit. A task sends those that find no such commit within 100 ms, or when 64 wait,
+//! and an orderly stop waits for that. If one is lost, the home's lease expires, and module
+//! `recovery` removes the record.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,31 @@
 //! Forwards contending programs to their *leader*, the node that commits them in its groups.
 //!
-//! The leader returns the replies before it commits, and commits only with this node's consent.
-//! Until it consents, this node may run the programs itself. Afterwards it has the replies and the
-//! identity of the commit, so it can find the outcome at the home slot, as for a commit of its own.
+//! The leader is the primary of a contended slot (module `anchors`). Forwarding ends 500 ms after
+//! the last contention.
+//!
+//! 1. The leader runs the group, and sends each coordinator its replies and the identity of the
+//!    commit.
+//! 2. Each coordinator *consents*, during the prepare step, unless its client is gone. Until then
+//!    it may run the transaction itself.
+//! 3. The leader commits if all consent within 500 ms, and reports the outcome. Without that
+//!    report, a coordinator asks the home, as for a commit of its own. If nothing was committed, it
+//!    gives all written keys versions of the current term, so that a leader that is cut off cannot
+//!    bring its writes back.
+//!
+//! The leader returns a transaction that publishes, must run alone, or writes over 16 KiB of key
+//! names. Its coordinator runs it, and forwards nothing on its keys for a second.
+//! `chickadee_transactions_forwarded_total` counts both results. A leader that has been running one
+//! command for half a second returns nothing until that ends or is in quarantine.
+//!
+//! # Decision: contending transactions commit at one node
+//!
+//! They then share one commit instead of waiting for each other's locks. Each coordinator has its
+//! replies before it consents to the commit, so it needs nothing from a leader that fails, and
+//! nodes need not agree on the leader. The price: the consent adds a round trip to a group without
+//! a prepare step.
+//!
+//! *Rejected:* a replicated reply for each member, which needs a fixed home and can be dropped
+//! under load. Forwarding transactions that publish: their messages would die with the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,37 @@
 //! To the primaries, a group is an ordinary transaction, so it commits exactly once. A group gives
 //! up early. Its programs then run alone, so that none gets the error or the timeout of another.
 //! Each queue has its own task, because any of its clients may disconnect.
+//!
+//! A node commits up to 256 transactions as a *group*. It locks all their keys, runs them one after
+//! the other on one draft, and commits once. Each keeps its own reply, error and `WATCH` result.
+//!
+//! | a group forms from | when |
+//! |---|---|
+//! | transactions of several clients | They share a declared key with one that the same node is running. |
+//! | transactions without a common key: a cohort | At least three begin in one turn of the event loop, and their keys are on the same nodes. |
+//! | pipelined scripts, `MULTI`s, messages and commands under locks, such as `RENAME` between slots, and the commands between them | They would need more round trips one by one: from about four scripts, or eleven in one slot. Only on the client port. |
+//!
+//! A slot that the preceding groups only read gets a shared lock. If the group writes there after
+//! all, it starts again with an exclusive one. So `SADD` of an existing member needs no intent, and
+//! delays no other node.
+//!
+//! A transaction that would delay the others runs alone:
+//!
+//! - it is slow or blocks, or uses the whole keyspace, `LCS` or `SORT` patterns;
+//! - it has over 256 arguments or 64 KiB, or names over 50 kB of values in commands such as `COPY`.
+//!
+//! All members run alone if their group is refused, or lacks its locks after half of
+//! `client.op_timeout`. `chickadee_transactions_grouped_total` counts the members of groups.
+//!
+//! A group waits for the clients of the previous one for half the time of a commit, and at most
+//! 10 ms.
+//!
+//! A pipeline of scripts commits as a group because that orders even its undeclared keys. The price
+//! is that pipelined scripts take locks.
+//!
+//! *Rejected:* sending pipelined scripts to their primaries at once: a later script may have
+//! committed when an earlier one turns out to need its key. Skipping the tombstone for `DEL` of a
+//! missing key: a value on a stale copy could return.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,29 @@
 //! Finds out whether an unanswered write has run, by asking the current primary of its slot.
+//!
+//! Receipts make a write run exactly once. The design follows RIFL (Lee et al., SOSP 2015).
+//!
+//! 1. The coordinator gives an id to each call with writes, and to each commit. An id is sent only
+//!    once.
+//! 2. The primary adds a *receipt*, the id and the reply, to the write's replication group. Each
+//!    copy appends it to a log in the store shard.
+//! 3. Without an answer, the coordinator sends an *inquiry* to the slot's current primary, after a
+//!    failover if necessary. That node *cancels* the call, so that it cannot run if it arrives
+//!    late.
+//! 4. If there is no receipt, the primary gives the write's keys versions of its own term. So a
+//!    repair cannot bring the write back from a deposed primary.
+//! 5. The primary answers when its replicas have acknowledged both steps. The coordinator returns
+//!    the stored reply, or sends the write again under a new id.
+//!
+//! `replication::receipts` says which receipts a copy has, and for how long.
+//!
+//! # Decision: a coordinator asks before it resends a write
+//!
+//! Receipts are read only after a failure, so they are a log without an index. The next attempt is
+//! an ordinary write, with the usual rules for order. The price: one more round trip in a failover.
+//!
+//! *Rejected:* resending under the same id, which makes every write search for duplicates. Receipts
+//! in syncs and repairs, which transfer keys one by one and so cannot match a receipt to its
+//! writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! The policy of a *program* (a command, a script or the commands of a `MULTI`) that runs alone.
 //! It waits and retries until its deadline, may use a script thread, and may commit in parts.
+//!
+//! A script that stops at each missing key runs on the script thread, and waits there for each
+//! fetch. Each of its first 2,048 keys allows a script about two more commands before it counts as
+//! long.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;

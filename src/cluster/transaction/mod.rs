@@ -4,19 +4,22 @@
 //! `dispatch::exec`, and a single command through module `coordinator::transaction`. The
 //! coordinator runs the program in these steps:
 //!
-//! 1. **Lock** the declared keys at their primaries. The answers carry the values, or the first
-//!    blocks of large ones (module `attempt`).
+//! 1. **Lock** the declared and watched keys at their primaries. The answers carry the versions and
+//!    the values, or the first blocks of large ones (module `attempt`).
 //! 2. **Run** the program on a local `program::draft` of those values. If the program touches a key
 //!    or a block that the draft lacks, the run continues, although its result will be discarded, in
 //!    order to find what else is missing. The coordinator then locks and fetches all that is
 //!    missing in one round, and runs the program again (module `driver`).
 //! 3. **Prepare** each written slot but one, the *home*. The primary stores the writes as an
-//!    *intent* in the slot's `locks::ledger`, which is replicated like any entry.
-//! 4. **Commit** at the home, which stores its own intent and the *commit record*.
-//! 5. **Finish** all slots: each applies its intent. Later the home **forgets** the commit record
-//!    (module `forget`).
+//!    *intent* in the slot's `locks::ledger`, which is replicated like any entry. Slots that were
+//!    only read confirm their locks.
+//! 4. **Commit** at the home, which stores its own intent and the *commit record*. This decides the
+//!    outcome. Then messages are published.
+//! 5. **Finish** all slots: each applies its intent. Then the client gets its reply. Once the
+//!    replicas have acknowledged each finish, the home **forgets** the commit record (module
+//!    `forget`).
 //!
-//! A transaction that writes one slot skips the ledger: its commit applies the writes.
+//! Module `commit` lists the transactions that skip some of these steps.
 //!
 //! A `lone` program takes these steps by itself. Programs that contend for keys, or that one
 //! connection has pipelined, wait in a `queue`, and take them together as a `group`. If several
@@ -24,11 +27,24 @@
 //! `anchors`, and which commits with their `consent`. A `cohort` is a group of programs that have
 //! only their nodes in common.
 //!
-//! Locks exist only in the memory of the primary. They end with the primary's term, or when the
-//! coordinator stops renewing their lease. Writes wait for locks and intents, and reads wait for
-//! intents, in one `executor::queue` for each slot. If a transaction's lease ends while its intent
-//! is still stored, the slot's primary asks the transaction's home whether to apply or discard the
-//! intent (module `recovery`).
+//! Locks exist only in the memory of the primary. They end with the primary's term, with a flush,
+//! or when the coordinator stops renewing their lease. Writes wait for locks and intents, and reads
+//! wait for intents, in one `executor::queue` for each slot. If a transaction's lease ends while
+//! its intent is still stored, the slot's primary asks the transaction's home whether to apply or
+//! discard the intent (module `recovery`).
+//!
+//! # Limits
+//!
+//! The manual's page of edge cases has the limits that applications can meet. These add to them:
+//!
+//! | | limit | when exceeded |
+//! |---|---|---|
+//! | retries after a failed attempt, unless a slot waits for a repair or there are over 1,024 keys | `client.op_timeout` | `TRYAGAIN`; nothing is written |
+//! | transactions that are forwarded from or to a node | 1,024 at a time; 256 KiB for a pipeline | their coordinators run them |
+//! | requests of peers that wait at a node | 3,072 | their coordinators retry |
+//!
+//! A stall of the node, such as a paused virtual machine, does not count as a script's time if it
+//! lasts over 300 ms. An orderly stop waits for running transactions.
 
 mod anchors;
 mod attempt;

@@ -6,6 +6,12 @@
 //! transaction's home for the outcome, and applies or discards the intent. The home of a committed
 //! transaction makes all participants (the other written slots) apply their intents before it
 //! deletes the commit record.
+//!
+//! Before the home answers, it drops the attempt's locks, so a missing commit record is final.
+//!
+//! While the home has no primary, commands on keys with its intents fail with `TRYAGAIN`. After ten
+//! seconds, `chickadee doctor` reports the intent. `chickadee_transaction_orphan_age_seconds` shows
+//! its age.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,8 @@
 //! The times at which keys were last used, for `OBJECT IDLETIME`.
 //!
 //! Few applications ask for them, so entries have no room for one, and nothing is recorded before
-//! the first question. Keys share timestamps by their hash. Both make a key seem less idle than it
-//! is, which is the safe side for a tool that deletes idle keys.
+//! the first question. Keys share 131,072 timestamps by their hash. Both make a key seem less idle
+//! than it is, which is the safe side for a tool that deletes idle keys.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};

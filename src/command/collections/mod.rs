@@ -1,8 +1,8 @@
 //! The encodings of hashes, sets, sorted sets, lists and streams, and the operations on them.
 //!
-//! A collection is a few numbered blocks of bytes ([`chickadee_base::types::BlocksRef`]). A small
-//! one is a single block of consecutive items. A large one keeps its items in *leaves* of about 2
-//! KiB, with tables that index the leaves:
+//! A collection is a few numbered *blocks* of bytes ([`chickadee_base::types::BlocksRef`]). A small
+//! one is a single block of consecutive *items*: fields, members or elements. A large one keeps its
+//! items in *leaves* of about 2 KiB, with tables that index the leaves:
 //!
 //! ```text
 //!   small   flags │ item │ item │ item │ …

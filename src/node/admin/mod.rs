@@ -17,6 +17,13 @@
 //! - `exposition` and `stats` render metrics.
 //! - `overview_stream` feeds the status page, `status.html`.
 //! - `response_cache` limits the cost of large responses, and `survey_pacer` that of usage reports.
+//!
+//! # Decision: admin actions use a Unix socket
+//!
+//! File permissions authorize them, and TCP is read-only. The price: actions cannot be run
+//! remotely.
+//!
+//! *Rejected:* an HTTP token, which is one more secret to distribute.
 
 mod actions;
 mod exposition;

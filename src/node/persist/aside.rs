@@ -2,6 +2,11 @@
 //!
 //! The file `name` becomes `name-unused-1`, or takes the next free number. The node never removes
 //! such a file; that is left to the operator.
+//!
+//! # Decision: unused snapshots are not deleted
+//!
+//! The oldest file is the likeliest to hold the only copy. The price: with three of them, a node
+//! writes no snapshot.
 
 use std::io;
 

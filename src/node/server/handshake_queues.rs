@@ -1,8 +1,9 @@
 //! The queues of the TLS hellos of clients.
 //!
-//! Answering a client's hello takes about a millisecond of a shard thread. So hellos queue, and
-//! take turns with the thread's other work. Remote hosts are spread over several queues, so that a
-//! flood from one delays few others. A handshake that waits for its client holds no turn.
+//! Answering a client's hello takes about a millisecond of a shard thread. So hellos queue for up
+//! to 30 seconds, and take turns with the thread's other work. Remote hosts are spread over several
+//! queues, so that a flood from one delays few others. A handshake that waits for its client holds
+//! no turn.
 
 use chickadee_base::pending_connections::RemoteHost;
 use tokio::sync::Semaphore;

@@ -9,6 +9,10 @@
 //!
 //! If a user has asked for snapshots, the file stays in place, even if it is superseded: after a
 //! power cut it is the last saved state. Each start judges it again, and loads it as out of sync.
+//!
+//! The file `served-since-snapshot` in `node.data_dir` marks a snapshot that may lack writes. That
+//! of an orderly stop may lack them too, if other nodes served on and one of them has crashed or
+//! stays away.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,24 @@
 //! failing node itself names the command, by a *fingerprint*, in a notice on the gossip port. All
 //! members then refuse that command, whether a coordinator or a client repeats it.
 //!
+//! The members answer such a command with `ERR the command is in quarantine`, and count it in
+//! `chickadee_quarantined_commands`. All other commands are resent as after any failure.
+//!
+//! | the command | is named by | and refused |
+//! |---|---|---|
+//! | panics | the panic hook, before the process ends | for five minutes |
+//! | has occupied a shard thread for five seconds | the gossip thread | until it ends; for five minutes more if its node gets stuck or dies |
+//!
+//! A node forgets the list when it restarts.
+//!
 //! This file has a node's list and its notices. `thread` records what each thread runs.
+//!
+//! # Decision: the failing node names the command that must not be resent
+//!
+//! The price: each thread records its current command, and a node adds a panic hook to its process.
+//!
+//! *Rejected:* resending nothing after a crash, which fails innocent commands. Catching the panic,
+//! which leaves a half-changed store in use. A draft for every `MULTI`, which copies its values.
 
 #[cfg(test)]
 mod tests;

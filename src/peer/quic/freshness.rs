@@ -6,6 +6,13 @@
 //! smallest recent delay on a connection is the *baseline*. A message whose delay is far above the
 //! baseline was buffered while its sender or this node stalled. The baseline is renewed every
 //! minute, because clocks drift.
+//!
+//! A stale message has these effects:
+//!
+//! - A request that is older than its timeout is not executed, unless a `roll_call` shows that its
+//!   caller still waits.
+//! - A lane is closed when a request is ten seconds old, or none was fresh for three seconds.
+//! - A sync restarts when one of its messages was read from the source's store thirty seconds ago.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

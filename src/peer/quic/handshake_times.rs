@@ -3,6 +3,9 @@
 //!
 //! A handshake that is abandoned has cost both nodes as much as one that completes. With fixed
 //! timeouts, an overloaded cluster would spend all its time on handshakes that never complete.
+//!
+//! The timeouts grow up to 12 seconds, and `endpoint` limits the handshakes to eight at once for
+//! each thread.
 
 use std::sync::Mutex;
 use std::time::Duration;

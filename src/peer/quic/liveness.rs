@@ -8,7 +8,18 @@
 //! - A heartbeat that says that the peer is busy.
 //! - For a limited time, any heartbeat, because QUIC may be recovering from packet loss.
 //!
-//! A dead peer gives no sign, so the wait for it ends at the timeout.
+//! A dead peer gives no sign, so the wait for it ends at the timeout. The peer is silent after
+//! 250 ms without a sign of life. No call waits more than 30 s past its timeout.
+//!
+//! # Decision: a timeout starts a check, and silence ends the call
+//!
+//! No timeout is both short enough for a failover and long enough for a busy node. Heartbeats come
+//! from a thread of their own, because the control thread waits for the lock that a long command
+//! holds. Pipelines share a window, but every connection may have 16 commands in flight outside it,
+//! so none waits for another's reply.
+//!
+//! *Rejected:* periodic heartbeats, whose traffic grows with the cluster. Executing late requests
+//! without a roll call, which runs writes that their caller has given up.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! The dialler names the target in its hello to the relay. The relay dials the target in the
 //! dialler's name, confirms that with one byte, and then copies every stream between the two
 //! connections. Both ends use their connection like a direct one. A relay never uses another relay.
+//!
+//! The relay can read the streams, and vouches for the dialler's identity. Syncs use relays too,
+//! but heartbeats do not.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -9,6 +9,9 @@
 //! ```
 //!
 //! The question is a sign of life, so the caller keeps waiting for [`SIGN_HOLDS`] after it.
+//!
+//! A request above 32 KiB has no roll call. It runs up to 10 s late, and later if heartbeats have
+//! kept its caller waiting.
 
 use std::time::Duration;
 

@@ -3,6 +3,15 @@
 //! In a small cluster each shard thread has its own lane to each peer, so a call never changes
 //! thread. In a large one, so many lanes would each carry almost empty packets. There only a few
 //! threads, which differ from peer to peer, own a lane, and the others use theirs.
+//!
+//! In up to five nodes, each of the first 16 shard threads has its own lane to each peer. In a
+//! larger cluster they share: a peer gets 4 × those threads ÷ peers lanes, rounded up, unless
+//! `peer.lanes` fixes the number. The control thread has one more. So with 16 threads and 24 nodes,
+//! a node has 184 connections. `lane::succession` keeps a thread's calls in order when it changes
+//! lanes. A surplus lane closes after its last answer.
+//!
+//! Connections take memory for each member and lane (`peer.lanes`), and more under load than when
+//! idle.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

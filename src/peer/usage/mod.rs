@@ -20,6 +20,17 @@
 //! | `tally` | sums samples by prefix |
 //! | `hot` | sums samples by key, hash tag and slot |
 //! | `model` | simulates the cache at other sizes |
+//!
+//! The samples for `chickadee usage` are bounded to about 3.5 MB.
+//!
+//! # Decision: usage is sampled, and grouped only on request
+//!
+//! A primary logs a fixed number of samples a second, whatever its load. Any depth of prefix can be
+//! computed from them later, and an idle node does nothing. The price: the figures are estimates.
+//!
+//! *Rejected:* counters by prefix in the store, which would fold a name at every write and
+//! eviction. Redis's `HOTKEYS`, which reports CPU time for each key: commands are not timed one by
+//! one at their primary.
 
 mod hot;
 mod log;

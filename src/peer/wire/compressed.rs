@@ -1,4 +1,8 @@
 //! Compressed payloads: the original size as a u32 LE, then one LZ4 block.
+//!
+//! Such a payload is in a message variant of its own or, in a sync, behind a marker byte. Only
+//! payloads from 1 KiB to 16 MiB are compressed, and only if they shrink by a sixteenth. Before the
+//! receiver allocates memory, it rejects a size above 16 MiB or above 255 times the block's.
 
 use thiserror::Error;
 

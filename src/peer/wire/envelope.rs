@@ -3,6 +3,14 @@
 //! An operation without a context or a script is a `Run`, because that is the cheapest. Any other
 //! is an `Execute`, and only its reply travels with details.
 //! In a bundle, a request for hits and misses is only a flag, because almost every read has one.
+//!
+//! # Decision: only operations that need a context carry one
+//!
+//! Plain commands then do not pay for its fields. The price: the outcome of a plain command is
+//! derived from its reply.
+//!
+//! *Rejected:* a trailer, because a node that skips it would run a script without its user's
+//! rights.
 
 use bytes::{Buf, Bytes};
 use chickadee_command::transaction::has_script;

@@ -14,6 +14,10 @@
 //! postcard encodes fields and variants by position, so existing ones must not change. To change a
 //! message, add a new variant at the end of its enum, or append a [`Trailer`]. The tests pin the
 //! bytes.
+//!
+//! `Join` and the member table end in trailers: one with the level and each member's supported
+//! range and optional ports, one with the cluster id, one for yielding, and one with any host
+//! names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

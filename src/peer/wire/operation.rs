@@ -1,5 +1,8 @@
 //! The data that accompanies an operation to its primary, and its reply on the way back.
 //!
+//! An operation may carry a *context*, such as a user's rights or the id of a write. Its reply may
+//! carry *details*, such as the outcome or a script's commands.
+//!
 //! A context travels as a list of tagged fields, so a later level adds a field as a new variant of
 //! `ContextField`. A node cannot skip a field that it does not know: it refuses the request.
 

@@ -23,6 +23,19 @@
 //! A large value is stored *outside* the pages, and only a small entry, its *head*, is in a page.
 //! The *weight* of an entry is its bytes, including its outside value. `segments` tracks the age of
 //! the entries within a page.
+//!
+//! Beyond 4 GiB in one of the 64 store shards, an entry takes about 7 bytes more. At 4 billion
+//! entries, a store shard answers `OOM`. Expiry and compaction walk a shard's list of pages under
+//! its lock, so their pauses grow with it.
+//!
+//! # Decision: entries live in a log of pages, in S3-FIFO order
+//!
+//! Appending to pages that are emptied in eviction order (Yang et al., SOSP 2023) needs little
+//! overhead for each entry. Pages are cut from larger *slabs*, and returning those to the system
+//! limits fragmentation. Replicas evict when their primary does, because only it sees all reads.
+//! The price: surviving entries are copied.
+//!
+//! *Rejected:* size classes, whose layout conflicts with the order of eviction.
 
 mod segments;
 

@@ -90,10 +90,10 @@ fn an_upward_or_hidden_import_is_found() {
 }
 
 #[test]
-fn the_architecture_page_lists_the_layers_from_the_top() {
-    let page = std::fs::read_to_string(root().join("src/manual/architecture.md")).unwrap();
+fn the_crates_documentation_lists_the_layers_from_the_top() {
+    let page = std::fs::read_to_string(root().join("src/cluster/lib.rs")).unwrap();
     let (_, table) = page.split_once("| in `src/cluster/` |").unwrap();
-    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+    let rows = table.lines().skip(2).take_while(|line| line.starts_with("//! |"));
     let cells = rows.map(|row| row.split('|').nth(1).unwrap());
     let mut listed: Vec<&str> =
         cells.flat_map(|cell| cell.split(|c| !is_word(c))).filter(|it| !it.is_empty()).collect();

@@ -304,7 +304,7 @@ const RESTRICTIONS: &[Restriction] = &[
     },
 ];
 
-/// The files that may contain `unsafe`. Each is justified in the decisions page.
+/// The files that may contain `unsafe`. The comment at the top of each gives the reason.
 const UNSAFE_ALLOWED: &[&str] = &["src/main.rs", "tests/sim/entropy.rs"];
 
 /// The module whose strings may look like metric names: the fields of `INFO`, `HELLO` and `CLUSTER

@@ -11,6 +11,8 @@
 //! A position is a slot and a key hash, and means the same on every node. A scan can therefore
 //! resume on another node. Every key that exists throughout the scan is found exactly once. On the
 //! cluster port a scan covers only the slots whose primary is this node.
+//!
+//! The `SCAN` cursor holds the slot and 38 bits of the hash, which a double represents exactly.
 
 mod count;
 pub(crate) mod page;

@@ -1,5 +1,8 @@
 //! `RANDOMKEY`: each node offers a random key of its primary slots, and the coordinator chooses
 //! among the offers by the nodes' numbers of keys.
+//!
+//! At level 4, or if none is offered, a scan from a random slot finds one; that favours the keys of
+//! small slots.
 
 use bytes::Bytes;
 use chickadee_base::types::level::LEVEL_FIVE;

@@ -1,16 +1,44 @@
 //! Quiet rounds, which make the work of an idle node independent of the cluster's size.
 //!
 //! A *full* round asks every member for its slot report and makes a plan. Only a full round moves a
-//! role or a copy. Once full rounds have found the cluster *settled*, with no work left for any
-//! node, the node runs *quiet* rounds, which ask two members and decide nothing.
+//! role or a copy, or lifts a fence. Once three full rounds without a change have found the cluster
+//! *settled*, with no work left for any node, the node runs *quiet* rounds, which ask two members
+//! and decide nothing. One is the next member by node id, and the others take turns. So even in a
+//! split, a silent member is soon found.
+//!
+//! In a settled cluster, all members are active and have reported, and all system clocks are within
+//! 250 ms of this node's clock.
 //!
 //! A node that sees a change or a problem runs a full round, and puts an *alarm* into its requests.
 //! It runs such rounds until a round finds the cluster settled, which needs the answer of every
-//! member. A node that receives an alarm returns to full rounds. So when a node's slot report
-//! changes, its alarm makes the other members fetch the new report no later than they would if all
-//! rounds were full. The exception is a member that the node cannot reach.
+//! member. A node that receives an alarm returns to full rounds, but raises its own only for what
+//! it sees itself. So when a node's slot report changes, its alarm makes the other members fetch
+//! the new report no later than they would if all rounds were full. The exception is a member that
+//! the node cannot reach.
+//!
+//! A node sends changed statistics to all members in its next round; above eight members, at most
+//! every three seconds.
 //!
 //! `schedule` chooses the kind of each round.
+//!
+//! # Cost
+//!
+//! An idle node sends two gossip packets and requests two slot reports a second, at any size. Each
+//! repair round adds 16 bytes a slot.
+//!
+//! Failovers, joins and lasting problems cause full rounds, whose cost grows with the cluster.
+//! Beyond 100 nodes they become rarer instead, so joins take longer. The statistics of a busy
+//! cluster cost up to a third as much. In a failover, one node receives far more than the average.
+//!
+//! # Decision: an idle node asks two members, and an alarm wakes all
+//!
+//! Idle work then does not grow with the cluster, yet claims and fences still use fresh reports.
+//! Lanes stay open without keep-alives, because a failover must not begin with a handshake to every
+//! member. The price: one node with a lasting problem, such as a wrong clock, keeps all nodes in
+//! full rounds.
+//!
+//! *Rejected:* comparing a digest of all reports with a few peers, which needs several rounds to
+//! spread a change. Plans from cached reports, because every rule would need a proof for old input.
 
 #[cfg(test)]
 mod cluster_tests;

@@ -4,6 +4,10 @@
 //! partition, no node can tell which copy has the acknowledged writes. So the claimant merges all
 //! other copies into its own, keeping the newer record of each key. Fetching another node's records
 //! for that merge is a *pull*.
+//!
+//! A round merges at most 256 differing slots from each node. It skips an in-sync copy that started
+//! empty, or that follows a term which the claimant itself began. `recovery::pull` also applies the
+//! deletions whose tombstones are gone.
 
 use std::collections::BTreeMap;
 

@@ -3,17 +3,33 @@
 //! The digests in the slots' headers only select the slots to compare, because they include expired
 //! values, which each copy removes in its own time.
 //!
-//! 1. This node divides its entries into short ranges of key hashes, and sends a digest of the live
-//!    values in each range. One call covers many small slots, or a part of a large one.
+//! 1. This node divides its entries into ranges of 32 by their key hashes, and sends a digest of
+//!    the live values in each range. One call covers up to 4,096 entries: many small slots, or a
+//!    part of a large one.
 //! 2. The peer lists all its entries in the ranges whose digests differ.
 //!
-//! An expired value thus counts as a tombstone: it equals a missing entry, but not an older live
-//! one. The peer judges expiry by the earlier of the two clocks, so a clock that is ahead cannot
-//! hide a value that the peer would serve.
+//! Both nodes read the key and version of each entry in a compared slot, and pass the expired ones
+//! to their next sweep.
+//!
+//! Unless an intent needs it, an expired value counts as a tombstone: it equals a missing entry,
+//! but not an older live one. The peer judges expiry by the earlier of the two clocks, so a clock
+//! that is ahead cannot hide a value that the peer would serve.
+//!
+//! If the clocks differ, a repair ignores a value that has expired by either clock. A sync, or the
+//! repair of a dirty slot, ignores a replica's value only if it has expired by both, because the
+//! replica may have missed its deletion.
 //!
 //! Below cluster level 5, the peer lists the whole slot.
 //!
 //! `ranges` computes the digests, and `reader` reads the store.
+//!
+//! # Decision: digests of ranges are computed on demand
+//!
+//! They can then omit expired values, and cost a write nothing. The price: a comparison reads every
+//! key of its slot.
+//!
+//! *Rejected:* a stored Merkle tree, which each write would update, and which changes when a copy
+//! removes an expired value. Replicating each expiry, which does not help a node that is away.
 
 mod ranges;
 mod reader;

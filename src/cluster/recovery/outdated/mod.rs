@@ -1,14 +1,47 @@
 //! Decides whether an *outdated* snapshot may be used: one that is older than `tombstone_grace`, or
-//! whose time is ahead of this node's clock.
+//! whose time is that far ahead of this node's clock.
 //!
 //! Keys may have been deleted after the snapshot, and their tombstones may be gone from all nodes,
 //! so the snapshot could bring those keys back. It is therefore safe only if the cluster has not
 //! served clients since the snapshot was taken. The evidence is in the slot reports: until every
 //! slot has a primary again, a restarted node reports in `SlotReport::kept` the clock that its
-//! previous run had reached. Afterwards it reports 0.
+//! previous run had reached: that of its snapshot, or else of its last write. Afterwards it
+//! reports 0.
 //!
 //! While the decision is pending, the node neither syncs nor promotes a copy. The other nodes do
 //! not become the primary of the slots for which this node reports the newest copy.
+//!
+//! A node *ran on* if its reported clock exceeds the snapshot's by more than `ring_grace` (at least
+//! a minute) plus `snapshot.interval`. Within that tolerance, a later snapshot reflects all
+//! deletions, and no slot has moved. After a `SAVE`, the time from the snapshot to the end of this
+//! node's own run replaces a shorter `snapshot.interval`, so each slot returns to its newest saved
+//! copy. The first matching row decides:
+//!
+//! | the reports show | the snapshot is |
+//! |---|---|
+//! | a node with in-sync copies that ran on, or whose cluster serves all slots | superseded |
+//! | a former member that is missing, or a node that is still loading | undecided |
+//! | a node that ran on and has a snapshot | superseded |
+//! | a node that ran on and has none; a former member that stays missing or reports no clock | unproved |
+//! | none of these | used |
+//!
+//! The wait for missing members lasts at least `ring_grace`. The node file keeps their names, so a
+//! restart does not end it.
+//!
+//! The copies of a superseded or unproved snapshot are dropped, and the file is set aside. A node
+//! that keeps its snapshots leaves a superseded file in place, and judges it again at its next
+//! start. A copy that is used is pruned before its sync, or else dropped if it still differs after
+//! two attempts. So it is never in sync while it holds a deleted key.
+//!
+//! # Decision: a snapshot is verified before it is served
+//!
+//! An outdated snapshot needs a report from every former member, since any of them may have served
+//! alone. The price: a cluster that restarts after a long stop without one node waits ten minutes,
+//! and then starts empty.
+//!
+//! *Rejected:* trusting a file up to its clock, which misses writes that were still queued. A
+//! majority of former members, which can resurrect deleted keys. An unlimited wait, since an empty
+//! cache is better than none.
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,9 @@
 //! was equal in the comparison, is sent by the scan, or is written later and replicated. If the
 //! target has something that the source lacks, `verify` and a repair decide on it, as after the
 //! transfer of a whole slot.
+//!
+//! The source also sends the tombstones after the target's `as_of` clock. A changed key travels
+//! whole, as does a hash from which an expired field was removed.
 
 use std::collections::BTreeSet;
 

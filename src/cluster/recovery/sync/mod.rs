@@ -4,8 +4,8 @@
 //! 2. For each slot the source registers the target as a follower, under the shard lock. From then
 //!    on the target also gets every write to the slot. The source then scans the slot.
 //! 3. When the scan has ended and the target has answered the writes that were sent meanwhile, the
-//!    source sends `Synced` on the stream. The target is then in sync, and its watermark is the
-//!    clock `as_of` in that message.
+//!    source sends `Synced` on the stream, with the eviction watermark. The target is then in sync,
+//!    and its watermark is the clock `as_of` in that message.
 //!
 //! A source that is not the primary, or has failed to deliver a write to the target, sends
 //! `Declined`. If the stream breaks, the target keeps the records that have arrived, and asks again
@@ -23,6 +23,12 @@
 //! differ after two attempts, the source sends the whole slot, and a repair follows.
 //!
 //! A copy that may contain deleted keys is checked before `Synced` takes effect: see `verify`.
+//!
+//! # Decision: a sync ends on its own stream
+//!
+//! That stream has flow control.
+//!
+//! *Rejected:* end markers in the replication queue, which thousands of slots would flood.
 
 mod delta;
 #[cfg(test)]

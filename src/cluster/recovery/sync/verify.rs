@@ -7,6 +7,9 @@
 //!
 //! If either is possible, the target defers the slot's `Synced`. It compares its copy with the
 //! source's, and drops the entries that a repair would drop.
+//!
+//! A copy from before a restart contributes nothing to the primary: an entry that only it has was
+//! deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

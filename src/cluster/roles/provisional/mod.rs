@@ -3,6 +3,10 @@
 //! If a majority has served meanwhile, its copies replace this node's. Flushes, and the keys that
 //! were set or deleted unconditionally, are then *carried over*. The other writes are counted as
 //! dropped. `restart` keeps the journal over a restart.
+//!
+//! The journal takes up to a sixteenth of `memory.limit` beyond that limit, from 4 to 128 MiB. A
+//! key takes 64 bytes and its name. The values may take as much again; the remaining keys are
+//! deleted instead. A node that leaves carries nothing over.
 
 pub(crate) mod restart;
 

@@ -3,6 +3,14 @@
 //!
 //! The next run *inherits* them, and learns their fate slot by slot. If it promotes its own copy,
 //! no other node has served the slot. Otherwise that copy is replaced, as after a defeat.
+//!
+//! The journal's file is `provisional-writes`. After a crash, the writes are counted as dropped,
+//! apart from those of the last second.
+//!
+//! A node that has restarted sends the keys of its earlier run once it has synced its slots, except
+//! those of slots whose copy it has promoted. It drops a copy from a snapshot that was taken
+//! without a majority before it syncs that slot. The file `provisional-snapshot` marks such a
+//! snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -12,6 +12,8 @@
 //!    └──── its copies are given up ─── YIELDING ◄── it was removed from the ring, in any state
 //! ```
 //!
+//! With `cluster.minority = "refuse"`, a waiting node does not become provisional.
+//!
 //! `voters` holds the set that is counted. `roles::quorum` feeds the machine and carries out its
 //! effects.
 

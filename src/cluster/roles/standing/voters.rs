@@ -6,6 +6,9 @@
 //!
 //! The member table shows the voters on the ring. For the others, a node follows the peer whose set
 //! has the highest *revision*, which is the time at which a majority last reduced it.
+//!
+//! Each report describes its node's voters, and a half breaks a tie only with a set that a majority
+//! has agreed on. At level 4, both halves continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,9 @@
 //! The digest by which nodes compare their users.
 //!
 //! Its key derives from the cluster secret, so the digest alone cannot confirm a guessed password.
+//!
+//! Nodes never show the digest. A node without users that listens only on loopback is exempt, as an
+//! embedded node usually is.
 
 use std::sync::Mutex;
 

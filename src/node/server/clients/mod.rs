@@ -9,6 +9,8 @@
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
 //! notification. `line` describes a client for `CLIENT LIST`. `remote_target` sends invalidations
 //! to a client of another node.
+//!
+//! Client ids count from a random 52-bit number.
 
 pub(super) mod line;
 pub(super) mod maintenance;

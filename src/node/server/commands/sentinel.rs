@@ -2,6 +2,8 @@
 //!
 //! No replicas are listed, because clients expect `ROLE` to return `slave` at a listed replica, and
 //! every node presents itself as a master.
+//!
+//! Redis Insight is recognised by its client name, and refused.
 
 use std::fmt::Write as _;
 

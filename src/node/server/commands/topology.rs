@@ -7,6 +7,9 @@
 //!
 //! No replicas are listed. Clients expect a node to be either a master or a replica, and a replica
 //! to answer `SCAN` for the slots of its master.
+//!
+//! Over TLS, the answering node stands in, in the slot map, for any node without
+//! `client.cluster_tls_listen`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

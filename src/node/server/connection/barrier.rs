@@ -11,6 +11,13 @@
 //!
 //! A deletion may release a lock, so it follows all earlier writes. It is held for a later wave
 //! (see [`Waves`]), and the requests behind it go on. A program counts as a deletion.
+//!
+//! # Decision: pipelined writes to different slots run in parallel
+//!
+//! Only references and deletions wait. Without the former rule, items of Symfony's cache would
+//! survive the invalidation of their tag. The price is a round trip for each reference.
+//!
+//! *Rejected:* a total order of pipelined writes, which costs a round trip for each change of node.
 
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::resp::Args;

@@ -3,6 +3,9 @@
 //! The backend decides whether a slot is redirected, and may decide otherwise a moment later. But a
 //! client resends a redirected command only after its pipeline, so a later command on the same key
 //! must not run here. A slot therefore stays redirected until the connection runs out of requests.
+//!
+//! Pipelines, `MULTI` and scripts are redirected like single commands. `SSUBSCRIBE`, and commands
+//! whose reply is turned off, are always served.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

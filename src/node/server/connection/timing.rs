@@ -7,6 +7,16 @@
 //! | any other | the time until its reply, from the end of its wait for data or for its turn |
 //!
 //! The commands of a `MULTI`, and the programs of a group, are measured together.
+//!
+//! # Decision: the slow log takes run times from the primary
+//!
+//! A primary returns the run times of a bundle's commands with their replies, so the log names the
+//! slow command and not those that waited behind it. A script or a transaction can run at several
+//! nodes, and more than once, so its connection times it. The price: that time includes the network
+//! and the waits.
+//!
+//! *Rejected:* timing every command at its connection, which fills the log with each `GET` to a
+//! distant node.
 
 use std::sync::Arc;
 use std::time::Duration;

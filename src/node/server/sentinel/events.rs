@@ -2,6 +2,9 @@
 //!
 //! Clients follow any such event, so each gets only those about its own master. The events
 //! therefore bypass `pubsub`. The masters are checked only while a client listens.
+//!
+//! Jedis depends on these events. On the client port, a pattern that begins with `*` gets these
+//! messages only in Lettuce.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,10 +2,23 @@
 //!
 //! Client addresses are hashed into a fixed number of *groups*. A group gets a master when one of
 //! its clients first asks, and keeps it until that node fails or stops. The nodes share these
-//! *assignments*. The choice is a rendezvous hash, so nodes that make it concurrently agree.
+//! *assignments*. The choice is a rendezvous hash, so nodes that make it concurrently agree. A join
+//! or a return moves nobody. A Sentinel master that a minority has displaced keeps its clients
+//! after the split, unless it has restarted.
 //!
 //! Where assignments cannot be shared, the master is the node that has run the longest. That is
 //! stable too, but does not spread the clients.
+//!
+//! # Decision: sentinels agree on a master for each client address
+//!
+//! Redisson asks a random sentinel every second, and takes each new answer for a failover. So the
+//! registry records a master for each of 256 sets of addresses. The price: a node that returns gets
+//! no clients back.
+//!
+//! *Rejected:* each node naming itself; a hash alone, which moves clients at each join and return;
+//! one master for the cluster, which would coordinate every command; a former master posing as a
+//! replica to StackExchange.Redis, which would stop all writes of a client on the same host that
+//! uses no Sentinel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -10,6 +10,13 @@
 //!   only once, and then rely on these events.
 //!
 //! `commands::sentinel` writes the replies to `SENTINEL`.
+//!
+//! # Nodes that cannot serve
+//!
+//! A node that has not joined accepts logins, and closes a connection after any refused command
+//! except `PING`. A node that refuses commands as a minority names no master. It disconnects
+//! clients that ask for one or, if Sentinel is in use, get `CLUSTERDOWN`, so that they try the next
+//! node.
 
 pub(super) mod events;
 pub(super) mod masters;

@@ -1,4 +1,7 @@
 //! The checks that decide whether a node may join.
+//!
+//! A member refuses another cluster name, an unsupported level, and the name or id of a running
+//! member. The refused node reports why, and waits as `forming` describes.
 
 use chickadee_base::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
 

@@ -3,6 +3,23 @@
 //! A node that has lost its data folder keeps only its name. If it forms a cluster, that cluster
 //! *yields* to the one that misses the name. Yielding drops all data, and unrelated clusters may
 //! use the same names. So any sign that two holders of a name have run at once prevents it.
+//!
+//! The newly formed, second cluster yields to the first when all of this holds:
+//!
+//! 1. Two of their nodes meet through a configured seed of either side. They may still be starting.
+//! 2. The first cluster misses members with the names of the second one's founder and of the node
+//!    that it meets. It last saw them before the second was formed. It does not miss a member that
+//!    has left or was forgotten.
+//! 3. No name is in use in both clusters at once.
+//! 4. Both nodes, and all members of the second cluster, support level 5.
+//!
+//! "Last saw" is the member's start or, if later, one to two minutes before the last change of
+//! members or contact with a stranger at which it was alive. The node file keeps the founding, the
+//! names of up to 256 absent members, and the ids of the last 32 abandoned clusters.
+//!
+//! So a cluster that is rebuilt under the same names yields when a node of the old one returns with
+//! its data folder. A node that is in no running cluster has that effect only during the first day
+//! of the new one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,5 +1,13 @@
 //! A member's calls and periodic work: push-pull (the exchange of the full membership state),
 //! pings, and requests whose answer is ignored.
+//!
+//! A member tries a push-pull with a dead member every 10 seconds, and asks its seeds every 15. So
+//! the sides of a split find each other. While a configured seed is silent, suspect or paused,
+//! members ask it about every two seconds, and each less often in a large cluster. So they find its
+//! replacement before that forms a cluster.
+//!
+//! Each side adopts unknown members, newer records, and the cluster facts of the higher revision.
+//! `swim::merge` has the rule for a member that only one side considers dead.
 
 use std::time::Duration;
 

@@ -15,10 +15,12 @@
 //! 4. A node that the operator tells to form it: `serve --form` once all seeds were asked or after
 //!    ten seconds, or `chickadee form` at once.
 //!
-//! Rules 2 and 3 can need a majority besides:
+//! A node that is cut off sees no difference from a cluster that has not started. So rules 2 and 3
+//! need a majority in two cases, with the node itself counted:
 //!
 //! - If the first seed is `HOST.DOMAIN` and another seed is `DOMAIN`, that one is the *roster*: it
-//!   lists all nodes, as a headless service of Kubernetes does. A node must reach more than half.
+//!   lists all nodes, as a headless service of Kubernetes does. A node must reach more than half of
+//!   its addresses or, while that name is unresolved, of its former members.
 //! - A node that refuses commands in a minority must reach more than half of its former members.
 //!
 //! These rules never let a node with seeds form a second cluster while a member of an existing one
@@ -30,6 +32,23 @@
 //!
 //! Every other node waits, and reports the nodes that it waits for. If two clusters form anyway,
 //! because of a network split during the first start, they merge if they meet soon enough.
+//!
+//! # Former members
+//!
+//! The members in the node file count as seeds, unless `node.name` has changed. The first node
+//! stores its first peer there before it shares any slot, unless that write fails or takes over ten
+//! seconds.
+//!
+//! If a node that has never had a peer forms the cluster while nodes of a stopped one ask it, it
+//! inherits their id, cluster facts and voters. So it waits for their snapshots.
+//!
+//! # Decision: a refused node never forms its own cluster
+//!
+//! Silence does not prove that a cluster is gone, and two clusters lose writes when they merge.
+//! Likewise, a damaged node file stops the node instead of giving it a second identity. The price:
+//! an operator must intervene, for example with `chickadee form`.
+//!
+//! *Rejected:* giving a live member's name to a joining node on its word alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

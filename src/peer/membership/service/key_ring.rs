@@ -1,5 +1,5 @@
-//! The gossip key ring as cluster-wide state: one node changes it, and all adopt it. In this file,
-//! *ring* always means the key ring, not the hash ring.
+//! The gossip *key ring* as cluster-wide state: one node changes it, and all adopt it. In this
+//! file, *ring* always means the key ring, not the hash ring.
 //!
 //! A change is sent to every member over QUIC at once. A member that misses it gets it with the
 //! next join or push-pull. A key is selected to *seal* (encrypt) packets, or is removed, only after

@@ -4,8 +4,8 @@
 //! travel with every join and push-pull.
 //!
 //! - The level only rises: of two levels the higher one wins. The one exception is a node that has
-//!   just formed a cluster alone and is then contacted by a running cluster of a lower level: it
-//!   *steps down* to that level.
+//!   formed a cluster alone within the last 75 seconds and is then contacted by a running cluster
+//!   of a lower level: it *steps down* to that level.
 //! - A stored level below this node's range is *retired*. The node then asks to join without a
 //!   level, so a cluster that still runs at a retired level refuses it, and is not raised by it. A
 //!   cluster that it forms has the oldest level of the range.
@@ -14,6 +14,11 @@
 //! - A member's optional ports (for TLS and Sentinel clients) travel with its range, because they
 //!   also belong to one generation.
 //! - A node raises the level when every member that has not left is known to support the new one.
+//!   After a restart it also waits up to `ring_grace` for the members in its node file.
+//! - A node understands all messages of its range, so nodes need not switch at the same moment.
+//! - A join is refused if it would put any node outside its range.
+//! - Only the handshake of a join offers versions below the level, so that an older node is refused
+//!   and does not form its own cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,16 +1,42 @@
 //! The rules of the cluster id, as a state machine without I/O.
 //!
+//! A cluster has an id, which tells it apart from others with the same name and secret. A node
+//! stores the id once it has a peer, and keeps it when it forms the cluster again.
+//!
+//! The id is derived from the revision and origin of the cluster facts, when the cluster forms or
+//! is upgraded. So the members of an upgraded cluster need no exchange to agree on it.
+//!
 //! Gossip and lanes address a node by its id, so a `Join` is the only way into a cluster. A node
 //! refuses the `Join` of a *stranger*, a node of another cluster, and names its own cluster id. The
 //! sender may then *choose* that cluster, and ask again. It does so in three cases:
 //!
-//! - It knows the responder as a member. One of them has missed a change of the id.
+//! - It knows the responder as a member that has not left. One of them has missed a change of the
+//!   id.
 //! - It is unattached, and the responder is a configured seed. It chooses one cluster, because it
-//!   would connect two clusters that both admitted it. If it has formed a cluster, it first
+//!   would connect two clusters that both admitted it: that of most seeds that answer within about
+//!   half a second, or else of the first. If it has formed a cluster, it first
 //!   [starts over](super::yielding).
-//! - Both nodes have just formed a cluster, and each is a configured seed of the other.
+//! - Both nodes have formed a new cluster within 75 seconds, and each is a configured seed of the
+//!   other.
 //!
-//! When two clusters merge, the lower id wins.
+//! When two clusters merge, the lower id wins. Members whose ids differ adopt the lower one too.
+//!
+//! A node that formed a new cluster within 75 seconds and is still alone yields to any cluster, if
+//! a configured seed of either side led to the other. Two such nodes merge. A cluster that replaced
+//! members have formed yields by the rule of `ancestry`, whatever its size or age. Any other
+//! clusters stay apart, and report it.
+//!
+//! Before a node sends its table, its key ring or `Renew` to a dead member's address, it checks
+//! which node answers there. A member stops asking an address from its node file once another
+//! cluster has answered there.
+//!
+//! # Decision: the cluster id is checked only in a join
+//!
+//! Gossip and the handshake then keep their formats. The price: a first join takes two requests,
+//! and new clusters that miss each other for 75 seconds after forming need an operator.
+//!
+//! *Rejected:* a new identity for a data folder under another name. After an accidental change of
+//! the host's name, the node would serve as an empty cluster and could not return to its snapshot.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

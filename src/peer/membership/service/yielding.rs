@@ -1,10 +1,12 @@
 //! Abandoning a cluster for another. [`ancestry`](super::ancestry) and [`lineage`](super::lineage)
 //! decide when.
 //!
-//! A node yields by *starting over*: it forgets its members, id, facts, level and key ring, and
-//! looks for a cluster as a new node does. So nothing of the abandoned cluster enters the other.
-//! The abandoned id travels with every join and state, and a node that finds its own id there
-//! starts over too. Until then its joins, states, keys and gossip are ignored.
+//! A node yields by *starting over*: it drops its data, forgets its members, id, facts, level and
+//! key ring, and looks for a cluster as a new node does. So nothing of the abandoned cluster enters
+//! the other. The abandoned id travels with every join and state, and a node that finds its own id
+//! there starts over too. Until then its joins, states, keys and gossip are ignored.
+//!
+//! If the other cluster has vanished, the nodes may form a new one after 20 seconds.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

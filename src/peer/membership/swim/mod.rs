@@ -30,6 +30,14 @@
 //! - `suspicion`, `health`, `timers`, `profile`: failure detection and its timing.
 //! - `codec`, `notice`, `backchannel`: the hooks into foca.
 //! - `seal`, `rejected_packets`: packet encryption, and the accounting of rejected packets.
+//!
+//! # Decision: membership wraps foca, and TLS uses ring
+//!
+//! foca is SWIM without I/O, as the simulation needs. The price: we add the state exchange and a
+//! fallback probe around it. ring is the only TLS provider, and builds with just a C compiler.
+//!
+//! *Rejected:* membership crates that own their sockets and clocks. A second provider, which would
+//! compete for the process's default.
 
 mod backchannel;
 mod codec;

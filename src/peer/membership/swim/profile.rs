@@ -3,6 +3,17 @@
 //! Some values grow with the logarithm of the cluster size: the number of times an update is
 //! repeated, and the duration of a suspicion. They are recomputed when the number of members
 //! changes.
+//!
+//! The setting `gossip.profile` selects these timings:
+//!
+//! | step | `lan` | `wan` |
+//! |---|---|---|
+//! | A node probes one member over UDP. | every second | every 5 s |
+//! | Without an answer, it asks three others to probe, and pings over QUIC. | after 0.5 s | after 3 s |
+//! | The member is *suspect*. It can refute that by raising its incarnation. | at the next probe | the same |
+//! | A suspect is *dead*. Above ten nodes, multiply the time by log₁₀ of their number. | after 4 s | after 30 s |
+//!
+//! A failover does not wait for them. It has its own, faster check.
 
 use std::num::{NonZeroU8, NonZeroU32, NonZeroUsize};
 use std::time::Duration;

@@ -5,8 +5,29 @@
 //! lease, or waits for that lease to end. A publisher without a lease sends every message to that
 //! peer.
 //!
+//! A summary is a Bloom filter of the channels, and of each pattern's text before its first
+//! wildcard. So `news.*` covers `news.art`, and `*.art` covers everything.
+//!
+//! 1. A node that publishes more than once a second requests each member's summary, at most twice a
+//!    second. The answer grants a lease for one second from the request.
+//! 2. A new subscriber's reply, and its later commands on keys, wait at most 1.05 seconds for the
+//!    announcement.
+//! 3. A restarted node has forgotten its leases, so it confirms no subscription for 1.05 seconds. A
+//!    new member of a cluster above eight members waits three seconds longer, because the others
+//!    collect joins.
+//!
 //! `own` has this node's summary and the leases on it. `peers` has the summaries that this node
 //! holds. `cluster/publisher` makes the calls.
+//!
+//! # Decision: messages follow leased summaries
+//!
+//! With leases, a lost call or a restart costs extra messages, and never a missed one. No such
+//! state must survive a failover. The price: `SUBSCRIBE` may wait for a round trip, and a node that
+//! publishes less than once a second still calls every member.
+//!
+//! *Rejected:* summaries without leases, because a node that is cut off cannot be told of a
+//! subscription. Permanent leases, which are periodic work for each pair of nodes. A home node for
+//! each channel, which adds a hop and a failover, and cannot serve patterns.
 
 mod own;
 mod peers;

@@ -2,14 +2,14 @@
 //!
 //! The summary has two parts: a filter that was built from all subscriptions, and the entries added
 //! since that build. An *entry* here is the hash of a channel name or of a prefix. Additions are
-//! announced to the lease holders, and removals take effect only at the next build. So a holder's
-//! copy may cover too much, but covers every subscription that this node has confirmed to its
-//! client.
+//! announced to the lease holders, and removals take effect only at the next build, which comes at
+//! most every two seconds. So a holder's copy may cover too much, but covers every subscription
+//! that this node has confirmed to its client.
 //!
-//! Each addition costs a call to every holder, so each build sets a budget of additions. Beyond the
-//! budget, a name's leading letters are added as a prefix: for `reply:1f3a` that is `reply`, which
-//! also covers all later channels that start with it. Beyond twice the budget, the summary covers
-//! every channel.
+//! Each addition costs a call to every holder, so each build sets a budget of 64 to 1,024
+//! additions, depending on the number of subscriptions. Beyond the budget, a name's leading letters
+//! are added as a prefix: for `reply:1f3a` that is `reply`, which also covers all later channels
+//! that start with it. Beyond twice the budget, the summary covers every channel.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

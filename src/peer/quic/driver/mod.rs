@@ -13,6 +13,17 @@
 //!
 //! A connection's lock and its endpoint's lock are never held together. Any thread may use a
 //! connection, but the usual path stays on the thread of its driver.
+//!
+//! # Decision: one task for each thread drives quinn-proto
+//!
+//! quinn's async API passes every datagram through a channel to a task of its connection. This
+//! module hands it over directly, and peers acknowledge only every 16 packets. The price: our own
+//! stream handles, and a congestion window of at least 20 packets. Because a lane sends its own
+//! packet, the first packet that arrives after a write may be acknowledged 25 ms later, even if it
+//! follows a gap.
+//!
+//! *Rejected:* one stream for the calls of both directions. It saves little, and a node that stops
+//! reading requests would also stop reading the answers for which those requests wait.
 
 mod connection;
 mod endpoint;

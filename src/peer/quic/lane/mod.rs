@@ -13,6 +13,18 @@
 //! dialling, up, or in backoff after a failure. A call is framed only when it is written, so that
 //! the frame carries its remaining *budget*: the time until the call's deadline. A call that times
 //! out before it is written is *certainly* not executed.
+//!
+//! A lane is closed after ten minutes without a call, or when its peer has acknowledged nothing for
+//! about five seconds. Only the dialler sends calls, so a firewall that has forgotten an idle lane
+//! lets the next call through.
+//!
+//! # Decision: a lane does not wait for its packets to fill
+//!
+//! Waiting saves no clear CPU time. The price: in a large cluster most packets carry only a few
+//! commands.
+//!
+//! *Rejected:* larger batches and `sendmmsg`, which save none either. A wait that grows with the
+//! queueing delay, which helps overloaded nodes but delays calls whenever latency varies.
 
 mod answers;
 mod large;

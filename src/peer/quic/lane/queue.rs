@@ -3,6 +3,9 @@
 //! A call waits here while the lane is full. Its caller waits too, so the limits of the callers
 //! bound the queue. Small calls leave in their order. Large calls wait for a stream of their class,
 //! and delay neither small calls nor other classes.
+//!
+//! A lane carries 32,768 small calls at a time. Commands, replication and pub/sub may each have 32
+//! large calls in flight, so none of the three can block another.
 
 use std::collections::VecDeque;
 use std::time::Duration;

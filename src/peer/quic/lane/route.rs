@@ -1,4 +1,9 @@
 //! Moves a lane to a relay when its link breaks, and back when the link works again.
+//!
+//! If a peer is silent although SWIM has it alive, the caller dials it through a random active
+//! member, the *relay*. It moves the lane there if the direct connection fails a series of empty
+//! streams, and the relayed one answers. Calls in flight are then lost. Every 2 s the caller tries
+//! the direct link, and moves back without losing or reordering a call.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
