@@ -55,7 +55,7 @@ use futures_util::future::try_join;
 
 use super::attempt::{Attempt, Interruption, NO_PRIMARY};
 use super::consent::Voter;
-use super::forget::FinishedCommit;
+use super::forget::{FinishedCommit, are_done};
 use super::inquiry::WriteFate;
 use super::rounds::{Envelope, RETRY_PAUSE};
 use crate::call::identity::OpenCall;
@@ -326,10 +326,11 @@ impl Attempt<'_, '_> {
             return;
         }
         let mut local = (!own.is_empty()).then(|| transactor.executor.finish_own(self.id, &own));
-        let lingering = local.take_if(|pending| pending.may_linger());
         let mut responses = round.responses().await;
+        responses.truncate(slots.len());
+        // After a failure there may be no forget, which would notice a missing acknowledgement.
+        let lingering = local.take_if(|pending| are_done(&responses) && pending.may_linger());
         if let Some(pending) = local {
-            responses.truncate(slots.len());
             responses.extend(transactor.executor.confirm_round(pending).await);
             slots.extend(own);
         }

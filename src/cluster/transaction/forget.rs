@@ -59,7 +59,7 @@ impl FinishedCommits {
     }
 }
 
-fn are_done(responses: &[SlotResponse]) -> bool {
+pub(super) fn are_done(responses: &[SlotResponse]) -> bool {
     responses.iter().all(|response| *response == SlotResponse::Done)
 }
 
