@@ -1,8 +1,8 @@
 //! Runs a brief program over several slots without key locks, in a cluster of one node.
 //!
 //! As with a script on one slot, the draft reads the store, and commits if nothing that it has
-//! loaded has changed. Whatever has to wait, publishes or takes long is left to a transaction, as
-//! is a program that has had four conflicts.
+//! loaded has changed. Whatever has to wait, publishes, reads `TIME` or takes long is left to a
+//! transaction, as is a program that has had four conflicts.
 
 use std::sync::Arc;
 
@@ -138,7 +138,7 @@ impl SlotExecutor {
             };
             let mut source = self.joint_source(program, commands, now);
             let run = match self.programs.run_program(program, &mut source, options) {
-                RunResult::Complete(run) if run.messages.is_empty() => run,
+                RunResult::Complete(run) if run.messages.is_empty() && !run.has_read_time => run,
                 RunResult::Incomplete(_) if !source.has_refused => continue,
                 _ => return false,
             };

@@ -164,6 +164,8 @@ pub(crate) struct Completion {
     pub(crate) checkpoint: Option<Checkpoint>,
     /// Whether the program should run again if its writes are refused with `OOM`.
     pub(crate) may_catch_oom: bool,
+    /// Whether a script has called `TIME`. Only key locks keep commits in the order of readings.
+    pub(crate) has_read_time: bool,
 }
 
 impl Completion {
@@ -576,6 +578,7 @@ impl Runner<'_> {
             messages,
             checkpoint,
             may_catch_oom,
+            has_read_time: self.readings > 0,
         })
     }
 

@@ -341,6 +341,7 @@ impl LoneProgram {
             }
             let needs_locks = !matches!(self.pace, Pace::Brief)
                 || !completion.messages.is_empty()
+                || completion.has_read_time
                 || completion.reads.len() > BRIEF_KEYS_MAX;
             programs.lock_users.set(step, needs_locks);
         });

@@ -72,3 +72,13 @@ async fn a_program_takes_locks_only_when_it_meets_one() {
     assert_eq!(waiting.await, ":2\r\n");
     assert!(transactor.key_locks.table.slots().is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_script_that_reads_the_time_takes_locks() {
+    let cluster = one_node();
+    let script =
+        "redis.call('time') redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
+    assert_eq!(cluster.run(0, &["eval", script, "2", "A", "B"]).await, ":1\r\n");
+    let transactions = &cluster.nodes[0].services.transactor.transactions;
+    assert_eq!(transactions.attempts.load(Ordering::Relaxed), 1);
+}
