@@ -218,22 +218,6 @@ fn a_pipelined_transaction_returns_a_large_reply() {
 }
 
 #[test]
-fn simultaneous_transactions_without_a_common_key_share_commits() {
-    let cluster = cluster();
-    let mut clients: Vec<_> = (0..48).map(|_| cluster.client(0)).collect();
-    let script = "return redis.call('incr', KEYS[1]) + redis.call('incr', KEYS[2])";
-    for round in 1..=50 {
-        for (number, client) in clients.iter_mut().enumerate() {
-            client.send(&commands(&format!("eval|{script}|2|a{number}|b{number}"))[0]).unwrap();
-        }
-        for client in &mut clients {
-            assert_eq!(client.receive().unwrap(), Reply::Int(2 * round));
-        }
-    }
-    assert!(cluster.nodes[0].metric("chickadee_transactions_grouped_total", "") > 0.0);
-}
-
-#[test]
 fn a_script_with_a_thousand_undeclared_keys_runs_twice() {
     let cluster = cluster();
     let script = "local n = 0 for i = 1, 1000 do n = n + redis.call('incr', 'k' .. i) end return n";

@@ -6,7 +6,7 @@
 //! - Every element is in exactly one queue.
 //! - While all running nodes are connected, every read observes both of these invariants.
 //! - A journal that is renamed within its slot keeps its entries, under exactly one name.
-//! - Simultaneous transactions on different keys, which may share a commit, each run once.
+//! - Simultaneous transactions on different keys each run once.
 //!
 //! Commands on single keys, pipelines, blocked clients, expiring keys and flushes run concurrently
 //! with the transactions.

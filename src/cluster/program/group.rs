@@ -38,17 +38,6 @@ pub(crate) enum GroupResult {
     Unfit(usize),
 }
 
-impl GroupResult {
-    /// Returns whether a program publishes, or asks about subscribers. That may involve any node.
-    pub(crate) fn needs_subscribers(&self) -> bool {
-        match self {
-            Self::Complete(run) => !run.messages.is_empty(),
-            Self::Incomplete(_, missing) => !missing.queries.is_empty(),
-            Self::Unfit(_) => false,
-        }
-    }
-}
-
 /// The result of a valid run of a group.
 pub(crate) struct GroupCompletion {
     /// The replies of the first programs. The others have not run.

@@ -214,12 +214,8 @@ impl<'a, 'c> Attempt<'a, 'c> {
         &self.values
     }
 
-    /// Locks all wanted keys that are not locked yet. Fails at a busy slot, unless it `may_wait`.
-    pub(super) async fn acquire(
-        &mut self,
-        wanted: &WantedKeys,
-        may_wait: bool,
-    ) -> Result<(), Interruption> {
+    /// Locks all wanted keys that are not locked yet.
+    pub(super) async fn acquire(&mut self, wanted: &WantedKeys) -> Result<(), Interruption> {
         let contention = &self.transactor.transactions.contention;
         // All wanted keys in lower slots are locked.
         let mut start = Slot::FIRST;
@@ -241,16 +237,13 @@ impl<'a, 'c> Attempt<'a, 'c> {
             let mut queue = pending
                 .iter()
                 .map(|(slot, _)| *slot)
-                .filter(|slot| may_wait && Some(*slot) > highest)
+                .filter(|slot| Some(*slot) > highest)
                 .find(is_worth_waiting);
             if let Some(slot) = queue {
                 pending.retain(|(lower, _)| *lower < slot);
             }
             if let Some(busy) = self.try_lock(pending).await? {
                 contention.note_busy(busy, now);
-                if !may_wait {
-                    return Err(Interruption::Busy);
-                }
                 self.release_from(busy).await?;
                 queue = Some(busy);
                 window = LOCK_WINDOW_SLOTS;

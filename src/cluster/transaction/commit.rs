@@ -32,14 +32,12 @@
 //!
 //! # Decision: calls are shared by node, and intents are stored by slot
 //!
-//! Most of a small transaction's cost is in its calls, which a cohort shares. Slots fail over, move
-//! and are repaired one by one, so each stores its own intent, except in a cluster of one node. The
-//! price: a member that writes one slot takes all steps of the commit.
+//! A step takes one call for each node. But slots fail over, move and are repaired one by one, so
+//! each stores its own intent, except in a cluster of one node.
 //!
 //! *Rejected:* no intent if all slots have the same replica set, which saves less than a tenth of
 //! the CPU time. One intent for each replica set, which saves more only for wide transactions: a
 //! third at 100 keys. With either, a crash during a repair would leave half of a transaction.
-//! Cohorts across all nodes, where one bad node would delay every transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

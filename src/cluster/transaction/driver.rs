@@ -62,8 +62,6 @@ pub(super) struct Driver<'c> {
     pub(super) mode: LockMode,
     /// The slots whose locks are shared whatever the mode.
     pub(super) read_only: BTreeSet<Slot>,
-    /// Whether the transaction waits for the locks of a busy slot, rather than give up.
-    pub(super) may_wait: bool,
     pub(super) wanted: WantedKeys,
     pub(super) history: Arc<History>,
     /// The time after which the transaction no longer waits for locks.
@@ -88,7 +86,6 @@ impl<'c> Driver<'c> {
             scope,
             mode: LockMode::Exclusive,
             read_only: BTreeSet::new(),
-            may_wait: true,
             wanted: WantedKeys::new(),
             history: Arc::default(),
             deadline,
@@ -160,9 +157,7 @@ impl<'c> Driver<'c> {
             let changes = within(self.time_left(), self.complete_run(policy, attempt)).await;
             (changes.ok_or(Interruption::Timeout)??, BTreeMap::new())
         };
-        if self.may_wait {
-            attempt.messenger.note_contention(&self.wanted, &changes.writes);
-        }
+        attempt.messenger.note_contention(&self.wanted, &changes.writes);
         let has_written = !changes.writes.is_empty();
         attempt.commit(changes, locks).await.map(|()| has_written)
     }
@@ -209,7 +204,7 @@ impl<'c> Driver<'c> {
         let began = clock.now();
         let waited = attempt.waited;
         let is_wide = self.is_wide(attempt);
-        attempt.acquire(&self.wanted, self.may_wait).await?;
+        attempt.acquire(&self.wanted).await?;
         let took = clock.now().saturating_since(began);
         self.limits.deadline +=
             if is_wide { took } else { attempt.waited.saturating_sub(waited).min(took) };

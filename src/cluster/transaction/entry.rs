@@ -53,13 +53,8 @@ impl Transactor {
             }
             if head.is_none() {
                 let _waits = GaugeGuard::new(&self.context.metrics.transactions.waiting);
-                reply = self.submit(vec![Arc::clone(&program)], keys, anchor, None).await.pop();
+                reply = self.submit(vec![Arc::clone(&program)], keys, anchor).await.pop();
                 waited = self.context.clock.now().saturating_since(began);
-            } else if let cohort @ Some(_) = self.find_cohort(&keys).await {
-                reply = self.submit(vec![Arc::clone(&program)], keys, None, cohort).await.pop();
-                if reply.is_none() {
-                    self.transactions.cohorts.suspend(self.context.clock.now());
-                }
             }
         }
         let (reply, for_locks) = match reply {
@@ -79,7 +74,7 @@ impl Transactor {
     ) -> Vec<OperationReply> {
         let keys = keys_of(&programs);
         let anchor = lock(&self.transactions.anchors).route(&keys, self.context.clock.now());
-        self.submit(programs, keys, anchor, None).await
+        self.submit(programs, keys, anchor).await
     }
 
     async fn submit(
@@ -87,12 +82,10 @@ impl Transactor {
         programs: Vec<Arc<Program>>,
         keys: WantedKeys,
         anchor: Option<Slot>,
-        cohort: Option<QueueId>,
     ) -> Vec<OperationReply> {
         let _running = CounterGuard::on(self.transactions.running());
         let stalls = self.roles.stalls();
-        let (mut submission, ended) = Submission::new(programs.clone(), keys, stalls);
-        submission.cohort = cohort;
+        let (submission, ended) = Submission::new(programs.clone(), keys, stalls);
         match anchor {
             Some(anchor) => self.forward(anchor, submission),
             None => self.enqueue(submission),

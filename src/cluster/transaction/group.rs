@@ -10,7 +10,6 @@
 //! | a group forms from | when |
 //! |---|---|
 //! | transactions of several clients | They share a declared key with one that the same node is running. |
-//! | transactions without a common key: a cohort | At least three begin in one turn of the event loop, and their keys are on the same nodes. |
 //! | pipelined scripts, `MULTI`s, messages and commands under locks, such as `RENAME` between slots, and the commands between them | They would need more round trips one by one: from about four scripts, or eleven in one slot. Only on the client port. |
 //!
 //! A slot that the preceding groups only read gets a shared lock. If the group writes there after
@@ -33,7 +32,8 @@
 //!
 //! *Rejected:* sending pipelined scripts to their primaries at once: a later script may have
 //! committed when an earlier one turns out to need its key. Skipping the tombstone for `DEL` of a
-//! missing key: a value on a stale copy could return.
+//! missing key: a value on a stale copy could return. Grouping the transactions of several clients
+//! without a common key, which saves less than a tenth of the CPU time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,7 +74,6 @@ pub(crate) const STALLED: &str = "this node stalled while the command waited";
 struct GroupCommitter<'c> {
     transactor: &'c Arc<Transactor>,
     queue: QueueId,
-    is_cohort: bool,
     /// Signals a new submission.
     changed: &'c Notify,
     /// The submissions of the current group.
@@ -108,10 +107,9 @@ pub(super) fn keys_of(programs: &[Arc<Program>]) -> WantedKeys {
 
 impl Transactor {
     pub(super) fn enqueue(self: &Arc<Self>, submission: Submission) {
-        let is_cohort = submission.cohort.is_some();
         let opened = lock(&self.transactions.queues).submit(submission);
         if let Some((queue, changed)) = opened {
-            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed, is_cohort));
+            tasks::spawn("group commit", Arc::clone(self).serve_queue(queue, changed));
         }
     }
 
@@ -125,12 +123,11 @@ impl Transactor {
         self.context.options.op_timeout / 2
     }
 
-    async fn serve_queue(self: Arc<Self>, queue: QueueId, changed: Arc<Notify>, is_cohort: bool) {
+    async fn serve_queue(self: Arc<Self>, queue: QueueId, changed: Arc<Notify>) {
         let queues = &self.transactions.queues;
         let mut committer = Box::new(GroupCommitter {
             transactor: &self,
             queue,
-            is_cohort,
             changed: &changed,
             members: Vec::new(),
             failed_attempts: 0,
@@ -172,7 +169,7 @@ impl Policy for GroupCommitter<'_> {
             self.limit = GROUP_PROGRAMS_MAX;
             // Most transactions arrive during the wait for the locks.
             self.gather(&mut driver.wanted).await;
-            attempt.acquire(&driver.wanted, driver.may_wait).await?;
+            attempt.acquire(&driver.wanted).await?;
         } else {
             // A run takes long enough to delay the timers and sockets of this thread.
             tokio::task::yield_now().await;
@@ -186,9 +183,6 @@ impl Policy for GroupCommitter<'_> {
         let is_late = driver.runs + 1 >= RUNS_MAX;
         let Driver { history, now, random_seed, .. } = driver;
         match programs.run_group(&members, &mut source, history, *now, *random_seed) {
-            result if self.is_cohort && result.needs_subscribers() => {
-                return Err(Interruption::Busy);
-            }
             GroupResult::Complete(run) => return self.accept(run, driver, attempt),
             GroupResult::Incomplete(_, missing) if !is_late => return Ok(Run::Incomplete(missing)),
             GroupResult::Incomplete(position, _) => self.end_before(position),
@@ -217,7 +211,6 @@ impl GroupCommitter<'_> {
         let deadline = context.clock.now() + self.transactor.group_timeout();
         let mut driver = Driver::new(self.transactor, Scope::Cluster, deadline);
         driver.read_only = std::mem::take(&mut self.read_only);
-        driver.may_wait = !self.is_cohort;
         self.failed_attempts = 0;
         self.admit(&mut driver.wanted);
         let result = driver.commit(self).await;
@@ -230,7 +223,7 @@ impl GroupCommitter<'_> {
             self.replies.clear();
         }
         let clients = self.members.len();
-        log::trace!(clients, is_cohort = self.is_cohort, ?result, "a group has ended");
+        log::trace!(clients, ?result, "a group has ended");
         let waiting = lock(&transactions.queues).waiting(self.queue);
         self.expected = if self.has_voters { clients + waiting } else { 0 };
         let has_progressed = !self.replies.is_empty();
@@ -245,7 +238,7 @@ impl GroupCommitter<'_> {
             }
         }
         lock(&transactions.queues).put_back(self.queue, unreached);
-        std::mem::take(&mut self.has_voters) || clients > 1 && !self.is_cohort
+        std::mem::take(&mut self.has_voters) || clients > 1
     }
 
     /// Moves waiting submissions to the group, and adds their keys to `wanted`.

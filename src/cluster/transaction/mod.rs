@@ -24,8 +24,7 @@
 //! A `lone` program takes these steps by itself. Programs that contend for keys, or that one
 //! connection has pipelined, wait in a `queue`, and take them together as a `group`. If several
 //! coordinators contend, they `forward` their programs to one `leader`, which they find by
-//! `anchors`, and which commits with their `consent`. A `cohort` is a group of programs that have
-//! only their nodes in common.
+//! `anchors`, and which commits with their `consent`.
 //!
 //! Locks exist only in the memory of the primary. They end with the primary's term, with a flush,
 //! or when the coordinator stops renewing their lease. Writes wait for locks and intents, and reads
@@ -48,7 +47,6 @@
 
 mod anchors;
 mod attempt;
-mod cohort;
 mod commit;
 mod consent;
 mod contention;
@@ -74,7 +72,6 @@ use std::time::Duration;
 use anchors::Anchors;
 use chickadee_base::resp::errors;
 use chickadee_peer::wire::transaction::TransactionId;
-use cohort::OpenCohorts;
 use contention::Contention;
 use forget::FinishedCommits;
 use queue::GroupQueues;
@@ -107,7 +104,6 @@ pub(super) struct Transactions {
     running: AtomicUsize,
     contention: Contention,
     queues: Mutex<GroupQueues>,
-    cohorts: OpenCohorts,
     anchors: Mutex<Anchors>,
     /// Bounds the submissions that are being forwarded from or to this node.
     forwards: Semaphore,
@@ -134,7 +130,6 @@ impl Transactions {
             running: AtomicUsize::default(),
             contention: Contention::new(),
             queues: Mutex::default(),
-            cohorts: OpenCohorts::default(),
             anchors: Mutex::default(),
             forwards: Semaphore::new(TRANSACTIONS_MAX),
             proposed_calls: Arc::default(),

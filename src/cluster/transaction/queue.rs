@@ -24,8 +24,6 @@ pub(super) struct Submission {
     pub(super) stalls: u64,
     outcome: oneshot::Sender<GroupOutcome>,
     pub(super) guest: Option<Guest>,
-    /// The queue of its cohort. It is then also the head of another queue, which claims its keys.
-    pub(super) cohort: Option<QueueId>,
 }
 
 /// The result of a submission.
@@ -74,7 +72,7 @@ impl Submission {
         stalls: u64,
     ) -> (Self, oneshot::Receiver<GroupOutcome>) {
         let (outcome, receiver) = oneshot::channel();
-        (Self { programs, keys, stalls, outcome, guest: None, cohort: None }, receiver)
+        (Self { programs, keys, stalls, outcome, guest: None }, receiver)
     }
 
     pub(super) fn answer(self, outcome: GroupOutcome) {
@@ -128,7 +126,7 @@ impl GroupQueues {
     /// Adds a submission. Returns its queue if the caller has to start a task for that.
     pub(super) fn submit(&mut self, submission: Submission) -> Option<(QueueId, Arc<Notify>)> {
         let claimed = submission.keys.keys().filter_map(|key| self.claims.get(key)).min().copied();
-        let id = submission.cohort.or(claimed).unwrap_or_else(|| self.next_id());
+        let id = claimed.unwrap_or_else(|| self.next_id());
         let queue = self.claim(id, &submission.keys);
         queue.waiting.push_back(submission);
         if let Some(task) = &queue.task {
@@ -169,7 +167,7 @@ impl GroupQueues {
         submissions.into_iter().rev().for_each(|submission| waiting.push_front(submission));
     }
 
-    pub(super) const fn next_id(&mut self) -> QueueId {
+    const fn next_id(&mut self) -> QueueId {
         self.last.0 += 1;
         self.last
     }

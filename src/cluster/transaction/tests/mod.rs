@@ -390,7 +390,6 @@ macro_rules! scenarios {
 }
 
 // Declared after the macro that it uses.
-mod cohorts;
 mod finishes;
 mod forwarding;
 mod groups;
