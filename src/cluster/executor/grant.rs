@@ -24,7 +24,7 @@ impl SlotExecutor {
         let (response, held) = self.try_lock(id, slot, request);
         let store = &self.context.store;
         let mut hashes = request.keys.iter().map(|it| lock_hash(store, it.key.name()));
-        let is_contended = response == SlotResponse::Busy
+        let is_contended = matches!(response, SlotResponse::Busy)
             && self.key_locks.with_locks(&mut store.lock(slot), slot, |locks| {
                 hashes.any(|key| locks.writer_of(key).is_some_and(|it| it.origin != id.origin))
             });

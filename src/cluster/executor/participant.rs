@@ -75,7 +75,8 @@ impl SlotExecutor {
 
     fn execute_requests(self: &Arc<Self>, round: &Round, is_own_finish: bool) -> PendingRound {
         let Round { id, requests } = round;
-        let mut pending = PendingRound::default();
+        let responses = Vec::with_capacity(requests.len());
+        let mut pending = PendingRound { responses, ..PendingRound::default() };
         let mut to_drive = ToDrive::new();
         let mut is_busy = false;
         let mut woken = Vec::new();

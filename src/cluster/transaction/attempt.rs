@@ -202,8 +202,9 @@ impl<'a, 'c> Attempt<'a, 'c> {
     /// Returns whether a slot has just granted the attempt's last locks. Its values were then read
     /// while all other locks were held, which is all that a confirmation would show.
     pub(super) fn was_locked_last(&self, slot: Slot) -> bool {
-        let now = self.transactor.context.clock.now();
-        self.newest_lock.is_some_and(|(it, at)| it == slot && now.saturating_since(at) < FRESH_LOCK)
+        let clock = &self.transactor.context.clock;
+        self.newest_lock
+            .is_some_and(|(it, at)| it == slot && clock.now().saturating_since(at) < FRESH_LOCK)
     }
 
     pub(super) const fn leases(&self) -> &'a Leases {

@@ -41,8 +41,9 @@ pub(super) struct Envelope {
 /// The requests for one node that travel in one call.
 struct Batch {
     node: NodeId,
-    /// Their positions in the round.
-    positions: Vec<usize>,
+    /// Identifies the batch in its round.
+    number: usize,
+    count: usize,
     requests: Vec<(Slot, SlotRequest)>,
     bytes: usize,
 }
@@ -52,13 +53,21 @@ enum BatchCall {
     Remote { call: Call, answers: u64 },
 }
 
+struct SentBatch {
+    node: NodeId,
+    number: usize,
+    count: usize,
+    call: BatchCall,
+}
+
 /// A round that was sent. Dropping it discards the responses, but does not cancel the requests.
 pub(super) struct RoundInFlight {
     transactor: Arc<Transactor>,
-    count: usize,
+    /// The number of each request's batch.
+    numbers: Vec<usize>,
     /// The slot whose request executes after all others of the round, if that is certain.
     pub(super) last: Option<Slot>,
-    calls: Vec<(NodeId, Vec<usize>, BatchCall)>,
+    calls: Vec<SentBatch>,
 }
 
 /// Finds the primaries of slots for one transaction.
@@ -95,24 +104,28 @@ fn size_of(request: &SlotRequest) -> usize {
     }
 }
 
-fn batches(envelopes: Vec<Envelope>) -> Vec<Batch> {
-    let mut full = Vec::new();
-    let mut open = Vec::<Batch>::new();
-    for (position, Envelope { slot, node, request }) in envelopes.into_iter().enumerate() {
-        let index = open.iter().position(|batch| batch.node == node).unwrap_or_else(|| {
-            open.push(Batch { node, positions: Vec::new(), requests: Vec::new(), bytes: 0 });
-            open.len() - 1
-        });
-        let batch = &mut open[index];
-        batch.bytes += size_of(&request);
-        batch.positions.push(position);
-        batch.requests.push((slot, request));
-        if batch.bytes >= BUNDLE_MAX {
-            full.push(open.remove(index));
+/// Divides a round into batches. Also returns the number of each request's batch.
+fn batches(envelopes: Vec<Envelope>) -> (Vec<Batch>, Vec<usize>) {
+    let mut batches = Vec::<Batch>::new();
+    let mut numbers = Vec::with_capacity(envelopes.len());
+    for Envelope { node, request, .. } in &envelopes {
+        let newest = batches.iter().rfind(|batch| batch.node == *node);
+        let open = newest.filter(|batch| batch.bytes < BUNDLE_MAX);
+        let number = open.map_or(batches.len(), |batch| batch.number);
+        if number == batches.len() {
+            batches.push(Batch { node: *node, number, count: 0, requests: Vec::new(), bytes: 0 });
         }
+        batches[number].count += 1;
+        batches[number].bytes += size_of(request);
+        numbers.push(number);
     }
-    full.append(&mut open);
-    full
+    for batch in &mut batches {
+        batch.requests = Vec::with_capacity(batch.count);
+    }
+    for (Envelope { slot, request, .. }, number) in envelopes.into_iter().zip(&numbers) {
+        batches[*number].requests.push((slot, request));
+    }
+    (batches, numbers)
 }
 
 impl Transactor {
@@ -139,16 +152,15 @@ impl Transactor {
         envelopes: Vec<Envelope>,
         extra_time: Duration,
     ) -> RoundInFlight {
-        let count = envelopes.len();
         let me = self.context.options.me;
-        let is_ordered = envelopes.iter().filter(|it| it.node != me).count() <= 1;
-        let mut batches = batches(envelopes);
+        let is_ordered = envelopes.iter().filter(|it| it.node != me).nth(1).is_none();
+        let (mut batches, numbers) = batches(envelopes);
         let extra_time = extra_time + transfer_time(batches.iter().map(|it| it.bytes).sum());
         // Run this node's batch last, so that the other nodes work in the meantime. A single
         // request for another node follows it instead, because a known order can save a round.
         batches.sort_by_key(|batch| (batch.node == me) != is_ordered);
         let last = batches.last().filter(|_| is_ordered).and_then(|it| Some(it.requests.last()?.0));
-        let send = |Batch { node, positions, requests, .. }| {
+        let send = |Batch { node, number, count, requests, .. }| {
             let round = Round { id, requests };
             let call = if node == me {
                 BatchCall::Local(self.executor.execute_round(&round))
@@ -158,11 +170,11 @@ impl Transactor {
                 let call = self.calls.call(node, &request, false, extra_time);
                 BatchCall::Remote { call, answers }
             };
-            (node, positions, call)
+            SentBatch { node, number, count, call }
         };
         RoundInFlight {
             transactor: Arc::clone(self),
-            count,
+            numbers,
             last,
             calls: batches.into_iter().map(send).collect(),
         }
@@ -201,21 +213,25 @@ impl Transactor {
 impl RoundInFlight {
     /// Returns the responses, in the order of the requests.
     pub(super) async fn responses(self) -> Vec<SlotResponse> {
-        let mut all = vec![SlotResponse::Unconfirmed; self.count];
-        for (node, positions, call) in self.calls {
+        let batch_count = self.calls.len();
+        let mut by_batch = Vec::<std::vec::IntoIter<SlotResponse>>::new();
+        for SentBatch { node, number, count, call } in self.calls {
             let responses = match call {
                 BatchCall::Local(pending) => self.transactor.executor.confirm_round(pending).await,
                 BatchCall::Remote { call, answers } => {
                     let answer = call.await;
                     self.transactor.calls.note_call(node, answers, &answer);
-                    self.transactor.accept_answer(&answer, positions.len())
+                    self.transactor.accept_answer(&answer, count)
                 }
             };
-            for (position, response) in positions.into_iter().zip(responses) {
-                all[position] = response;
+            if batch_count == 1 {
+                return responses;
             }
+            by_batch.resize_with(batch_count, Default::default);
+            by_batch[number] = responses.into_iter();
         }
-        all
+        let next = |number: &usize| by_batch[*number].next().unwrap_or(SlotResponse::Unconfirmed);
+        self.numbers.iter().map(next).collect()
     }
 }
 
@@ -257,7 +273,9 @@ impl<'c> Messenger<'c> {
 
     /// Updates the hint for a slot's primary from the response of a node.
     pub(super) fn note(&mut self, slot: Slot, node: NodeId, response: &SlotResponse) {
-        self.contended.extend((*response == SlotResponse::Contended).then_some(slot));
+        if matches!(response, SlotResponse::Contended) {
+            self.contended.insert(slot);
+        }
         match response {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 self.transactor.roles.hints().set(slot, hint.node, hint.term);
