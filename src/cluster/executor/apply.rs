@@ -241,8 +241,8 @@ impl SlotExecutor {
         self.replication.queue(&view, shard, slot, &group, to_drive);
     }
 
-    /// Stores `record` in the ledger, with `writes` as its intent. Returns the acknowledgements to
-    /// wait for.
+    /// Stores `record` in the ledger. `writes` is its decoded intent, whose keys must be
+    /// [intact](is_intact). Returns the acknowledgements to wait for.
     ///
     /// An intent that modifies a value applies only to the version that it names. But a deposed
     /// primary may hold a later, unacknowledged version, which a repair or a failover would put in
@@ -263,19 +263,23 @@ impl SlotExecutor {
         let view = self.context.view.load();
         let mut keyspace =
             self.keyspace_for_group(&view, shard, slot, self.context.clock.wall(), bytes);
+        let mut is_rebased = false;
         for written in &mut writes.keys {
-            written.base = if written.needs_base {
-                keyspace.renew_version(written.key.0).unwrap_or(written.base)
-            } else {
-                written.base.max(Version { term, clock: record.clock, origin: 0 })
-            };
+            let base = written.base;
+            if !written.needs_base {
+                written.base = base.max(Version { term, clock: record.clock, origin: 0 });
+            } else if base.term < term {
+                written.base = keyspace.renew_version(written.key.0).unwrap_or(base);
+            }
+            is_rebased |= written.base != base;
         }
-        let intent = writes.encode();
+        let rebased = is_rebased.then(|| writes.encode());
+        let intent = rebased.as_deref().map(Raw).or(record.intent);
         let mut records = ledger::records(stored.as_deref());
         records.retain(|other| other.id != record.id);
         let others: Vec<_> = intent_keys(&records).collect();
         let keys = || others.iter().chain(&writes.keys).copied();
-        records.push(LedgerRecord { intent: Some(Raw(&intent)), ..record });
+        records.push(LedgerRecord { intent, ..record });
         write_ledger(&mut keyspace, Some(&encode_indexed(&records, keys())), keys());
         let group = keyspace.end_with(receipt)?;
         self.replication.queue_write(&view, shard, slot, &group, to_drive)

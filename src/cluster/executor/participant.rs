@@ -361,15 +361,17 @@ impl<'p> Participant<'p> {
                 return Ok(SlotResponse::Done);
             }
             this.check_replicas(shard)?;
-            let stored = writes.keys.iter().filter_map(|written| shard.find(slot, written.key.0));
-            let clocks = stored.map(|entry| entry.version().clock);
+            let clocks = writes.keys.iter().filter_map(|written| {
+                let stored = || Some(shard.find(slot, written.key.0)?.version().clock);
+                if written.needs_base { Some(written.base.clock) } else { stored() }
+            });
             let newest = clocks.fold(shard.header(slot).newest_clock(), u64::max);
             let record = LedgerRecord {
                 id: this.id,
                 home,
                 clock: shard.clock_mut().tick(executor.context.clock.wall(), newest),
                 participants: participants.to_vec(),
-                intent: None,
+                intent: Some(Raw(encoded)),
             };
             this.awaited =
                 executor.write_intent(shard, slot, (record, receipt), writes, this.to_drive);
