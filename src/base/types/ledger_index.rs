@@ -11,6 +11,7 @@
 //! The `records` are the ledger's encoded intents and commit records. Numbers are big-endian.
 //! Another key with the same fingerprint is spared too, which is harmless.
 
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FORMAT: u8 = 1;
@@ -23,12 +24,17 @@ fn fingerprint(stored_key: &[u8]) -> Fingerprint {
 }
 
 /// Returns the start of a ledger whose intents write these stored keys. A *stored key* is a
-/// database byte followed by the key's name.
-pub fn encode<'a>(stored_keys: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    let mut index: Vec<Fingerprint> = stored_keys.map(fingerprint).collect();
+/// database byte followed by the key's name. The vector has capacity for `spare` more bytes.
+pub fn encode<'a>(stored_keys: impl Iterator<Item = &'a [u8]>, spare: usize) -> Vec<u8> {
+    let mut index: SmallVec<[Fingerprint; 4]> = stored_keys.map(fingerprint).collect();
     index.sort_unstable();
     let count = u32::try_from(index.len()).unwrap_or(u32::MAX).to_be_bytes();
-    [&[FORMAT], count.as_slice(), index.as_flattened()].concat()
+    let index = index.as_flattened();
+    let mut out = Vec::with_capacity([1, count.len(), index.len(), spare].iter().sum());
+    out.push(FORMAT);
+    out.extend_from_slice(&count);
+    out.extend_from_slice(index);
+    out
 }
 
 /// Splits a ledger into its index and its encoded records; `None` if it is malformed.
@@ -52,7 +58,7 @@ mod tests {
     #[test]
     fn the_index_holds_its_keys_and_no_others() {
         let keys: Vec<_> = (0..200).map(|number| format!("key:{number}")).collect();
-        let mut ledger = encode(keys.iter().step_by(2).map(String::as_bytes));
+        let mut ledger = encode(keys.iter().step_by(2).map(String::as_bytes), 0);
         assert!(split(&ledger[..ledger.len() - 1]).is_none());
         ledger.extend(b"records");
         assert_eq!(split(&ledger).unwrap().1, b"records");

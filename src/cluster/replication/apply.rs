@@ -477,12 +477,11 @@ fn can_rename(shard: &Shard, slot: Slot, rename: &RenameRef<'_>, written: Option
 /// Returns whether a group has a change or a rename whose base version is neither stored nor
 /// produced earlier in the group.
 fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
-    let mut changes = group
-        .iter()
-        .filter(|item| matches!(item.op, ReplicationOp::Changed(_) | ReplicationOp::Renamed(_)));
-    let Some(last) = changes.next_back() else { return false };
+    let needs_base =
+        |item: &Item<'_>| matches!(item.op, ReplicationOp::Changed(_) | ReplicationOp::Renamed(_));
+    let Some(last) = group.iter().rposition(needs_base) else { return false };
     let mut left: BTreeMap<&[u8], Version> = BTreeMap::new();
-    group.iter().any(|item| {
+    group.iter().zip(0..=last).any(|(item, position)| {
         let (key, version) = match item.op {
             ReplicationOp::Record(record) => (record.key, record.version),
             ReplicationOp::Changed(change) => {
@@ -500,7 +499,7 @@ fn is_base_missing(shard: &Shard, slot: Slot, group: &[Item<'_>]) -> bool {
             }
             _ => return false,
         };
-        if !std::ptr::eq(item, last) {
+        if position < last {
             left.insert(key, version);
         }
         false

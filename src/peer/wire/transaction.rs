@@ -412,10 +412,9 @@ pub fn encode_indexed<'a>(
     records: &[LedgerRecord<'_>],
     keys: impl Iterator<Item = WrittenKey<'a>>,
 ) -> Vec<u8> {
-    let mut out = ledger_index::encode(keys.map(|written| written.key.0));
     let bytes: usize = records.iter().filter_map(|record| Some(record.intent?.0.len())).sum();
-    out.reserve(records.len().saturating_mul(64).saturating_add(bytes));
-    append(&records, out)
+    let spare = records.len().saturating_mul(64).saturating_add(bytes);
+    append(&records, ledger_index::encode(keys.map(|written| written.key.0), spare))
 }
 
 /// Decodes the output of [`encode_ledger`]; `None` if it is malformed.
