@@ -41,7 +41,9 @@ impl Settings {
     /// Reads the settings of the instance to which the called function belongs.
     pub(super) fn of(arguments: Arguments<'_>) -> Self {
         let mut values = DEFAULTS;
-        if let Some(Value::Table(table)) = arguments.native.upvalues.borrow().first() {
+        if let Some(Value::Table(table)) = arguments.native.upvalues.borrow().first()
+            && !table.is_empty()
+        {
             for (index, value) in (1..).zip(&mut values) {
                 #[expect(
                     clippy::cast_possible_truncation,
@@ -63,10 +65,11 @@ impl Settings {
 
 /// Restores the defaults.
 pub(super) fn reset(table: &Table) {
+    if table.is_empty() {
+        return;
+    }
     for index in 1..=DEFAULTS.len() {
-        if !table.get_at(index).is_nil() {
-            let _table_is_writable = table.set(Value::from(index), Value::Nil);
-        }
+        let _table_is_writable = table.set(Value::from(index), Value::Nil);
     }
 }
 

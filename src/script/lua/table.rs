@@ -184,6 +184,12 @@ impl Table {
         self.parts.borrow().array.len()
     }
 
+    /// Returns whether the table has no key of any kind.
+    pub(crate) fn is_empty(&self) -> bool {
+        let parts = self.parts.borrow();
+        parts.array.is_empty() && parts.entries.len() == parts.removed
+    }
+
     /// Returns the key and value after `key`. A `nil` key starts a traversal. After the last key,
     /// the returned key is `nil`. Returns `None` if `key` is neither a positive integer nor a
     /// present or removed key.
