@@ -9,6 +9,8 @@ use super::value::{Function, Value};
 /// The overhead in bytes that is charged to the script's memory use for a coroutine, in addition to
 /// its values.
 const COROUTINE_OVERHEAD: usize = 256;
+/// The initial capacity of the main stack, which most scripts fit.
+const INITIAL_REGISTERS: usize = 32;
 
 /// The call frames and registers of a coroutine, or of the main script.
 #[derive(Debug, Default)]
@@ -106,10 +108,17 @@ impl Drop for Coroutine {
 }
 
 impl CallStack {
+    /// Creates the stack of the main script, and charges the memory.
+    pub(super) fn for_script() -> Self {
+        let stack: Vec<Value> = Vec::with_capacity(INITIAL_REGISTERS);
+        heap::charge(stack.capacity() * size_of::<Value>());
+        Self { stack, frames: Vec::with_capacity(1), pending_yield: None }
+    }
+
     /// Extends the stack to `length`, and charges the memory.
     pub(super) fn grow(&mut self, length: usize) {
         let before = self.stack.capacity();
-        self.stack.resize(length, Value::Nil);
+        self.stack.resize_with(length, Value::default);
         heap::charge((self.stack.capacity() - before) * size_of::<Value>());
     }
 }

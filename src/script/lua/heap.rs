@@ -62,11 +62,12 @@ pub(super) fn hash_number(bits: u64) -> u64 {
 
 /// Drops the values of a freed container iteratively.
 pub(super) fn free(values: impl Iterator<Item = Value>) {
-    let mut values = values.filter(Value::holds_others).peekable();
-    if values.peek().is_none() {
-        return;
-    }
-    let is_listed = PENDING.try_with(|left| left.borrow_mut().extend(values));
+    values.filter(Value::frees_others).for_each(free_last);
+}
+
+/// Drops the last reference to a container, or queues it while another is being dropped.
+fn free_last(container: Value) {
+    let is_listed = PENDING.try_with(|left| left.borrow_mut().push(container));
     if is_listed.is_err() || IS_FREEING.replace(true) {
         return;
     }

@@ -315,7 +315,10 @@ impl TableData {
     fn free(self) {
         heap::release(self.charged);
         heap::free(self.array.into_iter());
-        heap::free(self.entries.into_iter().flat_map(|(key, value)| [key, value]));
+        for (key, value) in self.entries {
+            heap::free(std::iter::once(key));
+            heap::free(std::iter::once(value));
+        }
     }
 
     fn at(&self, at: usize) -> Value {

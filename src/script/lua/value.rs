@@ -137,15 +137,15 @@ impl Value {
     }
 
     /// Returns whether dropping this value may drop other values.
-    pub(super) const fn holds_others(&self) -> bool {
-        matches!(
-            self,
-            Self::Table(_)
-                | Self::Function(_)
-                | Self::Native(_)
-                | Self::Coroutine(_)
-                | Self::Captured(_)
-        )
+    pub(super) fn frees_others(&self) -> bool {
+        match self {
+            Self::Table(table) => Rc::strong_count(table) == 1,
+            Self::Function(function) => Rc::strong_count(function) == 1,
+            Self::Native(native) => Rc::strong_count(native) == 1,
+            Self::Coroutine(coroutine) => Rc::strong_count(coroutine) == 1,
+            Self::Captured(captured) => Rc::strong_count(captured) == 1,
+            Self::Nil | Self::Boolean(_) | Self::Number(_) | Self::Text(_) | Self::Null => false,
+        }
     }
 }
 

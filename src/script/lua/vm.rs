@@ -149,7 +149,7 @@ impl<'h> Vm<'h> {
     /// Creates a VM whose values may use `memory` bytes beyond the thread's current use.
     pub(crate) fn new(library: &'h Library, host: &'h mut dyn Host, memory: usize) -> Self {
         Self {
-            calls: CallStack::default(),
+            calls: CallStack::for_script(),
             library,
             host,
             results: Vec::new(),
