@@ -356,8 +356,8 @@ fn tables_of(vm: &mut Vm<'_>, call: &Call<'_>) -> [Value; 2] {
 
 fn table_of(vm: &mut Vm<'_>, words: &[&[u8]]) -> Value {
     let table = vm.table(words.len());
-    for (index, word) in (1_usize..).zip(words) {
-        let _new_table_is_writable = table.set(Value::from(index), Value::from(*word));
+    for (at, word) in words.iter().enumerate() {
+        table.define_at(at, Value::from(*word));
     }
     Value::Table(table)
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use chickadee_base::log;
-use chickadee_base::resp::{Args, Reply};
+use chickadee_base::resp::Args;
 use chickadee_command::REDIS_VERSION;
 
 use super::replies::{error_of, field, value_of};
@@ -155,10 +155,9 @@ fn run(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
     if !arguments.is_used && matches!(reply.first(), Some(b'+' | b':' | b'$' | b'*')) {
         return Ok(Value::Nil);
     }
-    match Reply::decode(&reply) {
-        Ok(Some((reply, _))) => Ok(value_of(vm, reply)),
-        _ => Ok(error_of(vm, b"ERR BUG: the reply of a command is damaged".to_vec())),
-    }
+    let value = value_of(vm, &reply);
+    Ok(value
+        .unwrap_or_else(|| error_of(vm, b"ERR BUG: the reply of a command is damaged".to_vec())))
 }
 
 fn call(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {

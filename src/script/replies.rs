@@ -1,58 +1,87 @@
 //! Conversion of command replies to Lua values, and of a script's result to a reply.
 
-use chickadee_base::resp::{Encoder, Reply};
+use chickadee_base::resp::Encoder;
 
 use crate::lua::{Error, Stop, Table, Value, Vm};
 
-/// The maximum nesting depth of a script's reply.
+/// The maximum nesting depth of a reply, to a script or from it.
 const DEPTH_MAX: usize = 100;
 
-/// Converts a reply to a Lua value.
-pub(super) fn value_of(vm: &mut Vm<'_>, reply: Reply) -> Value {
-    match reply {
-        Reply::Bulk(text) => Value::from(text),
-        #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
-        Reply::Integer(number) => Value::Number(number as f64),
-        Reply::Simple(text) => field(vm, "ok", text),
-        Reply::Error(text) => error_of(vm, text),
+/// Converts an encoded reply to a Lua value; `None` if it is malformed.
+pub(super) fn value_of(vm: &mut Vm<'_>, mut reply: &[u8]) -> Option<Value> {
+    read(vm, &mut reply, 0)
+}
+
+/// Converts the reply at the start of `rest`, and removes it.
+fn read(vm: &mut Vm<'_>, rest: &mut &[u8], depth: usize) -> Option<Value> {
+    let end = rest.iter().position(|byte| *byte == b'\n')?.checked_sub(1)?;
+    let (&kind, text) = take_line(rest, end)?.split_first()?;
+    Some(match (kind, text) {
         // As in Redis, a null reply becomes `nil` with RESP3, and `false` with RESP2.
-        Reply::Null | Reply::NullArray if vm.host().is_resp3() => Value::Nil,
-        Reply::Null | Reply::NullArray => Value::Boolean(false),
-        Reply::Array(parts) | Reply::Push(parts) => {
-            let table = vm.table(parts.len());
-            for (index, part) in (1_usize..).zip(parts) {
-                let part = value_of(vm, part);
-                set(&table, Value::from(index), part);
+        (b'$' | b'*', [b'-', b'1']) | (b'_', _) => {
+            if vm.host().is_resp3() {
+                Value::Nil
+            } else {
+                Value::Boolean(false)
+            }
+        }
+        (b'$', _) => Value::from(take_line(rest, parse_length(text)?)?),
+        (b':', [b'-', digits @ ..]) => Value::Number(-parse_magnitude(digits)?),
+        (b':', _) => Value::Number(parse_magnitude(text)?),
+        (b'+', _) => field(vm, "ok", text),
+        (b'-', _) => error_of(vm, text.to_vec()),
+        (b'*' | b'>', _) if depth < DEPTH_MAX => {
+            let count = parse_length(text)?;
+            let table = vm.table(count.min(rest.len()));
+            for at in 0..count {
+                table.define_at(at, read(vm, rest, depth + 1)?);
             }
             Value::Table(table)
         }
-        Reply::Map(pairs) => {
+        (b'%' | b'~', _) if depth < DEPTH_MAX => {
+            let is_map = kind == b'%';
             let table = vm.table(0);
-            for (key, value) in pairs {
-                let key = value_of(vm, key);
-                let value = value_of(vm, value);
+            for _ in 0..parse_length(text)? {
+                let key = read(vm, rest, depth + 1)?;
+                let value = if is_map { read(vm, rest, depth + 1)? } else { Value::Boolean(true) };
                 set(&table, key, value);
             }
-            field(vm, "map", Value::Table(table))
+            field(vm, if is_map { "map" } else { "set" }, Value::Table(table))
         }
-        Reply::Set(parts) => {
+        (b',', _) => field(vm, "double", str::from_utf8(text).ok()?.parse::<f64>().ok()?),
+        (b'#', [letter @ (b't' | b'f')]) => Value::Boolean(*letter == b't'),
+        (b'(', _) => field(vm, "big_number", text),
+        (b'=', _) => {
+            let (format, string) = take_line(rest, parse_length(text)?)?.split_at_checked(3)?;
             let table = vm.table(0);
-            for part in parts {
-                let part = value_of(vm, part);
-                set(&table, part, Value::Boolean(true));
-            }
-            field(vm, "set", Value::Table(table))
-        }
-        Reply::Double(number) => field(vm, "double", number),
-        Reply::Boolean(is) => Value::Boolean(is),
-        Reply::BigNumber(digits) => field(vm, "big_number", digits),
-        Reply::Verbatim { format, text } => {
-            let table = vm.table(0);
-            set(&table, "format".into(), Value::from(&format[..]));
-            set(&table, "string".into(), Value::from(text));
+            set(&table, "format".into(), Value::from(format));
+            set(&table, "string".into(), Value::from(string.strip_prefix(b":")?));
             field(vm, "verbatim_string", Value::Table(table))
         }
-    }
+        _ => return None,
+    })
+}
+
+/// Removes `length` bytes and a line break from the start of `rest`, and returns those bytes.
+fn take_line<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+    let (line, after) = rest.split_at_checked(length)?;
+    *rest = after.strip_prefix(b"\r\n")?;
+    Some(line)
+}
+
+fn parse_digits(digits: &[u8]) -> Option<u64> {
+    digits.iter().try_fold(0_u64, |number, digit| {
+        number.checked_mul(10)?.checked_add(u64::from(char::from(*digit).to_digit(10)?))
+    })
+}
+
+fn parse_length(digits: &[u8]) -> Option<usize> {
+    usize::try_from(parse_digits(digits)?).ok()
+}
+
+#[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
+fn parse_magnitude(digits: &[u8]) -> Option<f64> {
+    Some(parse_digits(digits)? as f64)
 }
 
 /// Creates an error table, as `redis.pcall` returns it.
@@ -158,7 +187,7 @@ fn write_table(
         return Ok(());
     }
     // The array ends at the first nil.
-    let mut length = 0;
+    let mut length = table.array().iter().take_while(|value| !value.is_nil()).count();
     while !table.get_at(length + 1).is_nil() {
         length += 1;
     }

@@ -158,6 +158,15 @@ impl Table {
         let _before = self.parts_mut().set(Value::Text(name), value);
     }
 
+    /// Like [`Self::define`], for the key `at + 1`.
+    pub(crate) fn define_at(&self, at: usize, value: Value) {
+        let _before = if at <= self.len() {
+            self.parts_mut().set_at(at, value)
+        } else {
+            self.parts_mut().set(Value::from(at + 1), value)
+        };
+    }
+
     /// Stores values in the array after its first `start` items.
     pub(super) fn set_list(&self, start: usize, values: impl ExactSizeIterator<Item = Value>) {
         let mut parts = self.parts_mut();
