@@ -36,17 +36,16 @@ impl Sha {
 
     /// Parses exactly 40 hexadecimal digits.
     pub fn parse(text: &[u8]) -> Option<Self> {
-        let mut bytes = [0; 20];
-        let (pairs, []) = text.as_chunks::<2>() else { return None };
-        if pairs.len() != bytes.len() {
-            return None;
+        let text = <&[u8; 40]>::try_from(text).ok()?;
+        // Loops without an early exit are vectorized.
+        let is_hex = text.iter().fold(true, |all, digit| all & digit.is_ascii_hexdigit());
+        // Only letters have bit 6, and their low bits count from 1.
+        let value = |digit: u8| (digit & 0xf) + 9 * (digit >> 6);
+        let mut bytes = [0_u8; 20];
+        for (byte, [high, low]) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
+            *byte = (value(*high) << 4) | value(*low);
         }
-        for (byte, pair) in bytes.iter_mut().zip(pairs) {
-            let digit = |digit: u8| char::from(digit).to_digit(16);
-            let [high, low] = pair.map(digit);
-            *byte = u8::try_from(high? * 16 + low?).ok()?;
-        }
-        Some(Self(bytes))
+        is_hex.then_some(Self(bytes))
     }
 }
 
@@ -146,6 +145,10 @@ mod tests {
         assert_eq!(sha.to_string(), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         assert_eq!(Sha::parse(b"E0E1F9FABFC9D4800C877A703B823AC0578FF8DB"), Some(sha));
         assert_eq!(Sha::parse(b"e0"), None);
+        for byte in 0..=u8::MAX {
+            let first = Sha::parse(&[byte; 40]).map(|sha| u32::from(sha.bytes()[0]));
+            assert_eq!(first, char::from(byte).to_digit(16).map(|digit| digit * 0x11));
+        }
         assert_eq!(texts.find(sha).as_deref(), Some(&b"return 1"[..]));
         texts.clear();
         assert!(!texts.contains(sha));
