@@ -58,9 +58,12 @@ struct ExecArgs {
 }
 
 impl ExecArgs {
+    fn count(&self) -> usize {
+        self.commands.iter().fold(self.start.len(), |count, (_, args)| count + 1 + args.len())
+    }
+
     fn borrowed(&self) -> Vec<&[u8]> {
-        let count: usize = self.commands.iter().map(|(_, args)| 1 + args.len()).sum();
-        let mut all: Vec<&[u8]> = Vec::with_capacity(self.start.len() + count);
+        let mut all: Vec<&[u8]> = Vec::with_capacity(self.count());
         all.extend(self.start.iter().map(|arg| &**arg));
         for (header, args) in &self.commands {
             all.push(header);
@@ -70,7 +73,8 @@ impl ExecArgs {
     }
 
     fn shared(&self) -> Vec<Bytes> {
-        let mut all = self.start.clone();
+        let mut all = Vec::with_capacity(self.count());
+        all.extend_from_slice(&self.start);
         for (header, args) in &self.commands {
             all.push(Bytes::copy_from_slice(header));
             all.extend_from_slice(args);
@@ -264,8 +268,9 @@ impl Execution {
             }
         }
         if !self.has_turn && watched.is_empty() && piece.messages.is_empty() {
-            self.dispatcher
-                .offer(&self.guard, self.port, piece.span, || Some(self.program_of(&piece)));
+            self.dispatcher.offer(&self.guard, self.port, piece.span, || {
+                self.dispatcher.forms_groups().then(|| self.program_of(&piece))
+            });
         }
         self.run_piece(piece).await
     }

@@ -83,7 +83,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        if call.order.has_backlog() || span_of(call) == KeySpan::ManySlots && self.forms_groups() {
+        if call.order.has_backlog() || self.forms_groups() && span_of(call) == KeySpan::ManySlots {
             return self.defer(call, context);
         }
         let from = out.len();
@@ -107,7 +107,7 @@ impl Dispatcher {
     }
 
     /// Returns whether a group of pipelined requests can save round trips.
-    fn forms_groups(&self) -> bool {
+    pub(super) fn forms_groups(&self) -> bool {
         self.context.view.load().peers().next().is_some()
     }
 
