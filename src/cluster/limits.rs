@@ -359,3 +359,5 @@ pub(crate) const JOINT_BYTES_MAX: usize = 1024 * 1024;
 /// In between, it may write the memory limit divided by this number. That bounds the excess over
 /// the limit, because each slot is admitted by itself.
 pub(crate) const JOINT_MEMORY_DIVISOR: u64 = 128;
+/// The initial size of the buffer for a program's reply, which most replies fit.
+pub(crate) const PROGRAM_REPLY_CAPACITY: usize = 256;

@@ -7,6 +7,7 @@ use chickadee_peer::wire::operation::{OperationOutcome, OperationReply, ReplyDet
 
 use super::{StartResult, error_reply};
 use crate::context::NodeContext;
+use crate::limits::PROGRAM_REPLY_CAPACITY;
 use crate::link::quorum::{PendingWrite, Verdict, acknowledgements};
 
 /// Waits for a write's acknowledgements. The error says why its outcome is unknown.
@@ -75,7 +76,7 @@ pub(crate) async fn run_to_reply(
     proto: Proto,
     start: impl FnOnce(&mut Vec<u8>, &mut ReplyDetails) -> StartResult<OperationReply>,
 ) -> OperationReply {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(PROGRAM_REPLY_CAPACITY);
     let mut details = ReplyDetails::default();
     match start(&mut out, &mut details) {
         StartResult::Done => OperationReply { bytes: out.into(), details },

@@ -50,7 +50,7 @@ use crate::context::NodeContext;
 use crate::fault_injection::inject_into;
 use crate::limits::{
     ATOMIC_KEYS_MAX, BRIEF_KEY_WORK, BRIEF_KEYS_MAX, DRAFT_BYTES_MAX, FETCHED_STRINGS_DIVISOR,
-    SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
+    PROGRAM_REPLY_CAPACITY, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX,
 };
 use crate::publisher::audience::{ChannelQuery, local_audience};
 
@@ -377,7 +377,7 @@ impl Runner<'_> {
         self.draft.overdraft = Overdraft::Denied;
         let max_value = self.programs.context.options.max_value();
         let longest = max_value.saturating_add(REPLY_LIMIT_MIN).max(SLOT_REPLY_MAX);
-        let mut reply = Vec::new();
+        let mut reply = Vec::with_capacity(PROGRAM_REPLY_CAPACITY);
         let mut encoder = Encoder::within(&mut reply, proto, reply_limit.min(longest));
         let ended = program::run(self, whole, context, &mut encoder);
         let is_too_long = encoder.take_back();
