@@ -98,6 +98,7 @@ pub fn steps<'s, 'a>(
 }
 
 /// Decodes the command with this header. Returns it and the remaining arguments.
+#[inline]
 fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [row_low, row_high, db, count @ ..] = *<&[u8; HEADER_LEN]>::try_from(header).ok()?;
     let row = table::by_wire(u16::from_le_bytes([row_low, row_high]))?;

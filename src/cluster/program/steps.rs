@@ -95,20 +95,23 @@ pub(super) fn run(
         };
     }
     let all = || steps(whole.row, whole.db, whole.args);
+    let mut count = 0;
     for step in all() {
-        let Some((name, seen)) = step.compared() else { continue };
+        let Some((name, seen)) = step.compared() else {
+            count += 1;
+            continue;
+        };
         runner.select(step.db);
         if runner.has_changed(name, WatchedState::from_bytes(seen))? {
             reply.null_array();
             return Ok(());
         }
     }
-    let commands = || all().filter(|step| step.compared().is_none());
-    reply.array(commands().count());
+    reply.array(count);
     // A script's source is sent only once: later commands of the `MULTI` refer to it by its hash.
     let mut texts = BTreeMap::new();
     let mut scripts = 0;
-    for step in commands() {
+    for step in all().filter(|step| step.compared().is_none()) {
         let row = step.row.id.row();
         if reply.is_over() {
             break;
