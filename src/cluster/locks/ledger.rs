@@ -1,7 +1,7 @@
 //! The *ledger* of a slot: its intents and commit records.
 //!
 //! The ledger is one entry of the slot, under a key that no client can name. Replication, sync,
-//! repair and snapshots treat it like any other entry. It is never evicted, and a flush of one
+//! repair and snapshots carry it with the other entries. It is never evicted, and a flush of one
 //! database leaves it as it is at each copy: a replica that has missed a finish still needs that
 //! intent. (At cluster level 4, a flush of database 0 can remove it there.) A flush of all
 //! databases stores it again at once, under a version above the floor. Either flush cancels the
@@ -13,13 +13,14 @@
 
 use chickadee_base::log;
 use chickadee_base::types::level::LEVEL_FIVE;
-use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, ledger_key};
+use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, ledger_key};
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_peer::wire::transaction::{LedgerRecord, Writes, WrittenKey, decode_ledger};
 use chickadee_store::{EntryRef, Shard};
 
 use super::KeyLocks;
 use crate::link::group::Group;
+use crate::roles::watermarks;
 
 /// Returns the encoded ledger of a slot; `None` if it has no intents or commit records.
 pub(crate) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
@@ -41,6 +42,18 @@ pub(crate) fn records(value: Option<&[u8]>) -> Vec<LedgerRecord<'_>> {
 #[cold]
 pub(crate) fn has_intents(shard: &Shard, slot: Slot) -> bool {
     records(value(shard, slot)).iter().any(|record| record.intent.is_some())
+}
+
+/// Gives a primary's ledger, even an empty one, a version of its term. Replicates nothing.
+pub(crate) fn raise_version(shard: &mut Shard, slot: Slot, now: WallMillis) {
+    let header = shard.header(slot);
+    let term = header.copy.term();
+    let newest = header.newest_clock().max(watermarks::highest(header));
+    let clock = shard.clock_mut().tick(now, newest);
+    let version = Version { term: term.counter, clock, origin: term.node };
+    let ledger = value(shard, slot).map(<[u8]>::to_vec);
+    let body = ledger.as_deref().map_or(BodyRef::Tombstone, BodyRef::String);
+    shard.merge(slot, RecordRef { key: &ledger_key(slot), version, expires_at: None, body });
 }
 
 /// Returns the value that a transaction has read and modifies, if it is still stored.

@@ -19,6 +19,9 @@
 //!
 //! Values are sent first, then removals, and the ledger last. An interrupted repair thus does not
 //! delete the old key of a renamed value while the new one is still to be sent.
+//!
+//! A ledger of an earlier term is never fetched. It may have an unacknowledged commit record, whose
+//! keys this primary has served since. The primary's own ledger replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,6 +52,7 @@ use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::link::group::{Group, is_large};
 use crate::link::peer_health::Liveness;
 use crate::link::{Link, OutgoingGroup};
+use crate::locks::ledger;
 use crate::locks::renames::preserve_sources;
 use crate::observers::event_log::Marker;
 use crate::replication::compression::fetched_records;
@@ -347,6 +351,7 @@ impl CopyTransfer {
             return Ok(RepairOutcome::Unneeded);
         }
         let begun = link.dirty_slots().begin_slot_repair(slot);
+        self.keep_own_ledger(link.node, comparison, &mut difference);
         let result = async {
             if !difference.fetch.is_empty() {
                 let _one_at_a_time = fetching.acquire().await;
@@ -380,6 +385,26 @@ impl CopyTransfer {
         result.map(
             |(_, whole)| if whole { RepairOutcome::Complete } else { RepairOutcome::Incomplete },
         )
+    }
+
+    /// Makes a repair send this primary's ledger instead of fetching one of an earlier term.
+    fn keep_own_ledger(&self, node: NodeId, comparison: &Comparison, difference: &mut Difference) {
+        let theirs = comparison.their_entry(LEDGER_HASH);
+        let Some(theirs) = theirs.filter(|_| difference.fetch.contains(&LEDGER_HASH)) else {
+            return;
+        };
+        let slot = comparison.slot;
+        let view = self.context.view();
+        let mut shard = self.context.store.lock(slot);
+        let copy = &shard.header(slot).copy;
+        if !copy.is_primary() || theirs.version.term >= copy.term().counter {
+            return;
+        }
+        ledger::raise_version(&mut shard, slot, self.context.clock.wall());
+        // Other replicas may lack writes that must precede the ledger, so they get it by a repair.
+        view.links(slot).filter(|link| link.node != node).for_each(|link| link.set_dirty(slot));
+        difference.fetch.retain(|hash| *hash != LEDGER_HASH);
+        difference.send.push(LEDGER_HASH);
     }
 
     /// Merges another member's floors, which record flushes. If this node is the slot's primary, it

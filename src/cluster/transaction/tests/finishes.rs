@@ -70,6 +70,36 @@ async fn a_commit_that_is_not_replicated_leaves_no_value_at_the_home() {
     assert_eq!(cluster.nodes[HOME].shared.context.store.lock(slot).header(slot).keys(), 0);
 }
 
+/// The next primary writes the home's key, and repairs the old one before any `Resolve` arrives.
+#[tokio::test(start_paused = true)]
+async fn a_repair_discards_the_unacknowledged_commit_of_a_deposed_primary() {
+    const NEXT: usize = HOME + TO_REPLICA;
+    fn is_resolve(request: &Request<'_>) -> bool {
+        has(request, |it| *it == SlotRequest::Resolve)
+    }
+    for level in [4, 5] {
+        let cluster = Cluster::at_level(level);
+        cluster.increment().await;
+        assert!(cluster.has_values(["1", "1"]).await);
+        cluster.filter(|from, to, it| lost_if((from, to) == (HOME, NEXT) || is_resolve(it)));
+        cluster.increment_and_crash(MOMENT).await;
+        tokio::time::sleep(LONG).await;
+        assert_eq!(cluster.home_records(), [1, 0]);
+
+        cluster.set_copy(HOME, HOME, SlotCopy::IN_SYNC, 1);
+        cluster.set_primary(NEXT, HOME, 2);
+        let next = &cluster.nodes[NEXT];
+        next.shared.roles.reports().changed();
+        assert_eq!(cluster.run(NEXT, &["set", "A", "7"]).await, "+OK\r\n");
+        let slots = [cluster.slot(HOME)].into_iter().collect();
+        let repair = next.services.transfer.repair_with(NodeId(HOME as u128), &slots);
+        assert_eq!(repair.await.unwrap(), 1);
+        tokio::time::sleep(MOMENT).await;
+        assert_eq!(cluster.home_records(), [0, 0]);
+        assert!(cluster.has_values(["7", "1"]).await);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_finish_of_an_own_slot_travels_with_the_next_write_or_soon_after() {
     for level in [4, 5] {
