@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::config::Config;
-use chickadee_base::runtime::clock::{Clock, SharedClock, SimulatedClock};
+use chickadee_base::runtime::clock::{Clock, SharedClock, SimulatedClock, within};
 use chickadee_base::runtime::net::Net;
 use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::types::WallMillis;
@@ -142,4 +142,22 @@ async fn a_cluster_that_is_started_again_goes_by_the_clocks_of_most() {
         let found = nodes[1].cache().get(key.to_string()).await.unwrap();
         assert!(found.is_some(), "{key} is gone");
     }
+}
+
+/// A primary would still run the writes of its peers, which the snapshot could miss.
+#[tokio::test]
+async fn a_stopping_node_resigns_before_its_final_snapshot() {
+    let storage = MemoryStorage::default();
+    let node = started(0, &storage, SimulatedClock::new(WallMillis(1_795_000_000_000)), &[]).await;
+    node.ready().await.unwrap();
+    node.cache().set("key", "value").await.unwrap();
+    let no_snapshot = node.inner.disk.snapshot_lock.acquire().await.unwrap();
+    let mut stop = Box::pin(node.shutdown());
+    while !node.cluster().primary_slots().is_empty() {
+        let stopped = within(Duration::from_millis(10), &mut stop).await;
+        assert!(stopped.is_none(), "the node has kept its roles");
+    }
+    drop(no_snapshot);
+    stop.await;
+    assert!(storage.read("snapshot").unwrap().is_some());
 }

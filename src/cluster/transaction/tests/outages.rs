@@ -55,3 +55,15 @@ async fn a_transaction_follows_no_hint_to_an_excluded_node() {
     messenger.note(slot, replica, &SlotResponse::NotPrimary(Some(hint)));
     assert_eq!(messenger.locate(&[slot]).await, [replica]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_resigned_accepts_no_write_and_no_role() {
+    let cluster = Cluster::new();
+    let node = &cluster.nodes[HOME].shared;
+    node.resign();
+    chickadee_base::runtime::clock::within(MOMENT, cluster.run(0, &["set", "A", "1"])).await;
+    cluster.increment_and_crash(MOMENT).await;
+    let slot = cluster.slot(HOME);
+    assert!(!node.context.store.lock(slot).header(slot).has_entries());
+    assert!(!node.roles.fence().allows_role(node.roles.fence_count()));
+}
