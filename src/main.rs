@@ -49,9 +49,20 @@ const fn is_large(bytes: usize) -> bool {
 // same in `dealloc` as it was in `alloc`.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller upholds the contract of `GlobalAlloc`.
+        unsafe extern "C" {
+            fn mi_malloc(size: usize) -> *mut std::ffi::c_void;
+        }
+        // SAFETY: The caller upholds the contract of `GlobalAlloc`. The declaration is that of
+        // `mimalloc.h`. Every block of mimalloc is aligned to a word, and is freed in the same way.
         unsafe {
-            if is_large(layout.size()) { System.alloc(layout) } else { MiMalloc.alloc(layout) }
+            if is_large(layout.size()) {
+                System.alloc(layout)
+            } else if layout.align() <= align_of::<usize>() {
+                // `MiMalloc` always takes the slower path for explicit alignments.
+                mi_malloc(layout.size()).cast()
+            } else {
+                MiMalloc.alloc(layout)
+            }
         }
     }
 
