@@ -7,6 +7,8 @@
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
+use std::future::poll_fn;
+use std::task::ready;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -22,8 +24,8 @@ use crate::limits::{CALL_PAYLOAD_MAX, TRANSFER_STALL};
 use crate::wire::frame::{FrameError, FrameHeader, HEADER_LEN};
 use crate::wire::hello::{self, HelloRefusal};
 
-/// The maximum size of one write to a stream.
-const CHUNK: usize = 64 * 1024;
+/// The maximum size of one write to a stream. At the largest MTU, it fits into one system call.
+const CHUNK: usize = 62 * 1024;
 /// Once 1/N of a payload has arrived, its buffer gets its final size, and so moves only once more.
 const RESERVE_DIVISOR: usize = 16;
 
@@ -106,19 +108,24 @@ pub(super) async fn write_frame(
     timer: &PeerTimer,
     send: &mut SendStream,
     header: FrameHeader,
-    payload: Bytes,
+    mut payload: Bytes,
 ) -> Result<(), ReadError> {
     let mut head = BytesMut::with_capacity(HEADER_LEN);
     header.encode(&mut head);
-    let starts = (0..payload.len()).step_by(CHUNK);
-    let pieces = starts.map(|at| payload.slice(at..at.saturating_add(CHUNK).min(payload.len())));
-    for piece in std::iter::once(head.freeze()).chain(pieces) {
+    let mut head = head.freeze();
+    while !head.is_empty() || !payload.is_empty() {
         // All streams of a connection share its window. With many writers waiting for it, small
         // calls would rarely get a part.
         let _turn = timer.write_turn.acquire().await;
         requeue().await;
 
-        timer.within(TRANSFER_STALL, send.write(piece)).await.ok_or(ReadError::Stalled)??;
+        let mut piece = payload.split_to(payload.len().min(CHUNK));
+        let write = poll_fn(|context| {
+            // In a turn of its own, the header would get a packet of its own.
+            ready!(send.poll_write(context, &mut head))?;
+            send.poll_write(context, &mut piece)
+        });
+        timer.within(TRANSFER_STALL, write).await.ok_or(ReadError::Stalled)??;
     }
     send.finish();
     Ok(())
