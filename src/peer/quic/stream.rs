@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use chickadee_base::runtime::tasks::requeue;
 use chickadee_base::types::text::escape_and_truncate;
+use futures_util::FutureExt;
 use quinn::ConnectionError;
 use thiserror::Error;
 
@@ -96,6 +97,18 @@ pub(super) async fn read_payload(
     }
 }
 
+/// Like [`read_payload`], for the last bytes of a stream. It also reads the stream's end if that
+/// has arrived, because dropping the stream would otherwise cost a packet that stops the sender.
+pub(super) async fn read_last_payload(
+    timer: &PeerTimer,
+    recv: &mut RecvStream,
+    length: usize,
+) -> Result<Bytes, ReadError> {
+    let payload = read_payload(timer, recv, length).await?;
+    let _otherwise_stopped_when_dropped = recv.read_to_end(0).now_or_never();
+    Ok(payload)
+}
+
 /// Reads the header of a frame that has a stream of its own.
 pub(super) async fn read_header(recv: &mut RecvStream) -> Result<FrameHeader, ReadError> {
     let mut bytes = [0; HEADER_LEN];
@@ -156,7 +169,7 @@ pub(super) async fn exchange(
         header = read_header(recv) => header?,
         () = late => return Err(CallError::TimedOut),
     };
-    Ok(read_payload(timer, recv, header.payload_len).await?)
+    Ok(read_last_payload(timer, recv, header.payload_len).await?)
 }
 
 /// Converts the error of a call on a dedicated stream. The request may have arrived, so the result

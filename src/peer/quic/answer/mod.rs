@@ -58,7 +58,7 @@ pub(super) async fn serve_stream(
     let earlier = Instant::from_origin(now.since_origin().saturating_sub(REQUEST_STALE / 2));
     let is_fresh = freshness.is_fresh(now, header.sent)
         || timer.context.vitals.has_kept_waiting(from.node, earlier, now);
-    let request = stream::read_payload(timer, &mut recv, header.payload_len).await?;
+    let request = stream::read_last_payload(timer, &mut recv, header.payload_len).await?;
     serve.wake(clock.now());
     if !is_fresh {
         return Err(ReadError::Stale);

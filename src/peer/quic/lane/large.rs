@@ -109,7 +109,7 @@ impl Lane {
         // The call has already timed out or failed. Dropping the stream stops the transfer.
         let Some(waiter) = waiter else { return };
         let mut call = DetachedCall::new(self, waiter);
-        let outcome = stream::read_payload(timer, &mut recv, header.payload_len).await;
+        let outcome = stream::read_last_payload(timer, &mut recv, header.payload_len).await;
         self.lock().arriving -= 1;
         call.end(outcome.map_err(CallError::from));
     }
