@@ -89,10 +89,12 @@ pub(super) async fn read_payload(
         if missing == 0 {
             return Ok(payload.freeze());
         }
-        if payload.len() >= length / RESERVE_DIVISOR {
+        let mut wanted = (length / RESERVE_DIVISOR).saturating_sub(payload.len());
+        if wanted == 0 {
             payload.reserve(missing);
+            wanted = missing;
         }
-        let read = timer.within(TRANSFER_STALL, recv.read(&mut payload, missing));
+        let read = timer.within(TRANSFER_STALL, recv.read(&mut payload, wanted));
         read.await.ok_or(ReadError::Stalled)??;
     }
 }

@@ -12,6 +12,9 @@ use quinn_proto::{
 
 use super::state::{ConnectionOwner, Interest};
 
+/// The size from which a chunk may have filled its packet, so that more are likely to follow.
+const LONG_CHUNK: usize = 1024;
+
 /// The reason why a stream cannot be read or written any further.
 #[derive(Debug)]
 pub(crate) enum StreamError {
@@ -164,6 +167,11 @@ impl RecvStream {
         while left > 0 && error.is_none() {
             match chunks.next(left) {
                 Ok(Some(chunk)) => {
+                    if left == max && chunk.bytes.len() >= LONG_CHUNK {
+                        // Reuse the consumed space now, while there is little to move.
+                        let spare = buffer.capacity() - buffer.len();
+                        let _grows_otherwise = buffer.try_reclaim(spare + 1);
+                    }
                     left -= chunk.bytes.len();
                     buffer.extend_from_slice(&chunk.bytes);
                 }
