@@ -532,7 +532,9 @@ impl Lane {
         for call in large {
             self.start_large_call(connection, call);
         }
-        self.expired(late.into_iter().map(|call| call.waiter), &unsent());
+        if !late.is_empty() {
+            self.expired(late.into_iter().map(|call| call.waiter), &unsent());
+        }
         out.freeze()
     }
 
