@@ -26,6 +26,7 @@ impl StripedMetrics {
             &mut metrics.store.writes_replica,
             &mut metrics.store.evicted_memory,
             &mut metrics.cluster.proxied_ok,
+            &mut metrics.cluster.replica_reads,
             &mut metrics.cluster.replicated_applied,
             &mut metrics.cluster.shipments_confirmed,
             &mut metrics.cluster.shortfalls,
