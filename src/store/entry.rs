@@ -364,6 +364,13 @@ impl<'a> EntryRef<'a> {
             && len(self.bytes) == shape.len
     }
 
+    /// Returns whether the entry has the head of this shape, and a single extent of its size.
+    pub(super) fn has_extent(self, shape: Shape) -> bool {
+        self.has_head(shape)
+            && matches!(self.outside(), Some(OutsideRef::Whole(_)))
+            && self.charged() == shape.charged()
+    }
+
     /// Returns whether a record of this shape can replace the entry and leave a dead range after
     /// it.
     pub(super) fn can_shrink_to(self, shape: Shape) -> bool {

@@ -293,6 +293,15 @@ impl OutsideValues {
         self.put(kept)
     }
 
+    /// Copies a contiguous record over the value with this number, whose extent must fit it.
+    pub(super) fn refill(&mut self, number: u32, record: &RecordRef<'_>) {
+        let OutsideValue::Whole(extent) = &mut self.values[number as usize] else {
+            unreachable!("BUG: a collection of several blocks was overwritten in place");
+        };
+        let value = record.body.whole().unwrap_or_default();
+        *extent = filled(std::mem::take(extent), (record.key, value));
+    }
+
     /// Takes ownership of a value, and returns its number.
     pub(super) fn put(&mut self, kept: OutsideValue) -> u32 {
         let charged = kept.charged();

@@ -27,6 +27,9 @@ pub(super) struct Plan {
 enum WriteMode {
     /// Overwrites an entry of the same shape.
     Overwrite(Handle),
+    /// Overwrites an outside value in its extent. A new extent would take the lock of the slabs,
+    /// which all shards share.
+    Refill(Handle),
     /// Overwrites a longer entry, whose remaining bytes become *dead*: unused, but still part of
     /// the page.
     Shrink(Handle),
@@ -55,6 +58,13 @@ impl Shard {
         let way = match stays.map(|handle| (handle, self.log.entry(handle))) {
             Some((handle, entry)) if entry.has_shape(shape) => WriteMode::Overwrite(handle),
             Some((handle, entry)) if entry.can_shrink_to(shape) => WriteMode::Shrink(handle),
+            Some((handle, entry))
+                if shape.is_outside()
+                    && record.body.whole().is_some()
+                    && entry.has_extent(shape) =>
+            {
+                WriteMode::Refill(handle)
+            }
             Some(_) | None => WriteMode::Append(queue, old),
         };
         Plan { slot, hash, shape, mode: way }
@@ -77,6 +87,7 @@ impl Shard {
         let header = &mut self.slots[self.layout.local(slot)].header;
         header.add(&self.seeds.share(hash, record), shape.charged());
         if let WriteMode::Overwrite(old)
+        | WriteMode::Refill(old)
         | WriteMode::Shrink(old)
         | WriteMode::Append(_, Some(old)) = way
         {
@@ -85,6 +96,7 @@ impl Shard {
         }
         match way {
             WriteMode::Overwrite(old) => return self.log.overwrite(old, record, shape),
+            WriteMode::Refill(old) => return self.log.refill(old, record, shape),
             WriteMode::Shrink(old) => self.log.shrink(old, record, shape),
             WriteMode::Append(queue, old) => self.append(plan, queue, old, record),
         }

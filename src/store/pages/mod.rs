@@ -270,6 +270,14 @@ impl Log {
         }
     }
 
+    /// Like [`Self::overwrite`], for an outside value whose extent fits the record.
+    #[inline(never)]
+    pub(super) fn refill(&mut self, handle: Handle, record: &RecordRef<'_>, shape: Shape) {
+        let number = entry::outside_number(self.bytes_from(handle)).expect("the value is outside");
+        self.side_tables.outside.refill(number, record);
+        self.overwrite(handle, record, shape);
+    }
+
     /// Returns the outside values.
     pub(super) const fn outside(&self) -> &OutsideValues {
         &self.side_tables.outside

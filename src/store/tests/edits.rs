@@ -147,3 +147,20 @@ fn a_string_that_grows_by_small_appends_is_rarely_copied() {
     assert!(sizes.len() < 30, "{} copies", sizes.len());
     assert!((200_000..207_000).contains(sizes.last().unwrap()));
 }
+
+#[test]
+fn an_outside_value_of_the_same_size_keeps_its_extent() {
+    let store = store(1, 4 << 20, Policy::Evict);
+    let of = slot(77);
+    let key = key(0, "large");
+    let mut shard = store.lock(of);
+    let addresses = [(1_u8, 10_000), (2, 10_001), (3, 9_999)].map(|(byte, length)| {
+        let body = Body::String(vec![byte; length].into());
+        let record = Record { body, ..sized(&key, byte.into(), 0) };
+        shard.put(of, record.as_ref());
+        let found = shard.find(of, key.stored()).unwrap().record();
+        assert_eq!(found, record.as_ref());
+        found.body.whole().unwrap().as_ptr()
+    });
+    assert_eq!(addresses, [addresses[0]; 3]);
+}
