@@ -116,6 +116,13 @@ pub(crate) const MEMORY_KEEPING_THREADS: usize = 4;
 /// The interval at which the other shard threads release theirs.
 pub(crate) const MEMORY_RELEASE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The size in bytes from which a reply is written from its own buffer. Copying a shorter one costs
+/// less than another part of a write.
+pub(crate) const UNCOPIED_REPLY_MIN: usize = 4 * 1024;
+
+/// The most buffers in one write to a client: enough for a batch of such replies.
+pub(crate) const WRITE_PARTS_MAX: usize = BATCH_REPLY_BYTES / UNCOPIED_REPLY_MIN;
+
 /// The read size in bytes of an idle connection.
 pub(crate) const READ_SIZE_MIN: usize = 1024;
 

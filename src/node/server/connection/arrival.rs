@@ -43,9 +43,9 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
                 self.replies.await_acks(unknown).await;
                 self.has_waited = true;
             }
-            for (review, reply) in self.replies.take_reviews() {
-                review.apply(reply, self.server, &self.session, &mut self.counts.lookups);
-            }
+            self.replies.review_arrived(|review, reply| {
+                review.apply(reply, self.server, &self.session, &mut self.counts.lookups)
+            });
             self.session.end_transaction(&self.client);
             if self.held.is_empty() {
                 return Ok(());

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use chickadee_base::limits::BUFFER_KEPT_MAX;
 use tokio::io::AsyncWrite;
 
+use crate::limits::WRITE_PARTS_MAX;
+
 /// The unsent bytes of a connection, in order.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
@@ -28,14 +30,15 @@ pub(super) struct Outbox {
 #[derive(Debug)]
 enum Part {
     Own(Vec<u8>),
-    Shared(Bytes),
+    /// A buffer, and the number of its bytes that are sent. Truncating it could allocate.
+    Shared(Bytes, usize),
 }
 
 impl Part {
     fn as_slice(&self) -> &[u8] {
         match self {
             Self::Own(bytes) => bytes,
-            Self::Shared(bytes) => bytes,
+            Self::Shared(bytes, length) => &bytes[..*length],
         }
     }
 }
@@ -77,8 +80,14 @@ impl Outbox {
 
     /// Appends a reply without copying it.
     pub(super) fn push(&mut self, reply: Bytes) {
-        self.length += reply.len();
-        self.parts.push_back(Part::Shared(reply));
+        self.push_without(reply, 0);
+    }
+
+    /// Like [`Self::push`], for a reply whose last `trailer` bytes are not sent.
+    pub(super) fn push_without(&mut self, reply: Bytes, trailer: usize) {
+        let length = reply.len() - trailer;
+        self.length += length;
+        self.parts.push_back(Part::Shared(reply, length));
     }
 
     /// Appends pub/sub messages and invalidations. A client that caches values must receive the
@@ -91,11 +100,11 @@ impl Outbox {
                 self.length -= last.len();
                 last
             }
-            Some(Part::Shared(last))
-                if !has_begun && !messages.is_empty() && last.len() <= BUFFER_KEPT_MAX =>
+            Some(Part::Shared(last, length))
+                if !has_begun && !messages.is_empty() && length <= BUFFER_KEPT_MAX =>
             {
-                self.length -= last.len();
-                last.to_vec()
+                self.length -= length;
+                last[..length].to_vec()
             }
             last => {
                 self.parts.extend(last);
@@ -126,9 +135,14 @@ impl Outbox {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         while let Some(part) = self.parts.front() {
-            let rest = part.as_slice().get(self.written..).unwrap_or_default();
-            if !rest.is_empty() {
-                let count = ready!(Pin::new(&mut *stream).poll_write(context, rest))?;
+            let bytes = part.as_slice();
+            let length = bytes.len();
+            if self.written < length {
+                let rest = &bytes[self.written..];
+                let count = ready!(match self.parts.len() {
+                    1 => Pin::new(&mut *stream).poll_write(context, rest),
+                    _ => self.poll_write_parts(rest, stream, context),
+                })?;
                 if count == 0 {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
@@ -136,11 +150,11 @@ impl Outbox {
                 self.written += count;
                 self.length -= count;
                 self.sent += count as u64;
-                if count < rest.len() {
+                if self.written < length {
                     continue;
                 }
             }
-            self.written = 0;
+            self.written -= length;
             if let Some(Part::Own(mut buffer)) = self.parts.pop_front()
                 && buffer.capacity() <= BUFFER_KEPT_MAX
             {
@@ -153,6 +167,22 @@ impl Outbox {
             self.must_flush = false;
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Writes the `rest` of the first part together with the next parts.
+    #[inline(never)]
+    fn poll_write_parts(
+        &self,
+        rest: &[u8],
+        stream: &mut (impl AsyncWrite + Unpin),
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let mut slices = [io::IoSlice::new(rest); WRITE_PARTS_MAX];
+        for (slice, part) in slices.iter_mut().zip(&self.parts).skip(1) {
+            *slice = io::IoSlice::new(part.as_slice());
+        }
+        let count = self.parts.len().min(WRITE_PARTS_MAX);
+        Pin::new(stream).poll_write_vectored(context, &slices[..count])
     }
 }
 

@@ -16,6 +16,7 @@ use chickadee_base::runtime::wake::WakeFilter;
 use chickadee_command::CommandSpec;
 use chickadee_command::lookups::Lookups;
 
+use crate::limits::{BATCH_REPLY_BYTES, UNCOPIED_REPLY_MIN};
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
@@ -58,6 +59,8 @@ struct DeferredReply {
     wanted: bool,
     state: ReplyState,
     review: Option<Review>,
+    /// The number of bytes at its end that are only for its review.
+    trailer: usize,
     /// The command that it answers.
     row: Option<&'static CommandSpec>,
     author: ReplyAuthor,
@@ -139,6 +142,7 @@ impl Replies {
             wanted,
             state,
             review: None,
+            trailer: 0,
             row: None,
             author: ReplyAuthor::Node,
         });
@@ -170,7 +174,7 @@ impl Replies {
         self.stopwatches[index].get_or_insert_with(stopwatch);
     }
 
-    /// Marks the last reply, which is still in flight, so that [`Self::take_reviews`] returns it
+    /// Marks the last reply, which is still in flight, so that [`Self::review_arrived`] visits it
     /// once it has arrived. `review` says how the connection must examine the reply before sending
     /// it, for example to count hits and misses.
     fn review_last(&mut self, review: Review) {
@@ -201,16 +205,17 @@ impl Replies {
         }
     }
 
-    /// Returns the replies that were marked for review and have arrived. Each is returned only
-    /// once.
-    pub(super) fn take_reviews(&mut self) -> impl Iterator<Item = (Review, &mut Bytes)> {
-        self.waiting.iter_mut().filter_map(|waiting| match &mut waiting.state {
-            ReplyState::Done(reply) => Some((waiting.review.take()?, reply)),
-            ReplyState::Pending(..)
-            | ReplyState::Detailed(..)
-            | ReplyState::InBundle(_)
-            | ReplyState::Held => None,
-        })
+    /// Calls `apply` once for each reply that was marked for review and has arrived. `apply`
+    /// returns the length of the reply without its trailer.
+    #[inline]
+    pub(super) fn review_arrived(&mut self, mut apply: impl FnMut(Review, &[u8]) -> usize) {
+        for waiting in &mut self.waiting {
+            if let ReplyState::Done(reply) = &waiting.state
+                && let Some(review) = waiting.review.take()
+            {
+                waiting.trailer = reply.len() - apply(review, reply);
+            }
+        }
     }
 
     /// Records that the reply at offset `from` is valid only once replicas have acknowledged its
@@ -401,28 +406,47 @@ impl Replies {
         }
         self.stopwatches.clear();
         // Only an empty outbox takes a lone reply as it is, because that may pin a larger buffer.
-        if let [DeferredReply { state: ReplyState::Done(reply), .. }] = &mut *self.waiting
+        if let [DeferredReply { state: ReplyState::Done(reply), trailer, .. }] = &mut *self.waiting
             && !reply.is_empty()
             && self.ready.is_empty()
             && outbox.is_empty()
         {
-            outbox.push(std::mem::take(reply));
+            outbox.push_without(std::mem::take(reply), *trailer);
             return self.waiting.clear();
         }
+        self.interleave(outbox);
+    }
+
+    /// Moves the immediate and the deferred replies to the outbox, in request order.
+    #[inline(never)]
+    fn interleave(&mut self, outbox: &mut Outbox) {
+        let shared = (self.ready.len() > UNCOPIED_REPLY_MIN * self.waiting.len()).then(|| {
+            let next = Vec::with_capacity(BATCH_REPLY_BYTES.min(2 * self.ready.len()));
+            Bytes::from(std::mem::replace(&mut self.ready, next))
+        });
+        let ready = shared.as_deref().unwrap_or(&self.ready);
         let mut joined = outbox.buffer();
+        let mut put = |bytes: &[u8], owner: Option<&Bytes>| match owner {
+            Some(owner)
+                if bytes.len() >= UNCOPIED_REPLY_MIN
+                    || joined.len() + bytes.len() > limits::BUFFER_KEPT_MAX =>
+            {
+                outbox.append(&mut joined);
+                outbox.push(owner.slice_ref(bytes));
+            }
+            _ => joined.extend_from_slice(bytes),
+        };
         let mut from = 0;
         for waiting in self.waiting.drain(..) {
-            joined.extend_from_slice(self.ready.get(from..waiting.at).unwrap_or_default());
+            if from < waiting.at {
+                put(ready.get(from..waiting.at).unwrap_or_default(), shared.as_ref());
+            }
             from = waiting.at;
-            let ReplyState::Done(reply) = waiting.state else { continue };
-            if joined.len() + reply.len() > limits::BUFFER_KEPT_MAX {
-                outbox.append(&mut joined);
-                outbox.push(reply);
-            } else {
-                joined.extend_from_slice(&reply);
+            if let ReplyState::Done(reply) = &waiting.state {
+                put(&reply[..reply.len() - waiting.trailer], Some(reply));
             }
         }
-        joined.extend_from_slice(self.ready.get(from..).unwrap_or_default());
+        put(ready.get(from..).unwrap_or_default(), shared.as_ref());
         self.ready.clear();
         outbox.append(&mut joined);
     }
@@ -483,6 +507,25 @@ mod tests {
         poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();
         assert_eq!(out, b"a1b2c");
         assert!(replies.are_all_immediate() && replies.ready.is_empty());
+    }
+
+    #[tokio::test]
+    async fn long_replies_keep_their_order_and_lose_their_trailers() {
+        let mut replies = Replies::default();
+        let mut expected = Vec::new();
+        for (byte, length) in (0..200_u8).zip([1, 3 * UNCOPIED_REPLY_MIN].into_iter().cycle()) {
+            replies.ready.extend(vec![byte; length]);
+            replies.defer(ReplyState::Done(vec![!byte; length + 1].into()), true);
+            replies.review_last(Review::Script(Box::default()));
+            expected.extend([vec![byte; length], vec![!byte; length]].concat());
+        }
+        replies.review_arrived(|_, reply| reply.len() - 1);
+        let mut outbox = Outbox::default();
+        replies.move_to(&mut outbox);
+        assert_eq!(outbox.len(), expected.len());
+        let mut out = Vec::<u8>::new();
+        poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();
+        assert!(outbox.is_empty() && out == expected);
     }
 
     #[tokio::test]

@@ -1,6 +1,5 @@
 //! Extracts information from replies: hits and misses, and the commands that scripts have run.
 
-use bytes::Bytes;
 use chickadee_command::lookups::Lookups;
 use chickadee_command::script_trace::ScriptTrace;
 
@@ -27,24 +26,25 @@ impl Review {
         }
     }
 
-    /// Examines a reply that has arrived.
+    /// Examines a reply that has arrived. Returns its length without the trailer.
+    #[inline]
     pub(super) fn apply(
         self,
-        reply: &mut Bytes,
+        reply: &[u8],
         server: &Server,
         session: &Session,
         lookups: &mut Lookups,
-    ) {
+    ) -> usize {
         match self {
-            Self::Read(read) => {
-                let length = read.count(reply, lookups);
-                reply.truncate(length);
-            }
+            Self::Read(read) => read.count(reply, lookups),
             Self::Transaction(transaction) => {
-                reply.truncate(lookups.add_trailer(reply));
                 transaction.report_scripts(server, session);
+                lookups.add_trailer(reply)
             }
-            Self::Script(script) => script.apply(server, session),
+            Self::Script(script) => {
+                script.apply(server, session);
+                reply.len()
+            }
         }
     }
 }
