@@ -37,6 +37,9 @@ pub(crate) const READ_LEASE_MARGIN: Duration = Duration::from_millis(25);
 
 /// Maximum bytes of a bundle: the commands that are sent to one node together.
 pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
+/// Maximum bytes that are reserved for a bundle's answer in advance. Transient memory does not
+/// count them.
+pub(crate) const BUNDLE_ANSWER_RESERVED_MAX: usize = 3 * LANE_PAYLOAD_MAX;
 /// Maximum bytes of one command in a bundle. One above [`BUNDLE_MAX`] is alone there.
 pub(crate) const BUNDLE_PART_MAX: usize = LANE_PAYLOAD_MAX - 1024;
 

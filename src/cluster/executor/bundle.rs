@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::types::{Slot, WallMillis, WriteId};
@@ -21,6 +21,7 @@ use crate::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
 use crate::call::operation::{ExecutionResult, Operation};
 use crate::call::outcome::unknown_outcome;
 use crate::call::proto_of;
+use crate::limits::BUNDLE_ANSWER_RESERVED_MAX;
 use crate::link::quorum::{PendingWrite, Verdict, polled_acknowledgements};
 use crate::primary::execute::Disposition;
 use crate::transient_memory::MemoryPermit;
@@ -123,6 +124,9 @@ impl SlotExecutor {
         let now = self.context.clock.wall();
         let mut began = self.context.clock.roughly();
         for (one, place) in next.iter_mut().zip(places) {
+            if *number == 1 {
+                answering.reserve_like_first(places.len() - 1);
+            }
             if let Some((envelope, receipts)) = one.as_mut().zip(*receipts) {
                 envelope.context.receipt = receipt_request(receipts, *number);
             }
@@ -206,6 +210,15 @@ fn receipt_request(receipts: &BundleReceipts, position: usize) -> Option<Receipt
 }
 
 impl BundleAnswer {
+    /// Reserves space for `count` more replies of the size of the first, so that long ones are not
+    /// copied each time the buffer doubles.
+    fn reserve_like_first(&mut self, count: usize) {
+        let length = self.out.len();
+        if length <= LANE_PAYLOAD_MAX {
+            self.out.reserve_exact(BUNDLE_ANSWER_RESERVED_MAX.min(length * count));
+        }
+    }
+
     pub(super) fn written(&self) -> &[PendingWrite] {
         &self.written
     }

@@ -108,8 +108,9 @@ impl Queue {
     /// `REPLICATION_QUEUE_MAX`, where the queue may become full.
     fn append(&mut self, items: &[u8]) {
         if self.waiting.is_empty() && !items.is_empty() {
-            self.waiting
-                .reserve_exact(HEAD_MAX + items.len().max(self.last_bytes + self.last_bytes / 4));
+            // Growing for the next two groups would copy this one again.
+            let few = REPLICATION_BATCH_MAX.min(3 * items.len()).max(items.len());
+            self.waiting.reserve_exact(HEAD_MAX + few.max(self.last_bytes + self.last_bytes / 4));
             self.waiting.extend(&[0; HEAD_MAX]);
         }
         let length = self.waiting.len() + items.len();

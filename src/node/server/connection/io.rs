@@ -254,10 +254,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         let length = self.input.len();
         let capacity = self.input.capacity();
         let missing = self.needed.saturating_sub(length);
-        let read_size = self.read_size.max(missing.min(limits::READ_SIZE_MAX));
-        if capacity - length >= read_size {
+        let wanted = missing.min(limits::READ_SIZE_MAX);
+        // The start of a request that the last read has cut off does not make the buffer grow.
+        if capacity - length >= wanted.max(self.read_size / 2 + 1) {
             return;
         }
+        let read_size = self.read_size.max(wanted);
         // While much of a long request is missing, double the buffer, so that the request is not
         // copied on every read.
         let more = read_size.max(length.min(missing));
