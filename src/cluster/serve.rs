@@ -15,6 +15,7 @@ use chickadee_store::Access;
 
 use crate::call::operation::ExecutionResult;
 use crate::context::MemberPort;
+use crate::executor::bundle::BundleReadings;
 use crate::executor::pending_answer::PendingAnswer;
 use crate::executor::proxied::OperationAnswer;
 use crate::executor::shipment::Turn;
@@ -214,10 +215,13 @@ impl PeerService {
                 before_writes();
                 return self.run(decoded, request, budget);
             }
-            Request::RunAll(Raw(bundle)) => executor.run_bundle(bundle, None).into_answer(executor),
+            Request::RunAll(Raw(bundle)) => {
+                executor.run_bundle(bundle, None, &mut None).into_answer(executor)
+            }
             Request::RunAllOnce(Raw(bundle), receipts) => {
                 before_writes();
-                return PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts)));
+                let answer = executor.run_bundle(bundle, Some(&receipts), &mut None);
+                return PendingAnswer::Bundle(answer);
             }
             Request::Round(round, reading) => {
                 before_writes();
@@ -339,7 +343,7 @@ impl Serve for PeerService {
 
     fn open_session(self: Arc<Self>, from: Caller) -> Option<Box<dyn LaneSession>> {
         let turn = Turn::new(&self.cache.services.executor, from.node);
-        Some(Box::new(PeerSession { service: self, from, turn }))
+        Some(Box::new(PeerSession { service: self, from, turn, readings: None }))
     }
 
     fn apply_records(&self, primary: NodeId, records: &[u8]) -> bool {
@@ -378,6 +382,8 @@ struct PeerSession {
     service: Arc<PeerService>,
     from: Caller,
     turn: Turn,
+    /// The readings of the previous request, if that was a bundle of this turn.
+    readings: Option<BundleReadings>,
 }
 
 impl LaneSession for PeerSession {
@@ -385,18 +391,21 @@ impl LaneSession for PeerSession {
         let executor = &self.service.cache.services.executor;
         // Most requests are bundles, which have a faster decoder.
         if let Some(bundle) = Request::decode_run_all(request) {
-            return Some(executor.run_bundle(bundle, None).into_answer(executor));
+            let answer = executor.run_bundle(bundle, None, &mut self.readings);
+            return Some(answer.into_answer(executor));
         }
         let answer = if let Some((bundle, receipts)) = Request::decode_run_all_once(request) {
             self.turn.expect_writes();
-            PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts)))
+            PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts), &mut self.readings))
         } else {
+            self.readings = None;
             self.service.execute(self.from, request, budget, &mut || self.turn.expect_writes())
         };
         self.turn.keep(id, answer)
     }
 
     fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Shipment>> {
+        self.readings = None;
         self.turn.end(answers)
     }
 }

@@ -1,6 +1,7 @@
 //! Executes a bundle: several operations that another node sent in one call.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
@@ -46,9 +47,19 @@ pub(crate) struct BundleAnswer {
     has_receipts: bool,
 }
 
+/// The clock readings that bundles share if they have arrived together. They are discarded when the
+/// coarse clock ticks.
+#[derive(Clone, Copy)]
+pub(crate) struct BundleReadings {
+    now: WallMillis,
+    /// A reading of `Clock::roughly`.
+    began: Duration,
+}
+
 /// The state of a bundle while its operations run.
 struct Progress<'r> {
     receipts: Option<&'r BundleReceipts>,
+    readings: &'r mut Option<BundleReadings>,
     /// The position of the next operation.
     number: usize,
     /// The encoded run times of the slow operations.
@@ -61,12 +72,13 @@ impl SlotExecutor {
         self: &Arc<Self>,
         bundle: &[u8],
         receipts: Option<&BundleReceipts>,
+        readings: &mut Option<BundleReadings>,
     ) -> BundleAnswer {
         let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
         out.extend_from_slice(&[0; HEAD_MAX]);
         let mut answering =
             BundleAnswer { out, has_receipts: receipts.is_some(), ..BundleAnswer::default() };
-        let mut progress = Progress { receipts, number: 0, run_times: Vec::new() };
+        let mut progress = Progress { receipts, readings, number: 0, run_times: Vec::new() };
         let mut runs = parts(bundle);
         if let (Some(only), None) = (runs.next(), runs.next()) {
             let mut only = [Envelope::of_part(only)];
@@ -118,11 +130,12 @@ impl SlotExecutor {
         self: &Arc<Self>,
         next: &mut [Option<Envelope<'_>>],
         places: &[Option<KeyPlace>],
-        Progress { receipts, number, run_times }: &mut Progress<'_>,
+        Progress { receipts, readings, number, run_times }: &mut Progress<'_>,
         answering: &mut BundleAnswer,
     ) {
-        let now = self.context.clock.wall();
-        let mut began = self.context.clock.roughly();
+        let clock = &self.context.clock;
+        let read = || BundleReadings { now: clock.wall(), began: clock.roughly() };
+        let BundleReadings { now, mut began } = *readings.get_or_insert_with(read);
         for (one, place) in next.iter_mut().zip(places) {
             if *number == 1 {
                 answering.reserve_like_first(places.len() - 1);
@@ -136,6 +149,7 @@ impl SlotExecutor {
                 if ended != began {
                     put_run_time(run_times, *number, ended.saturating_sub(began));
                     began = ended;
+                    **readings = None;
                 }
             }
             *number += 1;

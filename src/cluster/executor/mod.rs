@@ -11,7 +11,7 @@
 //! - `queue`: the requests that wait for key locks.
 
 mod apply;
-mod bundle;
+pub(super) mod bundle;
 mod carry_over;
 mod estimate;
 mod grant;

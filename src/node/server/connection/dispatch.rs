@@ -62,7 +62,9 @@ impl<B: Backend> RequestContext<'_, B> {
             self.start_stopwatch(index, row, args);
             return done;
         }
-        let took = self.readings.end_lap(self.server);
+        // A command that is bundled or held has not run yet, and is measured when it does.
+        let has_run = self.replies.deferred_count() == index;
+        let took = if has_run { self.readings.end_lap(self.server) } else { Duration::ZERO };
         if self.server.slow.is_slow(took) && !has_secrets(row, args) && self.blocked.is_none() {
             self.server.log_slow(&ShownArgs::of(args), took, self.client);
         }

@@ -62,7 +62,8 @@ impl ShownRequest {
     }
 }
 
-/// The measurement of a request in flight. Its times are readings of `Clock::roughly`.
+/// The measurement of a request in flight. Its times count from the origin of the clock. Its end is
+/// a reading of `Clock::roughly`, which may lag behind a precise start.
 pub(super) struct Stopwatch {
     request: ShownRequest,
     began: Duration,
