@@ -116,7 +116,9 @@ impl Coordinator {
     ) -> Poll<()> {
         let BundleList { all, slow_log, .. } = &mut *lock(&bundles.0);
         all.retain_mut(|bundle| {
-            self.send_bundle(bundle, false);
+            if bundle.sent.is_none() {
+                self.send_bundle(bundle, false);
+            }
             self.poll_bundle(bundle, context, slow_log.as_ref(), sink).is_pending()
         });
         if all.is_empty() { Poll::Ready(()) } else { Poll::Pending }

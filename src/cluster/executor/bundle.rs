@@ -244,7 +244,7 @@ impl BundleAnswer {
         self.out.get(start..)
     }
 
-    pub(crate) fn into_answer(self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
+    pub(crate) fn into_answer(mut self, executor: &Arc<SlotExecutor>) -> ServerAnswer {
         if self.written.is_empty() {
             return ServerAnswer::Now(self.finish(executor));
         }
@@ -256,7 +256,7 @@ impl BundleAnswer {
     }
 
     /// Returns the answer, after the wait for the acknowledgements.
-    fn conclude(mut self, executor: &Arc<SlotExecutor>) -> Bytes {
+    fn conclude(&mut self, executor: &Arc<SlotExecutor>) -> Bytes {
         if self.written.iter().all(|awaited| awaited.verdict() == Some(Verdict::Enough)) {
             return self.finish(executor);
         }
@@ -291,10 +291,10 @@ impl BundleAnswer {
         *self.out = out;
     }
 
-    fn finish(self, executor: &Arc<SlotExecutor>) -> Bytes {
-        let Self { mut out, permits, .. } = self;
+    fn finish(&mut self, executor: &Arc<SlotExecutor>) -> Bytes {
+        let mut out = std::mem::take(&mut self.out);
         let start = Response::all_in_place(&mut out);
-        let permits = permits.into_iter().reduce(MemoryPermit::join);
+        let permits = std::iter::from_fn(|| self.permits.pop()).reduce(MemoryPermit::join);
         let permit = permits.or_else(|| executor.context.transient_memory.charge(out.len()));
         let mut bytes = match permit {
             Some(permit) => permit.hold(std::mem::take(&mut out)),

@@ -7,6 +7,9 @@ use serde::Serialize;
 /// The bit that is set in each byte of a varint but the last.
 const CONTINUES: u8 = 0x80;
 
+/// The position of the bits that each byte of a varint holds. Loops over it are unrolled.
+const SHIFTS: [u32; 10] = [0, 7, 14, 21, 28, 35, 42, 49, 56, 63];
+
 /// A destination for postcard that needs no `memcpy` for a small integer.
 struct Appender<'a>(&'a mut Vec<u8>);
 
@@ -71,10 +74,11 @@ pub(super) fn put_varint_before(bytes: &mut [u8], end: usize, mut value: u64) ->
 #[inline]
 pub(super) fn take_varint<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
     let mut value = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *rest.split_off_first()?;
+    for (at, &shift) in SHIFTS.iter().enumerate() {
+        let byte = *rest.get(at)?;
         value |= u64::from(byte & !CONTINUES).wrapping_shl(shift);
         if byte < CONTINUES {
+            *rest = rest.get(at.wrapping_add(1)..)?;
             return T::try_from(value).ok().filter(|_| shift < 63 || byte <= 1);
         }
     }

@@ -82,7 +82,8 @@ impl<'a> Envelope<'a> {
     }
 
     /// Decodes a part of a bundle; `None` if it is malformed, or its command is unknown.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the operation")]
     pub fn of_part(part: &'a [u8]) -> Option<Self> {
         let typed = part.strip_prefix(&CONTEXT_MARKER);
         let (context, rest) = match typed {

@@ -165,7 +165,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a record.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the record")]
     pub fn record(&mut self) -> Result<RecordRef<'a>, DecodeError> {
         let kind = self.u8()?;
         let version = self.version()?;

@@ -9,7 +9,8 @@ use crate::link::group::Group;
 
 impl SlotKeyspace<'_> {
     /// Like [`Self::end`]. If anything was written, stores the receipt and adds it to the group.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "a call copies the keyspace")]
     pub(crate) fn end_with(mut self, receipt: Option<Receipt<'_>>) -> Option<Group> {
         if let Some(receipt) = receipt {
             self.add_receipt(receipt);
