@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::types::Instant;
-use chickadee_command::table::parse::keys;
 use chickadee_command::{CommandSpec, Merge, OwnedCommand, Property};
 use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use chickadee_store::{Access, KeyPlace};
@@ -89,7 +88,7 @@ impl Coordinator {
             // The parts must not overtake earlier commands that are still in a bundle.
             self.send_open(earlier);
         }
-        let total = keys(call.row, call.args).count();
+        let total = parts.total();
         let wants_ledger_age = call.row.id.has(Property::SnapshotRead) && total > 1;
         let mut fan_out = FanOut {
             parts,

@@ -3,6 +3,7 @@
 
 use std::mem;
 
+use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::runtime::tasks::BoxFuture;
 use chickadee_peer::wire::operation::OperationReply;
 use futures_util::stream::FuturesUnordered;
@@ -46,6 +47,9 @@ impl PendingParts {
     /// Adds a part of a bundle. The bundle must later be passed to [`Self::add_bundle`].
     pub(super) fn push_bundled(&mut self, positions: Positions, place: BundlePosition) {
         self.count += 1;
+        if self.bundled.is_empty() {
+            self.bundled.reserve(READ_AHEAD_MAX);
+        }
         self.bundled.push((place, positions));
     }
 

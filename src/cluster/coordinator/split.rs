@@ -39,9 +39,15 @@ pub(crate) struct OwnedArgs {
 
 impl CommandSplitter {
     pub(super) fn of(row: &'static CommandSpec, args: &[&[u8]]) -> Self {
-        let mut keys: Vec<_> = keys(row, args).map(slot_of).zip(0..).collect();
-        keys.sort_unstable();
-        Self { row, keys, consumed: 0 }
+        let mut all = Vec::with_capacity(args.len() / usize::from(row.keys.step).max(1));
+        keys(row, args).for_each(|name| all.push((slot_of(name), all.len())));
+        all.sort_unstable();
+        Self { row, keys: all, consumed: 0 }
+    }
+
+    /// Returns the number of keys in all parts.
+    pub(super) const fn total(&self) -> usize {
+        self.keys.len()
     }
 
     /// Returns the slot of a command that makes only one part.
@@ -67,16 +73,18 @@ impl CommandSplitter {
         let rest = self.keys.get(self.consumed..)?;
         let slot = rest.first()?.0;
         let keys = rest.iter().take(FAN_OUT_STEP).take_while(|(other, _)| *other == slot);
-        let positions: Positions = keys.map(|(_, place)| *place).collect();
-        self.consumed += positions.len();
         let first = usize::from(self.row.keys.first);
         let step = usize::from(self.row.keys.step);
-        let mut args = SmallVec::with_capacity(1 + positions.len() * step);
+        let mut positions = Positions::new();
+        let mut args = SmallVec::new();
         args.push(arg(0));
-        for place in &positions {
-            let at = first + place * step;
-            args.extend((at..at + step).map(&arg));
+        for &(_, place) in keys {
+            positions.push(place);
+            for offset in 0..step {
+                args.push(arg(first + place * step + offset));
+            }
         }
+        self.consumed += positions.len();
         Some(CommandPart { slot, args, positions })
     }
 }

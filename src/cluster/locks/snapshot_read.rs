@@ -32,6 +32,10 @@ pub(crate) fn ledger_age(
     slot: Slot,
     now: WallMillis,
 ) -> Option<u64> {
+    let header = shard.header(slot);
+    if !header.has_ledger() && header.tombstones() == 0 {
+        return None;
+    }
     let version = shard.find(slot, &ledger_key(slot))?.version();
     let margin = if version.origin == options.me.tag() { 0 } else { FOREIGN_MARGIN_MILLIS };
     Some(now.saturating_since(hlc::wall_of(version.clock)).saturating_sub(margin))

@@ -33,6 +33,13 @@ const DETAILED_REPLY: u8 = 2;
 /// The start of a bundle's part in which a context precedes the operation. It stands in the place
 /// of a command number, and no command has it.
 const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
+/// The context of each part of an `MGET`, and its encoding, for which serde is too slow.
+const SPLIT_READ: OperationContext = {
+    let mut context = OperationContext::plain(true);
+    context.wants_ledger_age = true;
+    context
+};
+const SPLIT_READ_FIELDS: [u8; 3] = [2, 6, 3];
 /// The most bytes that a context adds to a bundle's part. A bundle has no scripts, so no rights.
 pub const PART_CONTEXT_MAX: usize = 18;
 /// The bytes to reserve before a reply. They hold the fields of any response without a trace.
@@ -88,6 +95,9 @@ impl<'a> Envelope<'a> {
         let typed = part.strip_prefix(&CONTEXT_MARKER);
         let (context, rest) = match typed {
             None => (OperationContext::plain(bundle::wants_lookup(part)), part),
+            Some(fields) if let Some(rest) = fields.strip_prefix(&SPLIT_READ_FIELDS) => {
+                (SPLIT_READ, rest)
+            }
             Some(fields) => postcard::take_from_bytes(fields).ok()?,
         };
         // With the row known first, the operation is decoded into its final place.
@@ -180,12 +190,17 @@ pub fn put_part(out: &mut Vec<u8>, run: &SlotOperation<'_>, context: &OperationC
         run.put_with(context.wants_lookup, out);
     } else {
         out.extend_from_slice(&CONTEXT_MARKER);
-        append(out, context).expect("a context is plain data");
+        if *context == SPLIT_READ {
+            out.extend_from_slice(&SPLIT_READ_FIELDS);
+        } else {
+            append(out, context).expect("a context is plain data");
+        }
         run.put(out);
     }
 }
 
 /// Adds details to the last part of a bundle's answer, which has [`REPLY`] at offset `start`.
+#[inline]
 pub fn add_details(details: &ReplyDetails, out: &mut Vec<u8>, start: usize) {
     if *details != ReplyDetails::default()
         && let Some(kind) = out.get_mut(start)
@@ -235,5 +250,15 @@ fn insert(out: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     out.extend_from_slice(bytes);
     if let Some(tail) = out.get_mut(at..) {
         tail.rotate_right(bytes.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_context_of_a_split_read_has_the_bytes_of_its_fields() {
+        assert_eq!(encoded(&SPLIT_READ).as_slice(), SPLIT_READ_FIELDS);
     }
 }
