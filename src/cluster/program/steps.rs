@@ -94,6 +94,16 @@ pub(super) fn run(
             _ => runner.run(whole.row.id.row(), whole.args, reply),
         };
     }
+    run_multi(runner, whole, context, reply)
+}
+
+/// Runs the commands of a `MULTI`, unless a watched key has changed.
+fn run_multi(
+    runner: &mut Runner<'_>,
+    whole: Step<'_, '_>,
+    context: &OperationContext,
+    reply: &mut Encoder<'_>,
+) -> Result<(), Stop> {
     let all = || steps(whole.row, whole.db, whole.args);
     let mut count = 0;
     for step in all() {
