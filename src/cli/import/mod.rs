@@ -18,7 +18,7 @@
 //! | `snapshot`, `convert`, `batch` | from RDB data to writes |
 //! | `files`, `input`, `manifest` | opening files, and recognizing their form |
 //! | `append_only`, `dataset` | replaying an append-only file in memory |
-//! | `target`, `nodes`, `stops` | sending writes to the cluster, and noticing losses there |
+//! | `target`, `nodes`, `stops`, `evictions` | writing to the cluster, and noticing losses there |
 //! | `live`, `link`, `source`, `fetch`, `scan`, `coverage` | reading a running server |
 //! | `masters`, `position`, `lineage`, `journal` | its cluster, replicas and failovers |
 //! | `follow`, `translate`, `replay`, `databases` | applying that server's later writes |
@@ -38,6 +38,7 @@ mod convert;
 mod coverage;
 mod databases;
 mod dataset;
+mod evictions;
 mod fetch;
 mod fields;
 mod files;

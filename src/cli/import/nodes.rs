@@ -26,6 +26,7 @@ use crate::cli::client_port::ClientPort;
 use crate::cli::connection::{Connection, error_text};
 use crate::cli::copies::{RingMembers, WriteSafety};
 use crate::cli::failure::Failure;
+use crate::cli::import::evictions::EvictionHistory;
 use crate::cli::import::replies::{info_field, info_text, map_entry, slot_ranges};
 use crate::cli::import::report::{Count, Report};
 use crate::cli::import::stops::Stops;
@@ -49,6 +50,8 @@ pub(super) struct Nodes {
     node_of_slot: Vec<usize>,
     argument_max: usize,
     ring: RingMembers,
+    /// Present if the `INFO` of some node cannot be read.
+    history: Option<EvictionHistory>,
 }
 
 struct Node {
@@ -137,6 +140,7 @@ impl Nodes {
             node_of_slot: vec![0; SLOTS.into()],
             argument_max: limit.and_then(|text| text.parse().ok()).unwrap_or(usize::MAX),
             ring: RingMembers::fetch(admin).await?,
+            history: None,
         };
         for node in probed {
             match node {
@@ -146,6 +150,9 @@ impl Nodes {
         }
         if nodes.reachable.len() > 1 {
             nodes.learn_slots(&members).await;
+        }
+        if !nodes.unreachable.is_empty() || nodes.reachable.iter().any(|it| it.stats.is_none()) {
+            nodes.history = Some(Box::pin(EvictionHistory::start(admin)).await?);
         }
         Ok(nodes)
     }
@@ -195,7 +202,7 @@ impl Nodes {
         Err(failure)
     }
 
-    /// Observes the stops and restarts of the nodes.
+    /// Observes the stops, restarts and evictions of the nodes.
     pub(super) async fn watch(&self, admin: &AdminClient) -> Infallible {
         let watch = async |node: &Node| -> Infallible {
             loop {
@@ -208,12 +215,29 @@ impl Nodes {
                 tokio::time::sleep(WATCH_INTERVAL).await;
             }
         };
-        select_all(self.reachable.iter().map(|node| Box::pin(watch(node)))).await.0
+        let stops = select_all(self.reachable.iter().map(|node| Box::pin(watch(node))));
+        match &self.history {
+            Some(history) => tokio::select! {
+                biased;
+                stopped = stops => stopped.0,
+                never = Box::pin(history.watch(admin)) => never,
+            },
+            None => stops.await.0,
+        }
     }
 
     /// Reports the evictions since the import began, and fails if the cluster may have lost a write
     /// since then.
     pub(super) async fn audit(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
+        let kept = self.audit_each(admin, report).await;
+        match &self.history {
+            Some(history) => kept.and(history.finish(admin, report).await),
+            None => kept,
+        }
+    }
+
+    /// Audits the stops of the nodes, and the evictions of those that can be reached.
+    async fn audit_each(&self, admin: &AdminClient, report: &Report) -> Result<(), Failure> {
         let read = async |node: &Node| Stats::read(&mut connect(&node.port()).await.ok()?).await;
         let later = join_all(self.reachable.iter().map(async |node| match read(node).await {
             None if node.relocate(admin).await.is_some() => read(node).await,
@@ -253,7 +277,7 @@ impl Nodes {
         let mut steady = Vec::new();
         for (Node { name, stats, .. }, after) in self.reachable.iter().zip(later) {
             let (Some(before), Some(after)) = (stats, after) else {
-                report_evicted(report, name, None);
+                self.report_evicted(report, name, None);
                 continue;
             };
             let is_steady = before.run_id == after.run_id;
@@ -265,10 +289,7 @@ impl Nodes {
                 let cause = "its evictions before a restart or a reset of its counters are unknown";
                 report.warn(&format_args!("node {name}"), cause);
             }
-            report_evicted(report, name, Some(growth.unwrap_or(after.evicted)));
-        }
-        for name in &self.unreachable {
-            report_evicted(report, name, None);
+            self.report_evicted(report, name, Some(growth.unwrap_or(after.evicted)));
         }
         steady
     }
@@ -284,21 +305,24 @@ impl Nodes {
         let newcomers = Field(members).items().filter(|member| runs(*member)).filter(is_new);
         for node in join_all(newcomers.map(|member| probe(own, member))).await {
             match node {
-                Ok(node) => report_evicted(report, &node.name, node.stats.map(|it| it.evicted)),
-                Err(name) => report_evicted(report, &name, None),
+                Ok(node) => {
+                    self.report_evicted(report, &node.name, node.stats.map(|it| it.evicted))
+                }
+                Err(name) => self.report_evicted(report, &name, None),
             }
         }
     }
-}
 
-fn report_evicted(report: &Report, name: &str, count: Option<u64>) {
-    match count {
-        Some(0) => {}
-        Some(count) => {
-            report.add(Count::Evicted, count);
-            report.note(&format!("node {name} evicted {count} keys for lack of memory"));
+    fn report_evicted(&self, report: &Report, name: &str, count: Option<u64>) {
+        match count {
+            Some(0) => {}
+            Some(count) => {
+                report.add(Count::Evicted, count);
+                report.note(&format!("node {name} evicted {count} keys for lack of memory"));
+            }
+            None if self.history.is_some() => {}
+            None => report.warn(&format_args!("node {name}"), EVICTIONS_UNKNOWN),
         }
-        None => report.warn(&format_args!("node {name}"), EVICTIONS_UNKNOWN),
     }
 }
 

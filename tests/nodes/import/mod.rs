@@ -252,6 +252,23 @@ fn what_the_cluster_refuses_or_evicts_fails_the_import() {
 }
 
 #[test]
+fn evictions_count_at_a_node_whose_client_port_is_out_of_reach() {
+    let Some(source) = RealServer::start(Server::Redis7, &[], None) else { return };
+    let mut client = source.client();
+    for number in 0..600 {
+        run(&mut client, &format!("SETRANGE key:{number} 100000 x"));
+    }
+    let mut cluster = Cluster::started(1, &["memory.limit=32MiB"]);
+    // As with loopback ports on several hosts, the second node's address leads to the first.
+    let advertise = format!("client.advertise={}", cluster.nodes[0].address("client"));
+    cluster.add(&[&advertise]);
+    cluster.wait_settled(2);
+    let summary = import_file(&cluster, &source.save());
+    summary.assert_failed(1, "other nodes evicted");
+    assert!(!summary.notes.contains("INFO could not be read"), "{summary:?}");
+}
+
+#[test]
 fn without_psync_a_source_is_scanned_and_followed_over_tls() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "authority");
