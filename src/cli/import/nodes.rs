@@ -306,7 +306,7 @@ impl Nodes {
         for node in join_all(newcomers.map(|member| probe(own, member))).await {
             match node {
                 Ok(node) => {
-                    self.report_evicted(report, &node.name, node.stats.map(|it| it.evicted))
+                    self.report_evicted(report, &node.name, node.stats.map(|it| it.evicted));
                 }
                 Err(name) => self.report_evicted(report, &name, None),
             }
