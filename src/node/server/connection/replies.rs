@@ -16,7 +16,7 @@ use chickadee_base::runtime::wake::WakeFilter;
 use chickadee_command::CommandSpec;
 use chickadee_command::lookups::Lookups;
 
-use crate::limits::{BATCH_REPLY_BYTES, UNCOPIED_REPLY_MIN};
+use crate::limits::UNCOPIED_REPLY_MIN;
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
@@ -420,15 +420,18 @@ impl Replies {
     /// Moves the immediate and the deferred replies to the outbox, in request order.
     #[inline(never)]
     fn interleave(&mut self, outbox: &mut Outbox) {
-        let shared = (self.ready.len() > UNCOPIED_REPLY_MIN * self.waiting.len()).then(|| {
-            let next = Vec::with_capacity(BATCH_REPLY_BYTES.min(2 * self.ready.len()));
+        // A client that lags gets copies, because a shared reply may pin a larger buffer.
+        let keeps_up = outbox.is_empty();
+        let has_long_parts = self.ready.len() > UNCOPIED_REPLY_MIN * self.waiting.len();
+        let shared = (keeps_up && has_long_parts).then(|| {
+            let next = Vec::with_capacity(limits::BUFFER_KEPT_MAX.min(2 * self.ready.len()));
             Bytes::from(std::mem::replace(&mut self.ready, next))
         });
         let ready = shared.as_deref().unwrap_or(&self.ready);
         let mut joined = outbox.buffer();
         let mut put = |bytes: &[u8], owner: Option<&Bytes>| match owner {
             Some(owner)
-                if bytes.len() >= UNCOPIED_REPLY_MIN
+                if (keeps_up && bytes.len() >= UNCOPIED_REPLY_MIN)
                     || joined.len() + bytes.len() > limits::BUFFER_KEPT_MAX =>
             {
                 outbox.append(&mut joined);
