@@ -153,26 +153,46 @@ fn top_shows_the_cluster_until_a_key_ends_it() {
     terminal.args(["-qfec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut terminal = terminal.env("TERM", "xterm-256color").spawn().unwrap();
     let mut output = terminal.stdout.take().unwrap();
-    let shown = Arc::new(Mutex::new(String::new()));
+    let shown = Arc::new(Mutex::new(Vec::new()));
     let reader = {
         let shown = Arc::clone(&shown);
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(count @ 1..) = output.read(&mut bytes) {
-                shown.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..count]));
+                shown.lock().unwrap().extend_from_slice(&bytes[..count]);
             }
         })
     };
     let shows = |what: &str| {
-        wait_for(what, || shown.lock().unwrap().contains(what).then_some(()));
+        wait_for(what, || screen_after(&shown.lock().unwrap()).contains(what).then_some(()));
     };
     shows("All well: 3 nodes");
     cluster.nodes[2].kill();
-    // Only changed cells are redrawn, so a sentence may arrive in fragments.
     shows("n2");
     shows("answer.");
     pause();
     terminal.stdin.as_mut().unwrap().write_all(b"q").unwrap();
     assert!(terminal.wait().unwrap().success());
     reader.join().unwrap();
+}
+
+/// Returns the text on a terminal that has received `output`. Only changed cells are redrawn, so
+/// the output itself may have a sentence in fragments.
+fn screen_after(output: &[u8]) -> String {
+    let mut cells = [[' '; 120]; 40];
+    let mut row = 0;
+    let mut column = 0;
+    for sequence in String::from_utf8_lossy(output).split("\x1b[").skip(1) {
+        let Some(end) = sequence.find(|it: char| it.is_ascii_alphabetic()) else { continue };
+        let (command, text) = sequence.split_at(end + 1);
+        if let Some((down, right)) = command.strip_suffix('H').and_then(|it| it.split_once(';')) {
+            row = down.parse::<usize>().unwrap() - 1;
+            column = right.parse::<usize>().unwrap() - 1;
+        }
+        for (cell, character) in cells[row].iter_mut().skip(column).zip(text.chars()) {
+            *cell = character;
+            column += 1;
+        }
+    }
+    cells.iter().flatten().collect()
 }
