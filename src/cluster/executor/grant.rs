@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use chickadee_base::types::Slot;
-use chickadee_peer::wire::transaction::{LockRequest, SlotRequest, SlotResponse, TransactionId};
-use chickadee_store::Access;
+use chickadee_peer::wire::transaction::{LockRequest, SlotResponse, TransactionId};
 
 use super::SlotExecutor;
 use crate::link::quorum::PendingWrite;
@@ -15,16 +14,6 @@ use crate::program::base::{self, Prefetch};
 const PREFETCH_MAX: usize = 4 * 1024 * 1024;
 
 impl SlotExecutor {
-    /// Loads the entry of the first key of each `Lock` into the CPU caches, as for a pipeline.
-    pub(super) fn warm_locked_keys(&self, requests: &[(Slot, SlotRequest)]) {
-        let store = &self.context.store;
-        let keys = requests.iter().filter_map(|(slot, request)| {
-            let SlotRequest::Lock(lock) = request else { return None };
-            Some((*slot, store.key_hash(lock.keys.first()?.key.stored())))
-        });
-        store.warm(keys, Access::Read);
-    }
-
     /// Like [`Self::try_lock`], but reports contention between coordinators.
     pub(super) fn answer_lock(
         &self,

@@ -13,7 +13,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::log;
 use chickadee_base::resp::errors;
 use chickadee_base::runtime::tasks::BoxFuture;
@@ -81,15 +80,8 @@ impl SlotExecutor {
         let mut to_drive = ToDrive::new();
         let mut is_busy = false;
         let mut woken = Vec::new();
-        for (position, (slot, request)) in requests.iter().enumerate() {
+        for (slot, request) in requests {
             let is_lock = matches!(request, SlotRequest::Lock(_));
-            if is_lock
-                && !is_busy
-                && position.is_multiple_of(READ_AHEAD_MAX)
-                && let Some(next) = requests.get(position..position + READ_AHEAD_MAX)
-            {
-                self.warm_locked_keys(next);
-            }
             let mut participant = Participant::new(self, *id, *slot, &mut to_drive);
             let response =
                 if is_busy && is_lock { SlotResponse::Busy } else { participant.execute(request) };
@@ -97,7 +89,7 @@ impl SlotExecutor {
             woken.extend(participant.wakes_waiters.then_some(*slot));
             if let Some(awaited) = participant.awaited {
                 pending.awaited.push(awaited);
-                pending.positions.push((position, *slot));
+                pending.positions.push((pending.responses.len(), *slot));
             }
             pending.responses.push(response);
         }
