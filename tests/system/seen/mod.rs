@@ -179,7 +179,7 @@ fn top_shows_the_cluster_until_a_key_ends_it() {
 /// Returns the text on a terminal that has received `output`. Only changed cells are redrawn, so
 /// the output itself may have a sentence in fragments.
 fn screen_after(output: &[u8]) -> String {
-    let mut cells = [[' '; 120]; 40];
+    let mut cells = vec![[' '; 120]; 40];
     let mut row = 0;
     let mut column = 0;
     for sequence in String::from_utf8_lossy(output).split("\x1b[").skip(1) {
