@@ -68,10 +68,11 @@ const INLINE_MAX: usize = 30;
 const NO_DATABASE: &str = "a stored key begins with its database";
 
 /// An owned key: the database byte, then the key name.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Key(KeyBytes);
 
-#[derive(Clone)]
+/// Only [`Key::new`] creates this, so equal keys have the same variant and padding.
+#[derive(Clone, PartialEq, Eq)]
 enum KeyBytes {
     Inline { name_len: u8, stored: [u8; INLINE_MAX] },
     Shared(Arc<[u8]>),
@@ -139,15 +140,6 @@ impl Key {
         }
     }
 }
-
-impl PartialEq for Key {
-    #[inline]
-    fn eq(&self, other: &Self) -> bool {
-        self.stored() == other.stored()
-    }
-}
-
-impl Eq for Key {}
 
 impl PartialOrd for Key {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
