@@ -217,7 +217,7 @@ def run_scenario(
 ) -> int:
     """Runs a scenario in each shape, and returns the number of commands."""
     steps = scenario.split("|")
-    # Encoding each request anew would leave the nodes idle, and they would see no batches.
+    # Encoding each request again would leave the nodes idle, and they would see no batches.
     numbers = random.sample(range(3_000), 1_000)
     prepared = [[expand(step, number, digests) for number in numbers] for step in steps]
     errors: list[bytes] = []
