@@ -16,9 +16,6 @@ use crate::quic::congestion::{ACK_DELAY, is_short_packet};
 const SENDS_PER_TURN: usize = 8;
 /// The wait for space in a full socket buffer.
 const FULL_SOCKET_PAUSE: Duration = Duration::from_millis(1);
-/// The extra wait for the acknowledgement of a lane's last packet. QUIC may probe once that is 1 ms
-/// late, but the peer's timer is less precise. Lanes of a large cluster pause all the time.
-const PROBE_GRACE: Duration = Duration::from_millis(5);
 
 pub(super) type SharedConnection = Arc<Mutex<ConnectionState>>;
 
@@ -49,7 +46,7 @@ pub(super) struct ConnectionState {
     /// timeout, so this moves later only once it is due.
     next_flush: Option<Instant>,
     /// The count of lost packets when a writer sent all pending data. `None` once anything else has
-    /// been written or received, or a timeout has passed.
+    /// been written or received.
     losses_when_drained: Option<u64>,
 }
 
@@ -104,8 +101,7 @@ impl ConnectionState {
     pub(super) fn flush_packets(&mut self, now: Instant) -> Option<Instant> {
         self.is_scheduled = false;
         self.next_flush.take_if(|at| *at <= now);
-        if self.next_flush.is_none() && self.next_timeout().is_some_and(|due| due <= now) {
-            self.losses_when_drained = None;
+        if self.next_flush.is_none() {
             self.protocol.handle_timeout(now);
         }
         let sender = self.sender.as_mut()?;
@@ -116,7 +112,7 @@ impl ConnectionState {
             self.request_flush();
         }
         self.notify_waiters();
-        let next = retry.or_else(|| self.next_timeout());
+        let next = retry.or_else(|| self.protocol.poll_timeout());
         self.next_flush = next.into_iter().chain(self.next_flush).min();
         self.next_flush
     }
@@ -138,16 +134,9 @@ impl ConnectionState {
         self.protocol.stats().path.lost_packets
     }
 
-    /// Returns the time at which to run QUIC's timers. A drained connection owes neither data nor
-    /// an acknowledgement, so the grace delays only the detection of a loss.
-    fn next_timeout(&mut self) -> Option<Instant> {
-        let due = self.protocol.poll_timeout()?;
-        Some(if self.losses_when_drained.is_some() { due + PROBE_GRACE } else { due })
-    }
-
     /// Returns whether the driver's next flush is early enough for all of QUIC's timers.
     fn is_flushed_in_time(&mut self) -> bool {
-        self.next_flush.is_some_and(|at| self.next_timeout().is_none_or(|due| at <= due))
+        self.next_flush.is_some_and(|at| self.protocol.poll_timeout().is_none_or(|due| at <= due))
     }
 
     /// Ends a connection that has lost its driver.
