@@ -32,14 +32,20 @@ pub(super) enum Delay {
 pub(super) struct Host {
     pub(super) id: NodeId,
     pub(super) is_running: bool,
-    /// While the host is down, only the voters of this count: they are its node file.
     pub(super) standing: Standing,
     pub(super) table: BTreeMap<NodeId, MemberStatus>,
     pub(super) is_fenced: bool,
     /// Whether this process has always had an undisputed majority.
     pub(super) has_kept_majority: bool,
     pub(super) has_yielded: bool,
-    exclusions: BTreeMap<NodeId, (Severity, Instant)>,
+    exclusions: BTreeMap<NodeId, Exclusion>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Exclusion {
+    severity: Severity,
+    at: Instant,
+    by: BTreeSet<NodeId>,
 }
 
 impl Host {
@@ -58,6 +64,26 @@ impl Host {
 
     pub(super) fn is_serving(&self) -> bool {
         *self.standing.state() == StandingState::Serving
+    }
+
+    /// Returns the members in the node file. A node stores its first peers before any round sees
+    /// them, and from then on its voters.
+    fn stored_members(&self) -> BTreeSet<NodeId> {
+        let mut stored: BTreeSet<NodeId> = self.standing.voters().others().collect();
+        if stored.is_empty() {
+            let peers = self.table.iter().filter(|(node, it)| **node != self.id && it.is_placed);
+            stored.extend(peers.map(|(node, _)| *node));
+        }
+        stored
+    }
+
+    /// Records that `by` continues without `node`.
+    fn exclude(&mut self, node: NodeId, severity: Severity, by: NodeId, now: Instant) {
+        let new = Exclusion { severity, at: now, by: BTreeSet::new() };
+        let known = self.exclusions.entry(node).or_insert(new);
+        if known.by.insert(by) || known.severity < severity {
+            (known.severity, known.at) = (known.severity.max(severity), now);
+        }
     }
 
     fn run_effects(&mut self) {
@@ -135,11 +161,10 @@ impl Fleet {
                 self.has_stopped_apart |= self.split != 0;
             }
             Fault::Start(host) => {
-                let Host { id, standing, .. } = &self.hosts[host];
-                let voters = standing.voters();
-                let standing =
-                    Standing::new(*id, &voters.others().collect(), voters.revision(), now);
-                self.hosts[host] = Host::start(*id, standing);
+                let last = &self.hosts[host];
+                let revision = last.standing.voters().revision();
+                let standing = Standing::new(last.id, &last.stored_members(), revision, now);
+                self.hosts[host] = Host::start(last.id, standing);
             }
             Fault::StartEmpty(host) => {
                 let state = MemberState::Left;
@@ -204,14 +229,14 @@ impl Fleet {
     fn readmit(&mut self, sender: usize, receiver: usize) {
         let now = self.now();
         let [from, to] = self.hosts.get_disjoint_mut([sender, receiver]).unwrap();
-        let Some((severity, at)) = from.exclusions.remove(&to.id) else { return };
+        let Some(Exclusion { severity, at, by }) = from.exclusions.remove(&to.id) else { return };
         let age = now.saturating_since(at);
         let context = NoticeContext {
             sender: from.id,
             is_fenced: to.is_fenced,
             has_copies: to.standing.since.is_some(),
         };
-        let notice = ExclusionNotice { age, duration: age, severity, by: [from.id].into() };
+        let notice = ExclusionNotice { age, duration: age, severity, by };
         to.standing.handle_exclusion(&notice, context, now);
         to.run_effects();
     }
@@ -243,23 +268,29 @@ impl Fleet {
         host.standing.handle_tally(&census, &attendance, tally, now);
         host.run_effects();
         host.has_kept_majority &= quorum == Quorum::Majority && host.standing.rivals.is_empty();
-        for node in attendance.silent {
-            let severity = match (quorum, host.table[&node]) {
+        if quorum != Quorum::Lost && host.standing.may_lift_fence() {
+            if matches!(host.standing.state(), StandingState::Yielding(_)) {
+                host.standing.end_defeat();
+            }
+            host.is_fenced = false;
+        }
+        self.exclude(index, &attendance.silent, quorum);
+    }
+
+    /// Records the exclusions of a round at its host, and at the peers as its witnesses.
+    fn exclude(&mut self, index: usize, silent: &BTreeSet<NodeId>, quorum: Quorum) {
+        let (by, now) = (self.hosts[index].id, self.now());
+        for node in silent {
+            let severity = match (quorum, self.hosts[index].table[node]) {
                 (_, member) if member.phase == Phase::Paused && !member.is_gone() => continue,
                 (Quorum::Majority, member) if member.is_placed => Severity::Outvoted,
                 (Quorum::Majority, _) => Severity::Removed,
                 (Quorum::Half, _) => Severity::Bypassed,
                 _ => continue,
             };
-            if host.exclusions.get(&node).is_none_or(|known| known.0 < severity) {
-                host.exclusions.insert(node, (severity, now));
+            for witness in self.peers(index).into_iter().chain([index]) {
+                self.hosts[witness].exclude(*node, severity, by, now);
             }
-        }
-        if quorum != Quorum::Lost && host.standing.may_lift_fence() {
-            if matches!(host.standing.state(), StandingState::Yielding(_)) {
-                host.standing.end_defeat();
-            }
-            host.is_fenced = false;
         }
     }
 }
