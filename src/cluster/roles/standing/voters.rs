@@ -8,7 +8,8 @@
 //! has the highest *revision*, which is the time at which a majority last reduced it.
 //!
 //! Each report describes its node's voters, and a half breaks a tie only with a set that a majority
-//! has agreed on. At level 4, both halves continue.
+//! has agreed on, and only with processes that have been in a majority. At level 4, both halves
+//! continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,11 +94,21 @@ pub(crate) struct Voters {
     /// The digest of the set, if all voters of a majority are known to have it. A half that has
     /// changed its set may not break a tie, because the other may be a majority of the old one.
     agreed: Option<u64>,
+    /// The process of each voter that has last been in a majority with this one. A later process
+    /// may not break a tie: after its orderly stop, the other half is a majority of the rest.
+    processes: BTreeMap<NodeId, Generation>,
 }
 
 impl Voters {
     pub(super) const fn new(me: NodeId, revision: u64) -> Self {
-        Self { me, nodes: BTreeMap::new(), revision, has_shrunk: false, agreed: None }
+        Self {
+            me,
+            nodes: BTreeMap::new(),
+            revision,
+            has_shrunk: false,
+            agreed: None,
+            processes: BTreeMap::new(),
+        }
     }
 
     /// Adds the voters of an earlier run, and this node with them.
@@ -216,6 +227,14 @@ impl Voters {
         }
     }
 
+    /// Returns whether a majority has confirmed this set, and the processes that have answered.
+    fn is_unchanged(&self, attendance: &Attendance) -> bool {
+        let is_confirmed = |node| {
+            attendance.present.get(&node).is_none_or(|it| self.processes.get(&node) == Some(it))
+        };
+        self.agreed.is_some() && self.counted().all(is_confirmed)
+    }
+
     /// Counts a round. Returns `None` if the result depends on voters that are merely late.
     pub(super) fn count(&self, census: &Census, attendance: &Attendance) -> Option<Tally> {
         let is_present = |node: &NodeId| *node == self.me || attendance.present.contains_key(node);
@@ -236,7 +255,7 @@ impl Voters {
             && self.counted().next().is_some_and(|first| !silent.contains(&first));
         let quorum = if silent.len() * 2 < voters {
             return None;
-        } else if is_tie && breaks_ties && has_tie_breaker && self.agreed.is_some() {
+        } else if is_tie && breaks_ties && has_tie_breaker && self.is_unchanged(attendance) {
             Quorum::Majority
         } else if census.policy == MinorityPolicy::Refuse {
             Quorum::Lost
@@ -263,6 +282,8 @@ impl Voters {
         if std::mem::take(&mut self.has_shrunk) || self.nodes.len() < before {
             self.revision = self.revision.saturating_add(1).max(census.wall.0);
         }
+        self.processes.extend(&attendance.present);
+        self.processes.retain(|node, _| self.nodes.contains_key(node));
         let digest = self.digest();
         let mut reports = self.counted().filter_map(|node| attendance.reports.get(&node));
         let is_agreed = self.agreed == Some(digest) || reports.all(|it| it.digest == digest);

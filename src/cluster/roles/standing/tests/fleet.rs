@@ -32,6 +32,7 @@ pub(super) enum Delay {
 pub(super) struct Host {
     pub(super) id: NodeId,
     pub(super) is_running: bool,
+    generation: Generation,
     pub(super) standing: Standing,
     pub(super) table: BTreeMap<NodeId, MemberStatus>,
     pub(super) is_fenced: bool,
@@ -53,6 +54,7 @@ impl Host {
         Self {
             id,
             is_running: true,
+            generation: Generation(1),
             standing,
             table: [(id, ACTIVE)].into(),
             is_fenced: false,
@@ -164,7 +166,8 @@ impl Fleet {
                 let last = &self.hosts[host];
                 let revision = last.standing.voters().revision();
                 let standing = Standing::new(last.id, &last.stored_members(), revision, now);
-                self.hosts[host] = Host::start(last.id, standing);
+                let generation = Generation(last.generation.0 + 1);
+                self.hosts[host] = Host { generation, ..Host::start(last.id, standing) };
             }
             Fault::StartEmpty(host) => {
                 let state = MemberState::Left;
@@ -247,9 +250,9 @@ impl Fleet {
         for peer in self.peers(index) {
             self.readmit(peer, index);
             self.readmit(index, peer);
-            let Host { id, table, standing, .. } = &self.hosts[peer];
+            let Host { id, generation, table, standing, .. } = &self.hosts[peer];
             let report = standing.report(|node| table.get(&node).is_some_and(|it| !it.is_gone()));
-            attendance.present.insert(*id, Generation(1));
+            attendance.present.insert(*id, *generation);
             attendance.reports.insert(*id, report);
         }
         let host = &mut self.hosts[index];

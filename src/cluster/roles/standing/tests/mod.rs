@@ -21,6 +21,8 @@ struct Subject {
     census: Census,
     /// The report of each peer; `None` for one that equals this node's.
     peers: Option<VoterReport>,
+    /// The generation at which each peer has started.
+    generation: Generation,
     now: Instant,
 }
 
@@ -35,7 +37,8 @@ impl Subject {
             is_fenced: false,
             wall: WallMillis(0),
         };
-        Self { standing: Standing::new(NodeId(me), &ids(stored), 0, now), census, peers: None, now }
+        let standing = Standing::new(NodeId(me), &ids(stored), 0, now);
+        Self { standing, census, peers: None, generation: Generation(1), now }
     }
 
     fn among(me: u128, members: u128, policy: MinorityPolicy) -> Self {
@@ -55,7 +58,7 @@ impl Subject {
         self.now = Instant::from_origin(self.now.since_origin() + Duration::from_secs(1));
         let report = self.peers.clone().unwrap_or_else(|| self.report());
         let attendance = Attendance {
-            present: present.iter().map(|node| (NodeId(*node), Generation(1))).collect(),
+            present: present.iter().map(|node| (NodeId(*node), self.generation)).collect(),
             reports: present.iter().map(|node| (NodeId(*node), report.clone())).collect(),
             silent: ids(silent),
             ..Attendance::default()
@@ -115,6 +118,19 @@ fn the_half_with_the_lowest_id_continues_unless_there_are_two_voters() {
     for me in [0, 1] {
         let mut node = Subject::among(me, 2, MinorityPolicy::Serve);
         assert_eq!(node.round(&[], &[1 - me]), Some(Quorum::Half));
+    }
+}
+
+#[test]
+fn a_restarted_node_breaks_a_tie_only_once_it_has_been_in_a_majority() {
+    let mut peer = Subject::among(0, 4, MinorityPolicy::Refuse);
+    let mut restarted = Subject::starting(3, 4, &[0, 1, 2], MinorityPolicy::Refuse);
+    restarted.peers = Some(peer.report());
+    peer.generation = Generation(2);
+    for (mut node, other) in [(peer, 3), (restarted, 0)] {
+        assert_eq!(node.round(&[other], &[1, 2]), Some(Quorum::Lost));
+        assert_eq!(node.round(&[other, 1], &[2]), Some(Quorum::Majority));
+        assert_eq!(node.round(&[other], &[1, 2]), Some(Quorum::Majority));
     }
 }
 
