@@ -68,8 +68,8 @@ impl Host {
         *self.standing.state() == StandingState::Serving
     }
 
-    /// Returns the members in the node file. A node stores its first peers before any round sees
-    /// them, and from then on its voters.
+    /// Returns the members in the node file. A new node stores the peers that it knows before its
+    /// first round. Later files are simplified to the voters, and no write is late or fails.
     fn stored_members(&self) -> BTreeSet<NodeId> {
         let mut stored: BTreeSet<NodeId> = self.standing.voters().others().collect();
         if stored.is_empty() {
