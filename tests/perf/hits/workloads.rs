@@ -1,4 +1,14 @@
 //! The requests of the benchmark: generated, or read from a trace file.
+//!
+//! | workload | 16 × C requests, where C values fill the limit |
+//! |---|---|
+//! | `stable` | 10 × C keys, by Zipf's law with the exponent 0.8 |
+//! | `releases` | 4 × C such keys, all replaced three times |
+//! | `sliding` | a window of 0.75 × C keys, which moves by one key in five requests |
+//! | `latest` | a growing series of keys, of which the newest are the most popular |
+//! | `scans` | 2 × C keys by Zipf's law, interrupted by two scans of 2 × C other keys |
+//! | `results` | keys read four times; then others, read once 0.2 × C writes after their own |
+//! | `loop` | 1.25 × C keys, in a cycle |
 
 use std::fs;
 
