@@ -3,7 +3,6 @@
 
 use chickadee_base::config::NodeConfig;
 use chickadee_base::runtime::buffer_pool::release_kept_memory;
-use chickadee_base::runtime::platform;
 use chickadee_base::runtime::tasks::{Executor, RuntimeThread};
 
 use super::Error;
@@ -75,8 +74,8 @@ impl Threads {
         let port = (shards.len() > 1).then(|| RuntimeThread::start("peers"));
         let port = port.transpose().map_err(Error::Thread)?;
         let files = RuntimeThread::start("files").map_err(Error::Thread)?;
-        let scripts = start_script_thread("scripts")?;
-        let spare_scripts = start_script_thread("scripts-spare")?;
+        let scripts = RuntimeThread::start("scripts").map_err(Error::Thread)?;
+        let spare_scripts = RuntimeThread::start("scripts-spare").map_err(Error::Thread)?;
         Ok(Self::Own(Box::new(OwnThreads {
             control,
             gossip,
@@ -115,12 +114,6 @@ impl Threads {
             },
         }
     }
-}
-
-fn start_script_thread(name: &str) -> Result<RuntimeThread, Error> {
-    let scripts = RuntimeThread::start(name).map_err(Error::Thread)?;
-    scripts.executor().spawn("give way", async { platform::lower_thread_priority() });
-    Ok(scripts)
 }
 
 /// Returns the number of shard threads: as configured, else half of the cores. The kernel's network

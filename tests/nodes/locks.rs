@@ -65,6 +65,24 @@ fn a_long_script_has_its_turn_beside_a_writer_whose_commands_keep_their_order() 
     }
 }
 
+/// On a busy host, a script with a lower priority would hold its locks until its time limit.
+#[cfg(target_os = "linux")]
+#[test]
+fn long_scripts_run_at_the_priority_of_the_other_threads() {
+    let cluster = Cluster::started(1, &["script.time_limit=200ms"]);
+    assert!(cluster.client(0).run(&["eval", "while true do end", "0"]).is_error());
+    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.nodes[0].pid())).unwrap();
+    let nice_values: std::collections::BTreeMap<String, String> = threads
+        // A thread may have ended since the listing.
+        .filter_map(|thread| std::fs::read_to_string(thread.unwrap().path().join("stat")).ok())
+        .map(|stat| {
+            let (name, fields) = stat.split_once('(').unwrap().1.rsplit_once(") ").unwrap();
+            (name.to_owned(), fields.split(' ').nth(16).unwrap().to_owned())
+        })
+        .collect();
+    assert!(nice_values.values().all(|nice| *nice == nice_values["scripts"]), "{nice_values:?}");
+}
+
 #[test]
 fn an_orderly_stop_waits_for_a_script_and_loses_none_of_its_jobs() {
     let mut cluster = Cluster::started(3, &UNHURRIED);

@@ -20,8 +20,6 @@ pub const HAS_LANE_SOCKETS: bool = true;
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The file with the mode of transparent huge pages.
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
-/// The nice value of a thread with a lower priority.
-const NICENESS: i32 = 10;
 
 /// Returns the nanoseconds since a fixed moment, including suspensions of the machine.
 #[inline]
@@ -112,11 +110,6 @@ fn chosen(text: &str) -> Option<String> {
 /// Returns the highest limit of open files that this process can set; `None` if it is unlimited.
 pub fn open_files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).maximum
-}
-
-/// Lowers the priority of the calling thread, if that is permitted.
-pub fn lower_thread_priority() {
-    let _nicer = rustix::process::nice(NICENESS);
 }
 
 /// Returns the MTU of the route to an address; `None` without a route. No packet is sent.

@@ -66,9 +66,6 @@ fn raised_limit(soft: u64, hard: Option<u64>) -> u64 {
     hard.unwrap_or(OPEN_MAX).min(OPEN_MAX).max(soft)
 }
 
-/// Does nothing, because `nice` would lower the priority of the whole process.
-pub const fn lower_thread_priority() {}
-
 pub const fn route_mtu(_: SocketAddr) -> Option<u32> {
     None
 }
@@ -155,9 +152,5 @@ mod tests {
         assert_eq!(processor_time(), None);
         assert_eq!(huge_page_mode(), None);
         assert_eq!(route_mtu(([127, 0, 0, 1], 1).into()), None);
-        let priority = || rustix::process::getpriority_process(None).unwrap();
-        let before = priority();
-        lower_thread_priority();
-        assert_eq!(priority(), before);
     }
 }
