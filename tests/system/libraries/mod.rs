@@ -13,7 +13,7 @@ use std::{env, thread};
 use application::{Application, Jobs, Mode};
 
 use crate::support::resp::{Client, Reply};
-use crate::support::{Cluster, PROGRAM, free_port, manual_page};
+use crate::support::{Cluster, PROGRAM, free_port, manual_page, wait_for};
 
 /// Adds a node that keeps its ports when it restarts.
 fn add_node(cluster: &mut Cluster) {
@@ -42,6 +42,21 @@ fn home_and_tag(cluster: &Cluster) -> (usize, String) {
     }
     let keys = Client::connect(cluster.nodes[home].address("cluster")).run(&["KEYS", "*"]);
     (home, last(keys).unwrap())
+}
+
+/// Counts the subscriptions of Redisson's local caches in cluster mode. Other libraries have none.
+fn local_cache_subscriptions(cluster: &Cluster) -> Option<i64> {
+    let items = |reply| if let Reply::Array(items) = reply { items } else { None };
+    let mut total = 0;
+    for node in &cluster.nodes {
+        let mut client = Client::connect(node.address("cluster"));
+        for channel in items(client.run(&["PUBSUB", "CHANNELS", "{cluster:prices:*"]))? {
+            let count = items(client.run(&["PUBSUB", "NUMSUB", &channel.text()?]))?.pop()?;
+            let Reply::Int(count) = count else { return None };
+            total += count;
+        }
+    }
+    Some(total)
 }
 
 /// Keeps the applications working during `change`, and then checks them.
@@ -76,6 +91,8 @@ fn stays_right_while_nodes_change(library: &str) {
     });
     let other = (home + 1) % 3;
     survive(apps, "the start", Jobs::Kept, || {});
+    let subscriptions = local_cache_subscriptions(&cluster).unwrap();
+    assert_eq!(subscriptions > 0, library == "redisson");
     survive(apps, "the death of another node", Jobs::Kept, || cluster.nodes[other].kill());
     survive(apps, "its return", Jobs::Kept, || start_node(&mut cluster, other));
     // The standalone application has no other node to go to.
@@ -85,6 +102,10 @@ fn stays_right_while_nodes_change(library: &str) {
         for node in 0..3 {
             assert_eq!(cluster.nodes[node].terminate(), Some(0));
             start_node(&mut cluster, node);
+            // Redisson drops a subscription whose slot moves while its connection is closed.
+            wait_for("Redisson has subscribed again", || {
+                (local_cache_subscriptions(&cluster)? >= subscriptions).then_some(())
+            });
         }
     });
     survive(apps, "a join", Jobs::Kept, || add_node(&mut cluster));
