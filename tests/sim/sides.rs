@@ -91,6 +91,14 @@ fn the_promotion_of_a_copy_that_missed_writes_is_reported() {
         stage.heal();
         stage.settle();
         stage.expect_verdict("were lost");
+        // That node then loses a split, which brings back none of the writes.
+        stage.add_node();
+        stage.settle();
+        stage.cut_off(&[2]);
+        stage.run_until("it serves provisionally", |stage| stage.serves_all(&[2]));
+        stage.heal();
+        stage.settle();
+        stage.expect_verdict("were lost");
     });
 }
 

@@ -80,6 +80,9 @@ impl Ownership {
         let written = provisional.written_slots(&self.context.store);
         provisional.forfeit(&self.context, &yielded);
         let started_here = self.roles.abandon_gaps(&yielded);
+        // In a gap of the winners, this node's copy may be the best one that is left.
+        let served = winning_terms.keys().copied().filter(|slot| gap_of(*slot).is_none());
+        self.roles.retract_stale(&served.collect());
         let mut unlisted = 0;
         for slot in yielded.iter() {
             let mut shard = self.context.store.lock(slot);

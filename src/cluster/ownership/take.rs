@@ -184,7 +184,7 @@ impl Ownership {
         let mut restored = empty.clone();
         restored.bounds.complete_until = self.roles.warm_restart().until();
         let mut promoted = SlotSet::new();
-        let mut stale = 0;
+        let mut stale = SlotSet::new();
         for slot in slots.iter() {
             let is_hollow = self.promote(view, slot, attempt);
             if !self.context.store.lock(slot).header(slot).copy.is_in_sync() {
@@ -200,11 +200,11 @@ impl Ownership {
                 gap.lost.insert(slot);
             } else if damage.rolled_back.contains(slot) {
                 gap.rolled_back.insert(slot);
-            } else {
-                stale += usize::from(damage.stale.contains(slot));
+            } else if damage.stale.contains(slot) {
+                stale.insert(slot);
             }
         }
-        self.report_stale(stale);
+        self.report_stale(&stale);
         self.roles.provisional.keep_inherited(&self.context.store, &promoted);
         if self.roles.has_provisional_snapshot() {
             self.roles.provisional.taint(&restored.slots);
@@ -235,11 +235,11 @@ impl Ownership {
     }
 
     /// Reports slots that this node has taken over with copies that had missed writes.
-    fn report_stale(&self, slots: usize) {
-        if slots > 0 {
+    fn report_stale(&self, slots: &SlotSet) {
+        if !slots.is_empty() {
             self.roles.count_stale(slots);
             self.has_new_loss.store(true, Ordering::Relaxed);
-            log::warn!(slots, "slots went back to a copy that had missed writes");
+            log::warn!(slots = slots.len(), "slots went back to a copy that had missed writes");
         }
     }
 
@@ -262,7 +262,7 @@ impl Ownership {
         let behind = self.roles.slots_with_lost_writes().intersection(takes);
         takes.iter().for_each(|slot| self.take_free(slot, attempt));
         let is_taken = |slot: &Slot| self.context.store.lock(*slot).header(*slot).copy.is_primary();
-        self.report_stale(behind.iter().filter(is_taken).count());
+        self.report_stale(&behind.iter().filter(is_taken).collect());
         self.roles.count_taken_over(slots);
         self.context.metrics.cluster.failovers.increment(from_unreachable as u64);
         self.context.metrics.cluster.handovers_death.increment((slots - from_unreachable) as u64);

@@ -5,6 +5,7 @@ use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 
 use chickadee_base::runtime::tasks::lock;
+use chickadee_base::types::SlotSet;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch;
 
@@ -67,8 +68,16 @@ impl Roles {
     }
 
     /// Counts slots that this node took over with a copy that had missed writes.
-    pub(crate) fn count_stale(&self, slots: usize) {
-        self.stale.fetch_add(slots, Ordering::Relaxed);
+    pub(crate) fn count_stale(&self, slots: &SlotSet) {
+        self.stale.fetch_add(slots.len(), Ordering::Relaxed);
+        self.provisional.note_stale(slots);
+    }
+
+    /// Retracts the stale takeovers of the current split in `slots`, which the winners have served.
+    /// One from before the split was a real loss, and stays reported.
+    pub(crate) fn retract_stale(&self, slots: &SlotSet) {
+        self.stale.fetch_sub(self.provisional.take_stale(slots), Ordering::Relaxed);
+        self.figures.note_own_change();
     }
 
     /// Counts slots that this node took over while they had no primary.

@@ -54,6 +54,8 @@ struct Journal {
     slots: BTreeMap<Slot, SlotJournal>,
     /// The slots that were restored from a snapshot with provisional writes.
     tainted: SlotSet,
+    /// The slots that were reported during this split as taken over with a stale copy.
+    stale: SlotSet,
     /// The clock at which the split of the last closed journal was noticed.
     last_split: Option<u64>,
 }
@@ -177,6 +179,21 @@ impl ProvisionalWrites {
     /// Records that the copies of `slots` may have provisional writes of an earlier run.
     pub(crate) fn taint(&self, slots: &SlotSet) {
         lock(&self.journal).tainted.union_with(slots);
+    }
+
+    /// Records slots that were taken over with a stale copy, if this node has no majority.
+    pub(super) fn note_stale(&self, slots: &SlotSet) {
+        if self.is_open() {
+            lock(&self.journal).stale.union_with(slots);
+        }
+    }
+
+    /// Removes `slots` from those of [`Self::note_stale`], and returns how many were among them.
+    pub(super) fn take_stale(&self, slots: &SlotSet) -> usize {
+        let stale = &mut lock(&self.journal).stale;
+        let count = stale.intersection(slots).len();
+        stale.subtract(slots);
+        count
     }
 
     /// Returns the slots whose copies have changed since the split, also as replicas.
