@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use chickadee_base::types::Slot;
+use chickadee_base::types::{Slot, Term};
 use chickadee_peer::wire::message::SlotEvents;
 use chickadee_store::Moment;
 
@@ -28,6 +28,8 @@ pub(crate) struct ClaimAttempt {
     pub(super) events: BTreeMap<Slot, SlotEvents>,
     /// The number of other nodes that have described a copy of each claimed slot.
     pub(super) other_copies: BTreeMap<Slot, usize>,
+    /// The highest term that a node without a copy knows for any claimed slot.
+    pub(super) remembered: Term,
 }
 
 /// The number of `Terms` requests that this node has received. Such a request asks for the terms of
@@ -52,6 +54,7 @@ impl Ownership {
             to_drive: ToDrive::new(),
             events: BTreeMap::new(),
             other_copies: BTreeMap::new(),
+            remembered: Term::default(),
         }
     }
 

@@ -12,6 +12,9 @@
 //! the replica set declares its own, which is usually empty. Either merges stale copies first, as
 //! in a claim.
 //!
+//! Such a copy may not know the slot's last term, so its new term also exceeds those that nodes
+//! without a copy remember. They would otherwise depose the new primary, and make its copy stale.
+//!
 //! Promotion waits for any node that may have a newer copy:
 //!
 //! - It waits while a member of the replica set is gone, or any paused member is still on the ring.
@@ -160,6 +163,7 @@ impl Ownership {
             header.forgotten > 0 && header.copy.as_of() != 0 && !header.copy.is_stale();
         if header.has_entries() || is_emptied || !some_are_dead {
             header.copy.declare_in_sync();
+            header.copy.hear_of(attempt.remembered);
             drop(shard);
             self.take_free(slot, attempt);
             return false;

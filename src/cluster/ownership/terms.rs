@@ -15,7 +15,7 @@
 //! A repair tells the term to a replica that follows a lower one. If both have the same counter,
 //! the primary first increments its own, unless the replica acts as a primary too.
 
-use chickadee_base::types::{NodeId, SlotSet, Term};
+use chickadee_base::types::{NodeId, SlotSet, Term, Trailer};
 use chickadee_peer::wire::message::{CopyDescription, Terms};
 
 use super::Ownership;
@@ -32,6 +32,9 @@ impl Ownership {
     /// asked; otherwise it is `None`. If the primary of a copy's term is not among them, the copy
     /// accepts no more writes under that term, because the claimant would not learn of them. Copies
     /// under a hollow term are exempt.
+    ///
+    /// A node keeps the term of a copy that it has dropped or not finished, and rejects lower ones.
+    /// So the answer to a claim also has the highest such term.
     pub(crate) fn describe_copies(
         &self,
         requester: NodeId,
@@ -47,6 +50,7 @@ impl Ownership {
             && self.roles.bypassed_by().contains(&requester);
         let mut held = Vec::with_capacity(slots.len());
         let mut taken = SlotSet::new();
+        let mut remembered = None;
         for slot in slots.iter() {
             let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
@@ -64,9 +68,13 @@ impl Ownership {
                 is_stale,
             };
             let is_hidden = is_defeated || is_behind && header.copy.is_doubtful();
-            held.push((!is_hidden && (is_stale || header.copy.is_in_sync())).then_some(copy));
+            let has_copy = is_stale || header.copy.is_in_sync();
+            held.push((!is_hidden && has_copy).then_some(copy));
+            if claims.is_some() && !is_hidden && !has_copy && !term.is_hollow() {
+                remembered = remembered.max(Some(term));
+            }
         }
-        Terms { held, taken }
+        Terms { held, taken, remembered: Trailer(remembered) }
     }
 }
 

@@ -492,6 +492,8 @@ pub struct Terms {
     /// The requested slots for which the responder is the primary, or that are being handed over to
     /// it.
     pub taken: SlotSet,
+    /// For a claim, the highest term that the responder knows for a slot without a description.
+    pub remembered: Trailer<Term>,
 }
 
 /// The description of a slot copy that is in sync or stale.

@@ -68,6 +68,8 @@ impl Claim {
             };
             copies.extend(slots.iter().zip(&answer.held).filter_map(copy));
             self.give_up(&answer.taken);
+            let remembered = answer.remembered.0.unwrap_or_default();
+            self.attempt.remembered = self.attempt.remembered.max(remembered);
         }
         copies
     }

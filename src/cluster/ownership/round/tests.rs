@@ -245,6 +245,32 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     }
 }
 
+/// A node without a copy would depose a primary of a lower term, which would then promote its copy
+/// again and report that it had missed writes.
+#[test]
+fn a_slot_without_copies_begins_above_the_terms_that_nodes_remember() {
+    let remembered = Term { counter: 7, node: 9 };
+    for witness in [NodeId(1), NodeId(2)] {
+        let mut sim = Simulation::new(0);
+        let slots = slots_of(&sim, [0, 1]);
+        for (node, (shared, _)) in &sim.nodes {
+            let term = if *node == witness { remembered } else { Term::default() };
+            for slot in &slots {
+                shared.store().lock(*slot).header_mut(*slot).copy = SlotCopy::default().under(term);
+            }
+            shared.roles.reports().changed();
+        }
+        for _ in 0..600 {
+            sim.step();
+        }
+        for slot in slots {
+            assert_eq!(sim.primaries(slot), [NodeId(0)]);
+            let term = sim.of(NodeId(0)).store().lock(slot).header(slot).copy.term();
+            assert!(term > remembered, "{term:?}, remembered by {witness}");
+        }
+    }
+}
+
 /// If the receiver of a handover dies, other nodes must still be able to claim those slots.
 #[test]
 fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
@@ -309,7 +335,7 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
         let term = Term { counter: 2, node: 9 };
         let held =
             digests.map(|digest| Some(CopyDescription { term, digest, writes: 0, is_stale: true }));
-        Terms { held: held.to_vec(), taken: SlotSet::new() }
+        Terms { held: held.to_vec(), taken: SlotSet::new(), remembered: Trailer(None) }
     };
     let mut claim = Claim::new(shared.ownership.attempt(), claimed, SlotSet::new());
     let copies = claim.handle_terms(&[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());

@@ -443,6 +443,8 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         followers: vec![(OTHER_NODE, true), (NODE, false)],
     };
     let held = CopyDescription { term: TERM, digest: 377, writes: 378, is_stale: true };
+    let terms =
+        Terms { held: vec![Some(held), None], taken: slots(140), remembered: Trailer(None) };
     let floors = vec![(None, VERSION), (Some(db(8)), VERSION)];
     vec![
         Response::Replicated(outcomes()),
@@ -460,7 +462,8 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::Member(MemberAnswer::Starter { node: NODE, first: true }),
         Response::Unsupported,
         Response::Present(true),
-        Response::Terms(Terms { held: vec![Some(held), None], taken: slots(140) }),
+        Response::Terms(terms.clone()),
+        Response::Terms(Terms { remembered: Trailer(Some(TERM)), ..terms }),
     ]
 }
 
