@@ -8,11 +8,14 @@ use super::WallMillis;
 /// The level of the first release.
 pub const FIRST_LEVEL: u16 = 1;
 
-/// The oldest level at which this release runs: the newest of the previous release.
+/// The oldest level at which this release runs. A cluster of the previous release may be at it.
 pub const OLDEST_LEVEL: u16 = 4;
 
 /// The level from which a node may send the messages that 0.4.0 does not understand.
 pub const LEVEL_FIVE: u16 = 5;
+
+/// The level from which a node may send the messages that 0.5.0 does not understand.
+pub const LEVEL_SIX: u16 = 6;
 
 /// The advice to an operator whose nodes run releases that cannot work together.
 pub const MISMATCH_REMEDY: &str = "Upgrade the node that runs the older release, or stop it. \

@@ -31,7 +31,7 @@ pub struct Protocols {
 
 impl Protocols {
     /// The versions that this release supports.
-    pub const OWN: Self = Self { oldest: OLDEST_LEVEL, newest: 5 };
+    pub const OWN: Self = Self { oldest: OLDEST_LEVEL, newest: 6 };
 
     /// Returns whether `version` is in the range.
     pub const fn speak(self, version: u16) -> bool {
