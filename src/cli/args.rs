@@ -163,10 +163,11 @@ pub(super) enum Verb {
         "chickadee export dump.rdb --field-expiry drop" => "for Redis 7.0, which has no field expiry",
     ])]
     Export(ExportArgs),
-    /// Copy a running Redis or an RDB file into the cluster; exit 1 if anything is left out
+    /// Copy a Redis, its files or a snapshot into the cluster; exit 1 if anything is left out
     #[command(after_help = examples![
         "chickadee import dump.rdb" => "a file of Redis or Valkey",
         "chickadee import appendonlydir" => "the append-only files of a server",
+        "chickadee import snapshot-unused-1" => "the snapshot of a node; existing keys stay",
         "chickadee import redis://old:6379 --follow" => "a server, and its writes until Ctrl-C",
         "chickadee import rediss://mover@old:6380" => "over TLS; the password is in CHICKADEE_SOURCE_PASSWORD",
     ])]
@@ -373,10 +374,13 @@ pub(super) enum Data {
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {
-    /// An RDB or append-only file (also with gzip), an appendonlydir, `-` for stdin, or a server as
-    /// URL or HOST:PORT
-    #[arg(value_name = "FILE|URL")]
-    pub(super) source: PathBuf,
+    /// An RDB or append-only file (also with gzip), an appendonlydir, `-` for stdin, a server as
+    /// URL or HOST:PORT, or one or more snapshots of nodes
+    #[arg(value_name = "FILE|URL", required = true)]
+    pub(super) sources: Vec<PathBuf>,
+    /// Only check the snapshots of nodes, and show their age and their number of keys
+    #[arg(long)]
+    pub(super) dry_run: bool,
     /// Keep applying the server's writes until Ctrl-C
     #[arg(long)]
     pub(super) follow: bool,

@@ -54,6 +54,8 @@ pub(super) fn database(number: u64) -> Option<Db> {
 pub(super) enum Purpose {
     /// Replaces a key with its whole value. It is safe to retry.
     Value(ValueKind),
+    /// Stores a whole value unless its key exists. After a retry, the key may count as existing.
+    Addition(ValueKind),
     /// Stores a piece of a large value. The first piece replaces the key. It is safe to retry. If
     /// it extends a list or a stream, one of its replies must be the new `length`.
     Piece { kind: ValueKind, is_first: bool, is_last: bool, length: Option<i64> },

@@ -18,7 +18,7 @@ use crate::cli::import::report::{Count, Report};
 
 /// A piece is full when its commands reach this many bytes. A stream that may still become a
 /// `RESTORE` uses `WHOLE_STREAM_BYTES` instead.
-const PIECE_BYTES: usize = 256 * 1024;
+pub(super) const PIECE_BYTES: usize = 256 * 1024;
 
 /// The maximum size of a stream that is sent as one `RESTORE`. Only `RESTORE` keeps the idle times
 /// of consumers, and the pending entries that were deleted from the stream.
@@ -38,6 +38,8 @@ const SEAL_BYTES: usize = 10;
 
 /// The reported reason why a key in a database above 15 is not copied.
 pub(super) const NO_SUCH_DATABASE: &str = "Chickadee has only the databases 0 to 15";
+
+pub(super) const STRING_TOO_LONG: &str = "a string exceeds `client.max_value_size`";
 
 pub(super) const NO_PRODUCERS: &str = "the records for idempotent XADD are not copied";
 
@@ -242,7 +244,7 @@ impl<'a> Converter<'a> {
     /// Checks an item against the limits. The error is the reason why its key is not copied.
     fn admit(&mut self, item: Item<'_>) -> Result<(), &'static str> {
         if longest_string(item).max(self.key.name.len()) > self.argument_max {
-            return Err("a string exceeds `client.max_value_size`");
+            return Err(STRING_TOO_LONG);
         }
         if let Item::Entry { fields, .. } = item {
             let names: usize = fields.iter().step_by(2).map(|name| name.len()).sum();

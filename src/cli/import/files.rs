@@ -1,8 +1,9 @@
 //! Recognizes the form of the files that are imported, and imports them accordingly.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chickadee_command::rdb::{Record, read_file};
+use chickadee_node::persist::snapshot_file::is_snapshot;
 
 use crate::cli::failure::Failure;
 use crate::cli::import::append_only::replay_commands;
@@ -10,6 +11,7 @@ use crate::cli::import::dataset::Dataset;
 use crate::cli::import::input::{Input, shown};
 use crate::cli::import::job::Job;
 use crate::cli::import::manifest::{is_manifest, listed_files};
+use crate::cli::import::node_snapshot;
 use crate::cli::import::snapshot::Snapshot;
 use crate::cli::sources::machine;
 
@@ -20,7 +22,7 @@ const HEAD_BYTES: usize = 1024;
 const MARK_BYTES: usize = 40;
 
 /// Forms that are not imported: the offset of their signature, the signature, and the refusal.
-const FOREIGN_FORMS: [(usize, &[u8], &str); 10] = [
+const FOREIGN_FORMS: [(usize, &[u8], &str); 9] = [
     (0, b"\x28\xb5\x2f\xfd", "it is compressed: use `zstd -dc FILE | chickadee import -`"),
     (0, b"\xfd7zXZ", "it is compressed: use `xz -dc FILE | chickadee import -`"),
     (0, b"BZh", "it is compressed: use `bzip2 -dc FILE | chickadee import -`"),
@@ -30,7 +32,6 @@ const FOREIGN_FORMS: [(usize, &[u8], &str); 10] = [
     (257, b"ustar", "it is a tar archive: unpack it first"),
     (0, b"\xff\xfe", "it was saved as UTF-16 text, which damages it: copy it as binary data"),
     (0, b"\xef\xbb\xbf", "it was saved as UTF-8 text, which damages it: copy it as binary data"),
-    (0, b"CHKSNAP", "it is the snapshot of a node: use a file of `chickadee export`"),
 ];
 
 const LACKS_LATER: &str = "the base of an append-only file lacks all later writes; if it is from an \
@@ -38,11 +39,19 @@ const LACKS_LATER: &str = "the base of an append-only file lacks all later write
 const LACKS_EARLIER: &str =
     "this part of an append-only file lacks all earlier writes; import its appendonlydir";
 
+pub(super) const ONLY_SNAPSHOTS: &str =
+    "several files and --dry-run are only for snapshots of nodes";
+
 /// The files of one import.
 pub(super) enum Files {
     One(Input),
     /// The files of a manifest. All are opened at once, because a rewrite deletes them.
     Listed(Vec<Input>),
+    /// Files that must be snapshots of nodes.
+    Snapshots {
+        inputs: Vec<Input>,
+        is_dry_run: bool,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,15 +61,22 @@ enum Form {
     /// RDB data that a server wrote as the start of an append-only file.
     Base,
     Commands,
+    NodeSnapshot,
 }
 
 impl Files {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
-        if path == Path::new("-") {
-            return Input::stdin().map(Self::One);
-        }
-        if !path.is_dir() && !is_manifest(path) {
-            return Input::open(path).map(Self::One);
+    pub(super) fn open(paths: &[PathBuf], is_dry_run: bool) -> Result<Self, Failure> {
+        let is_stdin = |path: &PathBuf| path == Path::new("-");
+        let open = |path| if is_stdin(path) { Input::stdin() } else { Input::open(path) };
+        let ([path], false) = (paths, is_dry_run) else {
+            let inputs = paths.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+            if inputs.len() > 1 && inputs.iter().any(Input::is_pipe) {
+                return Err(Failure::Usage("import a pipe or a folder on its own".to_owned()));
+            }
+            return Ok(Self::Snapshots { inputs, is_dry_run });
+        };
+        if is_stdin(path) || !path.is_dir() && !is_manifest(path) {
+            return open(path).map(Self::One);
         }
         let unreadable = |why| Failure::Failed(format!("cannot read {}: {why}", shown(path)));
         let paths = listed_files(path).map_err(unreadable)?;
@@ -72,6 +88,10 @@ impl Files {
         match self {
             Self::One(input) => {
                 let (form, is_replayed) = examine(job, input).await.map_err(untouched)?;
+                if form == Form::NodeSnapshot {
+                    return node_snapshot::import(job, std::slice::from_mut(input), false).await;
+                }
+                job.nodes.announce_replacement(job.report);
                 if !is_replayed {
                     warn_of_part(job, input, form, false);
                     return stream(job, input).await;
@@ -80,7 +100,16 @@ impl Files {
                     replay(job, input, form, &mut dataset).await.map_err(untouched)?;
                 warn_of_part(job, input, form, has_commands);
             }
+            Self::Snapshots { inputs, is_dry_run } => {
+                for input in &mut *inputs {
+                    if recognize(input).await.map_err(untouched)? != Form::NodeSnapshot {
+                        return Err(Failure::Usage(format!("{}: {ONLY_SNAPSHOTS}", input.name())));
+                    }
+                }
+                return node_snapshot::import(job, inputs, *is_dry_run).await;
+            }
             Self::Listed(inputs) => {
+                job.nodes.announce_replacement(job.report);
                 for input in inputs {
                     let form = recognize(input).await.map_err(untouched)?;
                     replay(job, input, form, &mut dataset).await.map_err(untouched)?;
@@ -108,11 +137,15 @@ async fn recognize(input: &mut Input) -> Result<Form, Failure> {
         return Ok(Form::Commands);
     }
     let has = |at: usize, mark: &[u8]| head.get(at..).is_some_and(|it| it.starts_with(mark));
-    if !has(0, b"REDIS0")
-        && !has(0, b"VALKEY0")
-        && let Some((.., why)) = FOREIGN_FORMS.iter().find(|(at, mark, _)| has(*at, mark))
-    {
-        return Err(input.failure(why));
+    if !has(0, b"REDIS0") && !has(0, b"VALKEY0") {
+        let Ok(is_snapshot) = is_snapshot(head) else {
+            return Err(input.failure(&"it is a snapshot of a later release: use that release"));
+        };
+        if is_snapshot {
+            return Ok(Form::NodeSnapshot);
+        } else if let Some((.., why)) = FOREIGN_FORMS.iter().find(|(at, mark, _)| has(*at, mark)) {
+            return Err(input.failure(why));
+        }
     }
     let mut form = Form::Rdb;
     let _the_whole_pass_reports_errors = read_file(head, &mut |record| {
@@ -135,6 +168,8 @@ async fn examine(job: Job<'_>, input: &mut Input) -> Result<(Form, bool), Failur
     let form = recognize(input).await?;
     if form == Form::Empty {
         return Err(input.failure(&"it is empty"));
+    } else if form == Form::NodeSnapshot {
+        return Ok((form, false));
     } else if form == Form::Commands || input.is_pipe() {
         return Ok((form, form != Form::Rdb));
     }

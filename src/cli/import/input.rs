@@ -109,6 +109,23 @@ impl Input {
         Ok(&self.buffer[..count.min(self.buffer.len())])
     }
 
+    /// Lets `read` read the data from `distance` bytes ahead, without buffering or consuming it.
+    /// Returns `None` if the data is compressed or comes from a pipe.
+    pub(super) fn look_ahead<T>(
+        &self,
+        distance: usize,
+        read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+    ) -> Result<Option<T>, Failure> {
+        let Some(start) = self.start.filter(|_| !self.is_gzip) else { return Ok(None) };
+        let mut file = &self.file;
+        let result = file.stream_position().and_then(|position| {
+            file.seek(SeekFrom::Start(start + self.offset() + distance as u64))?;
+            let result = read(&mut file);
+            file.seek(SeekFrom::Start(position)).and(result)
+        });
+        result.map(Some).map_err(|error| self.failure(&error))
+    }
+
     pub(super) fn name(&self) -> &str {
         &self.name
     }

@@ -1,4 +1,5 @@
-//! `chickadee import`: copies a running Redis or its files into the cluster, as an ordinary client.
+//! `chickadee import`: copies a running Redis, its files, or the snapshots of nodes into the
+//! cluster, as an ordinary client.
 //!
 //! ```text
 //! file ──────────────► snapshot ─┐
@@ -18,6 +19,7 @@
 //! | `snapshot`, `convert`, `batch` | from RDB data to writes |
 //! | `files`, `input`, `manifest` | opening files, and recognizing their form |
 //! | `append_only`, `dataset` | replaying an append-only file in memory |
+//! | `node_snapshot` | adding the keys of a node's snapshot that the cluster lacks |
 //! | `target`, `nodes`, `stops`, `evictions` | writing to the cluster, and noticing losses there |
 //! | `live`, `link`, `source`, `fetch`, `scan`, `coverage` | reading a running server |
 //! | `masters`, `position`, `lineage`, `journal` | its cluster, replicas and failovers |
@@ -30,7 +32,7 @@
 //! The import needs memory for its largest string and for the pending entries of one consumer
 //! group, and a checksum for each key that is not copied. A value that it reads by `DUMP` is held
 //! whole, with others up to 64 MiB by the source's `MEMORY USAGE`, or 16 at a time if that is
-//! refused.
+//! refused. A value of a node's snapshot is held whole too, with its commands.
 
 mod append_only;
 mod batch;
@@ -52,6 +54,7 @@ mod link;
 mod live;
 mod manifest;
 mod masters;
+mod node_snapshot;
 mod nodes;
 mod position;
 mod replay;
@@ -76,7 +79,7 @@ use crate::cli::admin_client::AdminClient;
 use crate::cli::args::ImportArgs;
 use crate::cli::connection::Endpoint;
 use crate::cli::failure::Failure;
-use crate::cli::import::files::Files;
+use crate::cli::import::files::{Files, ONLY_SNAPSHOTS};
 use crate::cli::import::job::Job;
 use crate::cli::import::nodes::Nodes;
 use crate::cli::import::report::{Count, Report};
@@ -100,15 +103,21 @@ pub(super) async fn import(
     let mut origin = origin(args)?;
     let clock = SystemClock::new();
     let report = Report::new();
-    let nodes = Nodes::discover(admin_client, &report).await?;
+    let nodes = Nodes::discover(admin_client).await?;
     let stop = Latch::new();
     let mut signals = Signals::new()?;
     let job = Job { nodes: &nodes, report: &report, clock: &clock, stop: &stop };
     let copy = async {
         let copied = match &mut origin {
             Origin::Files(files) => files.import(job).await,
-            Origin::Server(endpoint) => live::import(job, endpoint, args.follow).await,
+            Origin::Server(endpoint) => {
+                nodes.announce_replacement(&report);
+                live::import(job, endpoint, args.follow).await
+            }
         };
+        if args.dry_run {
+            return copied;
+        }
         let kept = nodes.audit(admin_client, &report).await;
         copied.and(kept)
     };
@@ -134,8 +143,9 @@ pub(super) async fn import(
 }
 
 fn origin(args: &ImportArgs) -> Result<Origin, Failure> {
-    let text = args.source.to_string_lossy();
-    let is_address = SourceUrl::is_address(&text) && !args.source.exists();
+    let source = &args.sources[0];
+    let text = source.to_string_lossy();
+    let is_address = SourceUrl::is_address(&text) && !source.exists();
     let url = is_address.then(|| SourceUrl::parse(&text));
     let url = url.transpose().map_err(Failure::Usage)?;
     let has_tls_files = args.tls_ca_file.is_some() || args.tls_cert_file.is_some();
@@ -146,8 +156,11 @@ fn origin(args: &ImportArgs) -> Result<Origin, Failure> {
         if args.follow {
             return Err(Failure::Usage("--follow needs a redis:// URL, not a file".to_owned()));
         }
-        return Files::open(&args.source).map(Origin::Files);
+        return Files::open(&args.sources, args.dry_run).map(Origin::Files);
     };
+    if args.dry_run || args.sources.len() > 1 {
+        return Err(Failure::Usage(ONLY_SNAPSHOTS.to_owned()));
+    }
     let password = std::env::var_os(SOURCE_PASSWORD_VARIABLE).filter(|it| !it.is_empty());
     if url.user.is_some() && password.is_none() {
         return Err(Failure::Usage(format!(

@@ -49,6 +49,7 @@ pub(super) struct Nodes {
     /// For each slot, the index of the node that gets its keys.
     node_of_slot: Vec<usize>,
     argument_max: usize,
+    had_keys: bool,
     ring: RingMembers,
     /// Present if the `INFO` of some node cannot be read.
     history: Option<EvictionHistory>,
@@ -116,16 +117,13 @@ impl Stats {
 
 impl Nodes {
     /// Asks a node for the members, and finds those that can be reached from here.
-    pub(super) async fn discover(admin: &AdminClient, report: &Report) -> Result<Self, Failure> {
+    pub(super) async fn discover(admin: &AdminClient) -> Result<Self, Failure> {
         let status: Value = admin.get("/v1/status").await?;
         let members: Value = admin.get("/v1/members").await?;
         let (port, connection) = ClientPort::locate(admin, &status).await?;
         let status = Field(&status);
         let mut connection =
             prepare(connection).await.map_err(|error| connect_failure(&port.endpoint, &error))?;
-        if status.0["store"]["keys"].as_u64().is_some_and(|keys| keys > 0) {
-            report.note("The cluster has keys. Those that the source has too are replaced.");
-        }
         let limit = connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"]).await.ok();
         let limit = limit.as_ref().and_then(|reply| map_entry(reply, b"proto-max-bulk-len"));
         let name = status.at("node").at("name").to_string();
@@ -141,6 +139,7 @@ impl Nodes {
             argument_max: limit.and_then(|text| text.parse().ok()).unwrap_or(usize::MAX),
             ring: RingMembers::fetch(admin).await?,
             history: None,
+            had_keys: status.0["store"]["keys"].as_u64().is_some_and(|keys| keys > 0),
         };
         for node in probed {
             match node {
@@ -155,6 +154,13 @@ impl Nodes {
             nodes.history = Some(Box::pin(EvictionHistory::start(admin)).await?);
         }
         Ok(nodes)
+    }
+
+    /// Says that keys will be replaced, unless the cluster was empty.
+    pub(super) fn announce_replacement(&self, report: &Report) {
+        if self.had_keys {
+            report.note("The cluster has keys. Those that the source has too are replaced.");
+        }
     }
 
     /// Reads the slot map from the first node's cluster port, if that can be reached.

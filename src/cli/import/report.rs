@@ -6,7 +6,9 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use chickadee_base::types::WallMillis;
 use chickadee_command::rdb::{ValueKind, crc64};
+use chickadee_node::admin::status::Stamp;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
 
@@ -48,13 +50,49 @@ pub(super) enum Count {
     Refetched,
     /// Keys that the target cluster evicted during the import.
     Evicted,
+    /// Keys of a node's snapshot that the cluster had already, and kept.
+    Existing,
+}
+
+/// The description of a node's snapshot that was read.
+pub(super) struct SnapshotSummary {
+    pub(super) file: String,
+    /// The time of its data; `None` if no part is intact.
+    pub(super) as_of: Option<WallMillis>,
+    pub(super) read_at: WallMillis,
+    /// Its keys that have not expired.
+    pub(super) keys: u64,
+    pub(super) is_damaged: bool,
+}
+
+impl SnapshotSummary {
+    fn age_seconds(&self, as_of: WallMillis) -> f64 {
+        Duration::from_millis(self.read_at.saturating_since(as_of)).as_secs_f64()
+    }
+
+    fn json(&self) -> serde_json::Value {
+        json!({
+            "file": self.file,
+            "as_of": self.as_of.map(Stamp),
+            "age_seconds": self.as_of.map(|at| self.age_seconds(at)),
+            "keys": self.keys,
+            "damaged": self.is_damaged,
+        })
+    }
+
+    fn row(&self) -> Vec<String> {
+        let age = |at| format!("{} old, as of {}", output::span(self.age_seconds(at)), Stamp(at));
+        let age = self.as_of.map_or_else(|| "of unknown age".to_owned(), age);
+        vec!["in snapshot".to_owned(), self.keys.to_string(), format!("{}: {age}", self.file)]
+    }
 }
 
 /// The counts, failures and warnings of one import. A source that is a Redis Cluster has one import
 /// future for each master. They all share one `Report`, on one thread.
 pub(super) struct Report {
     keys: [Cell<u64>; TYPES.len()],
-    counts: [Cell<u64>; 5],
+    counts: [Cell<u64>; 6],
+    snapshots: RefCell<Vec<SnapshotSummary>>,
     failures: RefCell<Causes>,
     warnings: RefCell<Causes>,
     /// The checksums of the names of the keys that were not copied, in any database.
@@ -92,6 +130,7 @@ impl Report {
         Self {
             keys: Default::default(),
             counts: Default::default(),
+            snapshots: RefCell::default(),
             failures: RefCell::default(),
             warnings: RefCell::default(),
             discarded: RefCell::default(),
@@ -109,6 +148,10 @@ impl Report {
 
     pub(super) fn add(&self, count: Count, amount: u64) {
         self.counts[count as usize].update(|count| count + amount);
+    }
+
+    pub(super) fn add_snapshot(&self, summary: SnapshotSummary) {
+        self.snapshots.borrow_mut().push(summary);
     }
 
     pub(super) fn get(&self, count: Count) -> u64 {
@@ -185,6 +228,7 @@ impl Report {
         figures.extend(TYPES.iter().zip(&self.keys).map(|((_, name), count)| (*name, count.get())));
         figures.extend([
             ("libraries", self.get(Count::Libraries)),
+            ("existing", self.get(Count::Existing)),
             ("expired", self.get(Count::Expired)),
             ("writes", self.get(Count::Writes)),
             ("refetched", self.get(Count::Refetched)),
@@ -195,10 +239,13 @@ impl Report {
         let warnings = &self.warnings.borrow().counts;
         let seconds = elapsed.as_secs_f64();
         let mut json = json!({ "failures": failures, "warnings": warnings, "seconds": seconds });
-        let mut rows = Vec::new();
+        let snapshots = self.snapshots.borrow();
+        json["snapshots"] = snapshots.iter().map(SnapshotSummary::json).collect();
+        let mut rows: Vec<_> = snapshots.iter().map(SnapshotSummary::row).collect();
         for (name, count) in figures {
             json[name] = json!(count);
-            if count > 0 || matches!(name, "keys" | "failed") {
+            let is_of_snapshots = !snapshots.is_empty() && matches!(name, "existing" | "expired");
+            if count > 0 || is_of_snapshots || matches!(name, "keys" | "failed") {
                 rows.push(vec![name.replace('_', " "), count.to_string()]);
             }
         }

@@ -231,7 +231,11 @@ impl<'a> Target<'a> {
     /// Stores a batch of values. The batch has either one write for a key, or, if the value is
     /// large, consecutive writes that each add a piece of it.
     pub(super) async fn store(&mut self, batch: &Batch) -> Result<(), Failure> {
-        let writes = batch.writes();
+        self.store_writes(&batch.writes()).await
+    }
+
+    /// Like [`Self::store`], for consecutive writes of a batch.
+    pub(super) async fn store_writes(&mut self, writes: &[Write<'_>]) -> Result<(), Failure> {
         let is_piece = |write: &Write<'_>| matches!(write.purpose, Purpose::Piece { .. });
         for run in writes.chunk_by(|first, second| !is_piece(first) && !is_piece(second)) {
             if let [piece] = run
@@ -249,7 +253,7 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Stores writes that are not pieces, and deletes the keys whose values are refused.
+    /// Stores writes that are not pieces, and deletes the keys whose replacement is refused.
     async fn store_whole(&mut self, writes: Vec<Write<'_>>) -> Result<(), Failure> {
         let Self { report, counts_keys, .. } = *self;
         let mut refused = Batch::default();
@@ -260,6 +264,13 @@ impl<'a> Target<'a> {
             }
             (Purpose::Discard, result) => report_discard(report, write, result.err()),
             (Purpose::Value(kind), Ok(_)) if counts_keys => report.add_key(kind),
+            (Purpose::Addition(_), Ok(replies)) if replies.contains(&Reply::Null) => {
+                report.add(Count::Existing, 1);
+            }
+            (Purpose::Addition(_), Err(why)) if why.starts_with("BUSYKEY") => {
+                report.add(Count::Existing, 1);
+            }
+            (Purpose::Addition(kind), Ok(_)) => report.add_key(kind),
             (_, Ok(_)) => {}
             (purpose, Err(why)) => {
                 report.fail(&write.key(), &why);

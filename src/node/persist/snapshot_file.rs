@@ -12,7 +12,7 @@ use std::io::Read;
 
 use chickadee_base::types::{NodeId, WallMillis};
 use thiserror::Error;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::storage::{NewFile, Storage, StorageError};
 
@@ -26,6 +26,9 @@ pub(crate) const KEEP_NAME: &str = "keep-snapshots";
 
 const MAGIC: [u8; 8] = *b"CHKSNAP1";
 const HEAD_LEN: usize = MAGIC.len() + 16 + 8 + 8;
+
+/// The last bytes of a file.
+pub const END_MARKER: [u8; 4] = [0; 4];
 
 /// The origin and time of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +133,60 @@ impl SnapshotReader {
     }
 }
 
-fn read_head(body: &[u8]) -> Option<SnapshotHead> {
+/// The length and the checksum that precede a body, for a reader that searches a damaged file.
+#[derive(Clone, Copy, Debug)]
+pub struct Frame {
+    /// The length of the body.
+    pub length: usize,
+    checksum: u64,
+}
+
+impl Frame {
+    /// The size of a frame.
+    pub const BYTES: usize = 12;
+
+    /// Reads the frame at the start of `bytes`; `None` if they are too few, or the length is 0.
+    pub fn read(bytes: &[u8]) -> Option<Self> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let length = u32::from_le_bytes(*length) as usize;
+        (length > 0).then_some(Self { length, checksum: u64::from_le_bytes(*rest.first_chunk()?) })
+    }
+
+    /// Returns whether `body` is the intact body of this frame.
+    pub fn matches(self, body: &[u8]) -> bool {
+        body.len() == self.length && xxh3_64(body) == self.checksum
+    }
+
+    /// Like [`Self::matches`], for the next bytes of a file, which it does not keep in memory.
+    pub fn matches_next(self, file: &mut dyn Read) -> std::io::Result<bool> {
+        let mut body = file.take(self.length as u64);
+        let mut hasher = Xxh3::new();
+        let mut buffer = vec![0; 64 * 1024];
+        loop {
+            match body.read(&mut buffer)? {
+                0 => return Ok(body.limit() == 0 && hasher.digest() == self.checksum),
+                count => hasher.update(&buffer[..count]),
+            }
+        }
+    }
+}
+
+/// Returns whether a file that begins with these bytes is a snapshot. Either the head's length or
+/// its magic may be damaged. Fails for an intact head of another version.
+pub fn is_snapshot(start: &[u8]) -> Result<bool, SnapshotError> {
+    let rest = start.get(Frame::BYTES..).unwrap_or_default();
+    let has_magic = rest.starts_with(&MAGIC[..MAGIC.len() - 1]);
+    let Some(frame) = Frame::read(start) else { return Ok(has_magic) };
+    match rest.get(..frame.length) {
+        Some(head) if frame.matches(head) && read_head(head).is_none() => {
+            Err(SnapshotError::Strange)
+        }
+        _ => Ok(has_magic || frame.length == HEAD_LEN),
+    }
+}
+
+/// Decodes the first body of a file.
+pub fn read_head(body: &[u8]) -> Option<SnapshotHead> {
     let body: &[u8; HEAD_LEN] = body.try_into().ok()?;
     let (magic, rest) = body.split_first_chunk::<8>()?;
     let (node, rest) = rest.split_first_chunk::<16>()?;

@@ -176,6 +176,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "admin",
             "node",
             "overview",
+            // The import decodes the records of a node's snapshot.
+            "hlc",
+            "collections",
+            "peer/wire",
         ],
     ),
 ];

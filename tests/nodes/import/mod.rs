@@ -8,6 +8,7 @@ mod forms;
 mod load;
 mod manual;
 pub(crate) mod real_server;
+mod snapshots;
 pub(crate) mod workload;
 
 use std::fs;
