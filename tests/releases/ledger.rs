@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{fs, thread};
 
 use crate::release::{fixtures, recorded_releases};
-use crate::stored::{Contents, assert_reads, contents, opened, read};
+use crate::stored::{Contents, assert_reads, contents, import_snapshots, opened, read};
 use crate::support::{Cluster, PROGRAM};
 
 /// The folder of these fixtures, within those of a release. It has the same layout.
@@ -84,4 +84,13 @@ fn the_committed_intents_in_a_snapshot_of_every_release_are_applied() {
         let cluster = opened(Path::new(PROGRAM), &fixture);
         assert_reads(&mut cluster.client(0), &fixture, &contents);
     }
+}
+
+#[test]
+fn an_import_skips_the_ledgers_and_warns_of_their_intents() {
+    let cluster = Cluster::started(1, &[]);
+    let summary = import_snapshots(&cluster, &[format!("52cd4e5/{FOLDER}/data/snapshot")]);
+    assert!(summary["warnings"].to_string().contains("a transaction was in progress"), "{summary}");
+    let keys = read(&mut cluster.client(0), "KEYS *");
+    assert!(keys.split(' ').all(|key| key.starts_with("key:")), "{keys}");
 }

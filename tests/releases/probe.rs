@@ -109,6 +109,9 @@ impl Surface {
         if offers(program, "usage") {
             surface.add_usage(program, &cluster);
         }
+        if offers(program, "slowlog") {
+            surface.add_slow_log(program, &cluster);
+        }
         surface.add_departure(program, &cluster);
         surface
     }
@@ -273,6 +276,17 @@ impl Surface {
             self.add_json(&format!("json /v1/{verb} $"), &answer);
             self.add_json(&format!("output {verb} $"), &output);
         }
+    }
+
+    /// Adds the slow log, after running a script that is slow enough for it.
+    fn add_slow_log(&mut self, program: &Path, cluster: &Cluster) {
+        let node = &cluster.nodes[0];
+        let answer = wait_for("the slow log has an entry", || {
+            assert!(!cluster.client(0).run(&["EVAL", "for n = 1, 3e6 do end", "0"]).is_error());
+            node.json("/v1/slowlog?count=1").filter(|log| log["entries"][0].is_object())
+        });
+        self.add_json("json /v1/slowlog $", &answer);
+        self.add_output("slowlog", &ask(program, node, "slowlog --count 1 --json"));
     }
 
     fn add_routes(&mut self, node: &Node) {

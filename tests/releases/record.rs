@@ -272,3 +272,24 @@ fn provisional_writes_are_recorded() {
     });
     record_stopped(cluster, 1, stopped::PROVISIONAL);
 }
+
+/// Only release 0.5.0 stores gaps: the slots that it has started empty without their holders.
+#[test]
+#[ignore = "writes fixtures: tests/releases/record"]
+fn gaps_are_recorded() {
+    let program = released_program();
+    let mut cluster = stopped::filled_cluster(&program);
+    if cluster_level(&cluster.nodes[0]) != 5 {
+        return;
+    }
+    ask(&program, &cluster.nodes[0], "cluster set ring_grace 5s");
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    // No client has written since, so only gaps create the file.
+    let file = cluster.nodes[0].data().join(stopped::PROVISIONAL_FILE);
+    wait_for("the last node has stored its gaps", || file.exists().then_some(()));
+    wait_for("it has accepted a provisional write", || {
+        let reply = cluster.client(0).try_run(&["SET", stopped::PROVISIONAL_KEY, "kept"]).ok()?;
+        (!reply.is_error()).then_some(())
+    });
+    record_stopped(cluster, 1, stopped::GAPS);
+}

@@ -28,6 +28,7 @@ pub(crate) const ROUTES: &[&str] = &[
     "/v1/largest",
     "/v1/usage",
     "/v1/hotkeys",
+    "/v1/slowlog",
 ];
 
 /// Ends the server when the test ends, also by a panic.

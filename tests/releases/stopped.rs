@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::release::{
     LONG_TIMEOUTS, cluster_level, cluster_of, fixture, fixtures, recorded_releases,
 };
-use crate::stored::{identity, install, read};
+use crate::stored::{identity, import_snapshots, install, read};
 use crate::support::resp::Client;
 use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 
@@ -26,6 +26,8 @@ pub(crate) const LEVEL_THREE: &str = "948f281/cluster";
 pub(crate) const UNRAISED: &str = "unraised";
 /// The fixture of a node that wrote [`PROVISIONAL_KEY`] after the other two had crashed.
 pub(crate) const PROVISIONAL: &str = "provisional";
+/// The same for a node of release 0.5.0 that had also started slots empty, and lists them as gaps.
+pub(crate) const GAPS: &str = "gaps";
 pub(crate) const PROVISIONAL_KEY: &str = "written-alone";
 pub(crate) const PROVISIONAL_FILE: &str = "provisional-writes";
 
@@ -195,14 +197,34 @@ fn a_first_node_without_seeds_finds_its_former_members_of_every_release() {
 }
 
 #[test]
+fn the_snapshots_of_three_nodes_of_every_release_are_imported() {
+    let cluster = cluster_of(Path::new(PROGRAM), 1);
+    for release in recorded_releases() {
+        let files = ["n0", "n1", "n2"].map(|node| format!("{release}/{FOLDER}/{node}/snapshot"));
+        assert_eq!(import_snapshots(&cluster, &files)["keys"], KEYS, "{release}");
+        assert_keys(&cluster.nodes[0], &release);
+    }
+}
+
+#[test]
 fn the_folder_of_52cd4e5_keeps_its_cluster_id_and_its_provisional_writes() {
-    let name = format!("52cd4e5/{PROVISIONAL}");
-    let mut cluster = started(Path::new(PROGRAM), &name, Seeding::All);
+    assert_provisional_writes_are_kept(&format!("52cd4e5/{PROVISIONAL}"));
+}
+
+#[test]
+fn the_folders_of_4597a9d_keep_their_provisional_writes_with_and_without_gaps() {
+    for folder in [PROVISIONAL, GAPS] {
+        assert_provisional_writes_are_kept(&format!("4597a9d/{folder}"));
+    }
+}
+
+fn assert_provisional_writes_are_kept(name: &str) {
+    let mut cluster = started(Path::new(PROGRAM), name, Seeding::All);
     let node = &mut cluster.nodes[0];
     // The snapshot is outdated, so the node does not serve it without its former members.
     node.wait_logged("formed the cluster");
     assert_eq!(node.terminate(), Some(0));
-    assert_eq!(cluster_id(node).unwrap(), recorded(&name).id.unwrap());
+    assert_eq!(cluster_id(node).unwrap(), recorded(name).id.unwrap());
     // The start would have set aside a list that it cannot decode.
     let list = fs::read(node.data().join(PROVISIONAL_FILE)).unwrap();
     assert!(String::from_utf8_lossy(&list).contains(PROVISIONAL_KEY));

@@ -146,6 +146,29 @@ fn the_export_of_every_release_is_imported() {
     }
 }
 
+/// Empties the cluster, imports snapshots of the fixtures, and returns the summary.
+pub(crate) fn import_snapshots(cluster: &Cluster, files: &[String]) -> Value {
+    read(&mut cluster.client(0), "FLUSHALL");
+    let paths: Vec<_> = files.iter().map(|file| fixtures(file)).collect();
+    let mut arguments = vec!["import", "--json"];
+    arguments.extend(paths.iter().map(|path| path.to_str().unwrap()));
+    let output = cluster.nodes[0].cli(&arguments);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn the_snapshot_of_every_release_is_imported() {
+    let cluster = cluster_of(Path::new(PROGRAM), 1);
+    for release in recorded_releases() {
+        import_snapshots(&cluster, &[format!("{release}/data/snapshot")]);
+        let mut contents = contents(&release);
+        // Function libraries have a file of their own.
+        contents.reads.retain(|(it, _)| !it.starts_with("FCALL") && !it.starts_with("FUNCTION"));
+        assert_reads(&mut cluster.client(0), &release, &contents);
+    }
+}
+
 #[test]
 fn the_fixtures_of_2094779_have_the_formats_of_level_two() {
     for (file, marker) in
