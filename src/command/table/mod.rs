@@ -6,7 +6,7 @@
 //!
 //! A command's number travels between nodes, so it never changes. Each cluster level has a range
 //! of 1000 numbers, and a new command takes one of the level that introduces it. The range of level
-//! 5 begins at 4000. A command that involves no other node (route `Connection` or `Node`) runs at
+//! 6 begins at 5000. A command that involves no other node (route `Connection` or `Node`) runs at
 //! every level, whatever its number.
 //!
 //! # The columns of a row
