@@ -12,9 +12,10 @@ use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::tls::{FileSeal, Secret};
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, ClusterName, Generation, NodeId, Trailer, WallMillis,
+    ClusterFacts, ClusterId, ClusterName, FigureId, Generation, NodeId, Trailer, WallMillis,
 };
 use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
+use chickadee_peer::wire::split::DataState;
 
 use super::key_file::KeyFile;
 use super::start;
@@ -83,6 +84,33 @@ fn the_node_file_keeps_its_bytes() {
         let pinned = check_file(&mut golden, line, "node", &written);
         assert_eq!(NodeFile::read(&pinned).unwrap(), Some(file));
     }
+    golden.finish();
+}
+
+/// The tests of `wire::member` and `wire::golden` pin the messages and trailers of that level.
+#[test]
+fn the_node_file_and_the_numbers_of_level_five_stay() {
+    let mut golden = Golden::open("level_five");
+    let pinned = MemoryStorage::default();
+    pinned.write("node", &golden.stored("node-file")).unwrap();
+    let (file, owner) = NodeFile::read_with_owner(&pinned).unwrap().unwrap();
+    let history = owner.as_ref().unwrap().history.0.as_ref().unwrap();
+    assert_eq!((file.level, history.voters_revision), (5, 312));
+    let written = MemoryStorage::default();
+    file.write_with_owner(&written, owner.as_ref()).unwrap();
+    assert_eq!(written.read("node").unwrap(), pinned.read("node").unwrap());
+
+    let figures = [
+        FigureId::STALE_SLOTS,
+        FigureId::RECENT_STALE_SLOTS,
+        FigureId::STALE_SLOTS_AT,
+        FigureId::USERS_DIGEST,
+        FigureId::CLOCK_ERROR_MILLIS,
+    ];
+    golden.check_postcard("figures", &figures);
+    golden.check("users-key", secret().users_key(&cluster()).as_slice());
+    let complete = DataState::CompleteSince(WallMillis(300));
+    golden.check_enum("DataState", &[DataState::Partial, DataState::Outlived, complete]);
     golden.finish();
 }
 

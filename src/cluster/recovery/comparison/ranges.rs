@@ -70,6 +70,7 @@ fn digest(entries: &[EntrySummary], now: WallMillis) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::golden::Golden;
     use chickadee_base::types::{Slot, Version};
 
     use super::*;
@@ -84,6 +85,15 @@ mod tests {
 
     fn compare(ours: &EntryPage, theirs: &EntryPage) -> SlotListing {
         theirs.differing(&SlotRanges { slot: Slot::LAST, first: 0, ranges: ours.digests(NOW) }, NOW)
+    }
+
+    #[test]
+    fn the_digest_of_a_range_stays() {
+        let mut entries = page(2, u64::MAX).entries;
+        entries[1].version = Version { term: 2, clock: 3, origin: 4 };
+        let mut golden = Golden::open("comparison");
+        golden.check("digest", &digest(&entries, NOW).to_be_bytes());
+        golden.finish();
     }
 
     #[test]

@@ -71,5 +71,8 @@ mod tests {
         assert_eq!(digest(1, "old\nnew"), digest(1, "new\nold"));
         assert_ne!(digest(1, "old\nnew"), digest(1, "new"));
         assert_ne!(digest(1, "new"), digest(2, "new"));
+        let mut golden = chickadee_base::golden::Golden::open("users_digest");
+        golden.check("two-passwords", &digest(1, "old\nnew").to_be_bytes());
+        golden.finish();
     }
 }

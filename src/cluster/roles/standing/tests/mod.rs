@@ -3,6 +3,7 @@
 mod fleet;
 mod model;
 
+use chickadee_base::golden::Golden;
 use chickadee_base::types::{Generation, WallMillis};
 
 use super::voters::MemberStatus;
@@ -88,6 +89,15 @@ impl Subject {
         self.standing.handle_exclusion(&notice, context, self.now);
         matches!(self.standing.state(), StandingState::Yielding(_))
     }
+}
+
+#[test]
+fn the_digest_of_the_voters_stays() {
+    let mut voters = Voters::new(NodeId(2), 300);
+    voters.add_stored(&ids(&[1, 3]));
+    let mut golden = Golden::open("voters");
+    golden.check("digest", &voters.report(|_| true).digest.to_be_bytes());
+    golden.finish();
 }
 
 #[test]
