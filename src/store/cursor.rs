@@ -10,6 +10,7 @@ use chickadee_base::types::{Db, Slot};
 use super::digest::hashes_of;
 use super::entry::EntryRef;
 use super::handle::Handle;
+use super::prefetch::fetch_entries;
 use super::shard::Shard;
 use super::table::KeyReader;
 
@@ -78,6 +79,49 @@ impl Shard {
             visit(hash, entry);
             true
         })
+    }
+
+    /// Like [`Shard::scan`], but visits the rest of one part of the table, in any order. It stops
+    /// early once the keys and values exceed `max_bytes`. A ledger is still the first entry.
+    ///
+    /// A whole part that fits needs no key to be hashed or sorted.
+    pub fn scan_part(
+        &self,
+        slot: Slot,
+        from_hash: u64,
+        max_bytes: usize,
+        visit: &mut dyn FnMut(EntryRef<'_>),
+    ) -> Option<u64> {
+        let table = self.table(slot);
+        let index = table.part_index(from_hash);
+        let part = table.parts().get(index)?;
+        let next_part = table.start_of(index + 1);
+        let size = |entry: EntryRef<'_>| entry.key().len() + entry.value_len();
+        let has_ledger = index == 0 && self.header(slot).has_ledger();
+        if table.start_of(index) == Some(from_hash) && !has_ledger {
+            fetch_entries(&part.handles().map(|it| self.log.bytes_from(it)).collect::<Vec<_>>());
+            let entries = || part.handles().map(|handle| self.log.entry(handle));
+            if entries().map(size).sum::<usize>() <= max_bytes {
+                entries().for_each(visit);
+                return next_part;
+            }
+        }
+        let keys = KeyReader { log: &self.log, seeds: self.seeds };
+        let mut order: Vec<_> = part.hashed(keys).filter(|(hash, _)| *hash >= from_hash).collect();
+        order.sort_unstable();
+        let mut bytes = 0;
+        let mut last = from_hash;
+        for (hash, handle) in order {
+            // A walk cannot resume between two entries of one hash.
+            if bytes > max_bytes && hash != last {
+                return Some(hash);
+            }
+            let entry = self.log.entry(handle);
+            bytes += size(entry);
+            last = hash;
+            visit(entry);
+        }
+        next_part
     }
 
     /// Visits the entries of a slot whose keys have this hash: nearly always one, or none.

@@ -90,11 +90,15 @@ fn fetch(wanted: &[LockedKey<'_>], access: Access) {
             count += 1;
         }
     }
+    fetch_entries(&entries[..count]);
+}
+
+/// Prefetches entries. Each slice begins at one.
+#[inline]
+pub(super) fn fetch_entries(entries: &[&[u8]]) {
     let byte = |bytes: &[u8], at: usize| bytes.get(at).copied().unwrap_or_default();
-    read(&entries[..count], |it| {
-        (0..FIRST_LINES).fold(0, |all, line| all ^ byte(it, line * CACHE_LINE))
-    });
-    read(&entries[..count], |it| {
+    read(entries, |it| (0..FIRST_LINES).fold(0, |all, line| all ^ byte(it, line * CACHE_LINE)));
+    read(entries, |it| {
         let last = entry::len(it).min(BYTES_MAX) - 1;
         (FIRST_LINES..=last / CACHE_LINE)
             .fold(byte(it, last), |all, line| all ^ byte(it, line * CACHE_LINE))

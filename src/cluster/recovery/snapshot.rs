@@ -17,7 +17,10 @@ use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, l
 use chickadee_peer::wire::snapshot::{DecodeError, Reader, put_record};
 
 use super::Recovery;
-use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
+
+/// The bytes of keys and values at which a piece is full. A whole part of a slot's table fits if
+/// its entries are small, and is encoded in well under a millisecond.
+const PIECE_BYTES: usize = 256 * 1024;
 
 /// While a snapshot is loaded, the store may exceed its soft limit (at which eviction begins) by
 /// the memory budget divided by this number. Beyond that, loading stops.
@@ -88,19 +91,11 @@ impl Recovery {
             put_record(body, watermark_record(&ledger_key(slot), header.forgotten));
         }
         let mut entries = 0;
-        let mut last = None;
-        let mut left_out = None;
-        let next = shard.scan(slot, from, WALK_STEP, &mut |hash, entry| {
-            // Limit the bytes too, as one value can be huge. Entries of one hash stay together.
-            if left_out.is_some() || body.len() >= SYNC_MESSAGE_BYTES && last != Some(hash) {
-                left_out.get_or_insert(hash);
-                return;
-            }
-            last = Some(hash);
+        let next = shard.scan_part(slot, from, PIECE_BYTES, &mut |entry| {
             put_record(body, entry.record());
             entries += 1;
         });
-        (entries, left_out.or(next))
+        (entries, next)
     }
 
     /// Loads a piece of a snapshot. Records of an unknown type are skipped and counted.

@@ -7,6 +7,7 @@ mod edits;
 mod exemptions;
 mod memory;
 mod order;
+mod parts;
 mod policy;
 mod renames;
 mod shifts;
