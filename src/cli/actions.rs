@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use chickadee_base::config::keys;
-use chickadee_base::config::settings::find;
 use chickadee_base::types::units::{format_span, parse_span};
 use chickadee_base::types::{ClusterId, Phase};
 use chickadee_node::admin::status::{Left, ReloadReport};
@@ -15,9 +14,14 @@ use crate::cli::answer::Field;
 use crate::cli::failure::Failure;
 use crate::cli::inspect::facts_page;
 use crate::cli::output::{self, Output, Page};
+use crate::cli::progress::unless_stalled;
 
 /// The time that an action may take beyond the node's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
+
+/// How long `leave` waits without progress, beyond `cluster.leave_timeout`. A node that does not
+/// hang ends a stalled handover much earlier.
+const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How often the node is polled until it has started to leave.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,15 +34,7 @@ pub(super) async fn leave(
     force: bool,
     output: Output,
 ) -> Result<(), Failure> {
-    let default = find(keys::LEAVE_TIMEOUT).and_then(|row| parse_span(row.default).ok());
-    // Without `timeout`, the node uses its configured timeout. That is unknown here and may be
-    // longer than the default, so allow four times the default.
-    let request_timeout = timeout.or_else(|| default.map(|span| span * 4)).unwrap_or(SLACK) + SLACK;
-    let path = match timeout {
-        Some(span) => format!("/v1/leave?force={force}&timeout={}", format_span(span)),
-        None => format!("/v1/leave?force={force}"),
-    };
-    let mut request = pin!(admin_client.post::<Left>(&path, request_timeout));
+    let mut request = pin!(request_leave(admin_client, timeout, force));
     let left = tokio::select! {
         biased;
         // The node has exited, has refused, or has left immediately, so there is no progress to
@@ -56,6 +52,27 @@ pub(super) async fn leave(
         0 => Ok(()),
         slots => Err(Failure::Failed(format!("{slots} slots had no other copy in sync"))),
     }
+}
+
+/// Asks the node to leave, and waits for its answer.
+async fn request_leave(
+    admin_client: &AdminClient,
+    timeout: Option<Duration>,
+    force: bool,
+) -> Result<Left, Failure> {
+    let path = format!("/v1/leave?force={force}");
+    if let Some(total) = timeout {
+        let path = format!("{path}&timeout={}", format_span(total));
+        return admin_client.post(&path, total + SLACK).await;
+    }
+    let settings = admin_client.get_if_offered("/v1/settings").await?.unwrap_or_default();
+    let configured = settings[keys::LEAVE_TIMEOUT].as_str().and_then(|it| parse_span(it).ok());
+    let limit = configured.unwrap_or_default() + HANG_TIMEOUT;
+    let answer = unless_stalled(admin_client, limit, admin_client.post(&path, Duration::MAX)).await;
+    answer.ok_or_else(|| {
+        let span = format_span(limit);
+        Failure::TimedOut(format!("the node at {admin_client} has made no progress for {span}"))
+    })?
 }
 
 /// Waits until the node reports that it is leaving. Never returns if it does not.

@@ -121,9 +121,9 @@ pub(super) enum Verb {
         /// Wait until the node is ready, members agree on the placement, or no slot lacks a copy
         #[arg(long, value_enum)]
         wait: Option<Goal>,
-        /// How long to wait
-        #[arg(long, default_value = "60s", value_parser = span)]
-        timeout: Duration,
+        /// How long to wait; by default until the cluster has made no progress for 60s
+        #[arg(long, value_parser = span)]
+        timeout: Option<Duration>,
         #[command(flatten)]
         watch: Watch,
     },
@@ -178,7 +178,7 @@ pub(super) enum Verb {
         "chickadee leave --addr 127.0.0.1:9401" => "another one on this machine",
     ])]
     Leave {
-        /// How long the handover may take
+        /// How long the handover may take; by default as long as it makes progress
         #[arg(long, value_parser = span)]
         timeout: Option<Duration>,
         /// Leave even if some slots were not handed over; their keys are lost

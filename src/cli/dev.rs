@@ -17,9 +17,10 @@ use crate::cli::args::DevArgs;
 use crate::cli::dev_nodes::{DevNode, Folder, Plan};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Output, Page};
+use crate::cli::progress::unless_stalled;
 use crate::cli::serve::one_signal;
 
-/// How long the cluster may take to become ready.
+/// How long the starting cluster may make no progress.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How often the nodes are polled during startup.
@@ -43,8 +44,10 @@ pub(super) async fn dev(args: DevArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Result<(), Failure> {
-    let ready = within(READY_TIMEOUT, async {
-        nodes.push(plan.start(0, None)?);
+    let founder = plan.start(0, None)?;
+    let admin_client = founder.admin_client.clone();
+    nodes.push(founder);
+    let ready = unless_stalled(&admin_client, READY_TIMEOUT, async {
         let first = until(nodes, 0, |_| true).await?;
         let seed = first.addresses.peer.to_string();
         for index in 1..plan.nodes {
@@ -57,7 +60,7 @@ async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Resul
         Ok::<_, Failure>(ready)
     })
     .await;
-    let late = || Failure::TimedOut(format!("the cluster was not ready within {READY_TIMEOUT:?}"));
+    let late = || Failure::TimedOut(format!("the start made no progress for {READY_TIMEOUT:?}"));
     let ready = ready.ok_or_else(late)??;
     output.page(&page(nodes, &ready))?;
     output::note(&things_to_try(nodes, &ready));

@@ -16,6 +16,7 @@ use crate::cli::answer::{ABSENT, Field};
 use crate::cli::args::{InspectVerb, RingVerb, Watch};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, Page, in_utc, printable, span};
+use crate::cli::progress::describe_activities;
 use crate::cli::report::{slots_rows, stats_rows};
 
 /// How often `--watch` refreshes.
@@ -190,7 +191,7 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
     let used = store.at("used_bytes").size();
     let limit = store.at("limit_bytes").size();
     let row = |name: &str, value: String| vec![name.to_owned(), value];
-    let rows = vec![
+    let mut rows = vec![
         row(
             "node",
             format!("{} ({}), version {}", node.at("name"), node.at("id"), node.at("version")),
@@ -210,6 +211,7 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
         row("gossip, peers", cells(addresses, &["gossip", "peer"]).join(", ")),
         row("admin", addresses.cell("admin")),
     ];
+    rows.extend(describe_activities(status).map(|activity| row("progress", activity)));
     Page { json, head: &[], rows }
 }
 

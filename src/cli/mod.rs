@@ -46,6 +46,7 @@ mod logging;
 mod notify_socket;
 mod output;
 mod pages;
+mod progress;
 #[cfg(test)]
 mod reference;
 mod reload;

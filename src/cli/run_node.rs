@@ -1,9 +1,11 @@
 //! The one place where the command line starts a node.
 
+use std::mem::ManuallyDrop;
 use std::path::Path;
 
 use chickadee_base::config::{Config, StopPolicy};
 use chickadee_base::runtime::tasks::{BoxFuture, Latch};
+use chickadee_node::limits::STALL_TIMEOUT;
 use chickadee_node::persist::NodeFileError;
 use chickadee_node::{Error, Node};
 
@@ -46,10 +48,11 @@ pub(super) fn run_node(
 ) -> BoxFuture<'static, Result<(), NodeFailure>> {
     Box::pin(async move {
         let manager = ServiceManager::default();
+        let handover_timeout = config.cluster.leave_timeout.max(STALL_TIMEOUT);
         let stop_timeout = match config.cluster.on_stop {
-            StopPolicy::Pause => config.cluster.leave_timeout,
+            StopPolicy::Pause => handover_timeout,
             // A leave that times out is followed by a pause.
-            StopPolicy::Leave => config.cluster.leave_timeout * 2,
+            StopPolicy::Leave => handover_timeout * 2,
         };
         let secret_file = config.security.secret_file.clone();
         let started = Node::start(config).await;
@@ -63,6 +66,9 @@ pub(super) fn run_node(
             }
         };
         let ended = manager.report_until(&node, stop_timeout, life).await;
+        // The process is about to exit. Dropping the node would free its values one by one while
+        // `ring_grace` runs, and wait for a thread that a stalled disk may block for ever.
+        let _ends_with_the_process = ManuallyDrop::new(node);
         ended.map_err(|error| NodeFailure::Failed(error.to_string()))
     })
 }

@@ -6,10 +6,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chickadee_base::runtime::clock::{Clock, SystemClock};
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::Phase;
-use chickadee_node::Node;
-use chickadee_node::admin::status::Status;
+use chickadee_node::admin::status::{ActivityKind, Status, WorkProgress};
+use chickadee_node::limits::STALL_TIMEOUT;
+use chickadee_node::{Node, WorkTimeout};
 use futures_util::future::join;
 use sd_notify::NotifyState;
 use tracing::{debug, warn};
@@ -28,9 +30,6 @@ const EXTENSION: Duration = Duration::from_secs(30);
 /// A node that has never been in a cluster, and has not found one, is reported to the service
 /// manager as ready after this time, because hosts may be installed one after the other.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of ticks beyond the stop timeout during which a stopping node keeps requesting
-/// extensions without making progress.
-const STOP_EXTRA_TICKS: u32 = 60;
 
 /// The service manager.
 #[derive(Default)]
@@ -39,8 +38,8 @@ pub(super) struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// Reports the node's state until `life` completes. `stop_timeout` is the time allowed for a
-    /// stop, and determines for how long a stopping node requests timeout extensions.
+    /// Reports the node's state until `life` completes. `stop_timeout` is the time for which a
+    /// stopping node may wait for a handover that makes no progress.
     pub(super) async fn report_until<T>(
         &self,
         node: &Node,
@@ -93,12 +92,11 @@ impl ServiceManager {
 
 struct Notifier<'a> {
     manager: &'a ServiceManager,
-    /// For how many ticks a stop may request extensions.
-    stop_ticks: u32,
-    /// Ticks since the stop began. A change of the status text counts as progress: if this count
-    /// exceeds the number of ticks in the stop timeout, it is set back to that number, so the node
-    /// gets another `STOP_EXTRA_TICKS`.
-    ticks: u32,
+    clock: SystemClock,
+    /// Expires when a stop has made no progress for longer than the node itself would wait.
+    stop: WorkTimeout,
+    /// Expires when the loading of the snapshot has stalled.
+    load: WorkTimeout,
     has_waited: bool,
     is_stuck: bool,
     is_stopping: bool,
@@ -107,11 +105,12 @@ struct Notifier<'a> {
 
 impl<'a> Notifier<'a> {
     fn new(manager: &'a ServiceManager, stop_timeout: Duration) -> Self {
-        let ticks = stop_timeout.as_millis() / TICK.as_millis();
+        let clock = SystemClock::new();
         Self {
             manager,
-            stop_ticks: u32::try_from(ticks).unwrap_or(u32::MAX).saturating_add(STOP_EXTRA_TICKS),
-            ticks: 0,
+            stop: WorkTimeout::new(None, stop_timeout + STALL_TIMEOUT, clock.now()),
+            load: WorkTimeout::new(None, STALL_TIMEOUT, clock.now()),
+            clock,
             has_waited: false,
             is_stuck: false,
             is_stopping: false,
@@ -137,23 +136,29 @@ impl<'a> Notifier<'a> {
             // as well.
             starts = false;
         }
-        let line = line(&status, &reasons, stops);
-        let changed = line != self.status;
-        if changed {
+        let progress = status.progress.clone().unwrap_or_default();
+        let needs_extension = if stops {
+            !self.stop.has_expired(Some(progress.steps), self.clock.now())
+        } else {
+            starts && !self.is_stuck && !self.has_load_stalled(&progress)
+        };
+        let mut parts = vec![line(&status, &reasons, stops)];
+        parts.extend(progress.activities.iter().map(ToString::to_string));
+        let line = parts.join("; ");
+        if line != self.status {
             self.status = line;
             states.push(NotifyState::Status(&self.status));
         }
-        self.ticks += u32::from(stops);
-        if changed {
-            self.ticks = self.ticks.min(self.stop_ticks - STOP_EXTRA_TICKS);
-        }
-        let needs_extension =
-            if stops { self.ticks < self.stop_ticks } else { starts && !self.is_stuck };
         if needs_extension {
             let micros = u32::try_from(EXTENSION.as_micros()).unwrap_or(u32::MAX);
             states.push(NotifyState::ExtendTimeoutUsec(micros));
         }
         send(&states);
+    }
+
+    fn has_load_stalled(&mut self, progress: &WorkProgress) -> bool {
+        let loading = progress.activities.iter().find(|it| it.kind == ActivityKind::Loading);
+        loading.is_some_and(|it| self.load.has_expired(Some(it.done), self.clock.now()))
     }
 
     /// Notifies the watchdog if all parts of the node respond. A stopping node is not checked,

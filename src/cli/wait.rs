@@ -15,6 +15,10 @@ use crate::cli::args::{Goal, Watch};
 use crate::cli::failure::Failure;
 use crate::cli::inspect;
 use crate::cli::output::Output;
+use crate::cli::progress::{describe_activities, unless_stalled};
+
+/// How long a wait without `--timeout` lasts while the cluster makes no progress.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How often the node is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -23,29 +27,34 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// up to two seconds old.
 const VERDICT_LAG: Duration = Duration::from_secs(3);
 
-/// Waits for `goal`, then shows the status. If the node does not answer yet, it is polled again
-/// until `timeout`.
+/// Waits for `goal`, then shows the status. If the node does not answer yet, it is polled again.
+/// The wait ends after `timeout`, or without one when the cluster makes no progress.
 pub(super) async fn wait(
     admin_client: &AdminClient,
     goal: Goal,
-    timeout: Duration,
+    timeout: Option<Duration>,
     output: Output,
 ) -> Result<(), Failure> {
     let progress = ProgressBar::new_spinner();
     let mut missing = "no answer yet".to_owned();
-    let reached = within(timeout, async {
+    let polling = async {
         while let Err(why) = check(admin_client, goal).await {
             progress.set_message(why.clone());
             progress.tick();
             missing = why;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-    })
-    .await;
+    };
+    let reached = match timeout {
+        Some(total) => within(total, polling).await,
+        None => unless_stalled(admin_client, IDLE_TIMEOUT, polling).await,
+    };
+    let since = if timeout.is_some() { "" } else { " of the last progress" };
+    let timeout = timeout.unwrap_or(IDLE_TIMEOUT);
     progress.finish_and_clear();
     if reached.is_none() {
         let span = format_span(timeout);
-        return Err(Failure::TimedOut(format!("not reached within {span}: {missing}")));
+        return Err(Failure::TimedOut(format!("not reached within {span}{since}: {missing}")));
     }
     if goal != Goal::Ready {
         let _then_it_is_current =
@@ -124,7 +133,8 @@ async fn ready_status(admin_client: &AdminClient) -> Result<Value, String> {
     }
     let name = status.at("node").at("name");
     Err(match admin_client.reasons().await {
-        Ok(reasons) if !reasons.is_empty() => {
+        Ok(mut reasons) if !reasons.is_empty() => {
+            reasons.extend(describe_activities(status));
             format!("{name} is not ready: {}", reasons.join("; "))
         }
         Ok(_) | Err(_) => format!("{name} is not ready ({})", status.at("phase")),

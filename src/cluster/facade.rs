@@ -37,6 +37,7 @@ use crate::ownership::agreement::Agreement;
 use crate::ownership::progress::Progress;
 use crate::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use crate::recovery::snapshot::Loaded;
+use crate::recovery::steps::ProgressSteps;
 use crate::registry::Registry;
 use crate::registry::table::Changes;
 use crate::remote_clients::RemoteClients;
@@ -468,6 +469,16 @@ impl ClusterState {
     /// Returns the number of slots of which this node is the primary or has a copy in sync.
     pub fn own_held(&self) -> usize {
         self.status.own_held()
+    }
+
+    /// Returns the steps that this node has made in loading, syncing and stopping.
+    pub fn steps(&self) -> &ProgressSteps {
+        &self.recovery.steps
+    }
+
+    /// Returns a number that changes while any member makes such steps.
+    pub fn cluster_steps(&self) -> u64 {
+        self.recovery.cluster_steps()
     }
 
     /// Returns the counts of slots that moved to this node since it started.

@@ -163,6 +163,7 @@ use ownership::reconcile;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use recovery::repair;
 pub use recovery::snapshot::Loaded;
+pub use recovery::steps::ProgressSteps;
 pub use registry::{Registry, Revisions};
 pub use remote_clients::RemoteClients;
 use roles::fence;

@@ -33,6 +33,8 @@ pub(crate) struct Tickets {
     finished: u64,
     /// The reason why the last snapshot was not written.
     failure: Option<String>,
+    /// Whether the snapshot that is being written makes no progress.
+    is_stalled: bool,
 }
 
 /// The requests for snapshots of this node.
@@ -51,7 +53,13 @@ impl SnapshotRequests {
         self.0.send_modify(|tickets| {
             tickets.finished = ticket;
             tickets.failure = result.err();
+            tickets.is_stalled = false;
         });
+    }
+
+    /// Records whether the current snapshot has stalled. `SAVE` then fails, but its request stays.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.0.send_modify(|tickets| tickets.is_stalled = is_stalled);
     }
 
     /// Returns whether a requested snapshot is not written yet.
@@ -76,6 +84,9 @@ impl SnapshotRequests {
         within(timeout, async { tickets.wait_for(is_decided).await.is_ok() }).await;
         match &*tickets.borrow() {
             it if it.issued < ticket => SnapshotProgress::Failed("it has restarted".to_owned()),
+            it if it.finished < ticket && it.is_stalled => {
+                SnapshotProgress::Failed("its disk has stalled".to_owned())
+            }
             it if it.finished < ticket => SnapshotProgress::Pending(ticket),
             it => it.failure.clone().map_or(SnapshotProgress::Written, SnapshotProgress::Failed),
         }

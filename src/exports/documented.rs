@@ -17,10 +17,11 @@ pub mod admin {
     /// line.
     pub mod status {
         pub use chickadee_node::admin::status::{
-            Addresses, ClusterLevel, Convergence, Copy, Explained, Facts, KeyChanged, KeyRow,
-            LargestValue, Left, Located, Member, MemberCounts, NodeStatus, Peer, Refusal,
-            ReloadReport, Replica, Ring, RingNode, RingStatus, Role, SdTarget, SlotFilter, SlotRow,
-            Slots, StalledIntent, Stamp, Status, StoreStatus, sd_targets,
+            Activity, ActivityKind, Addresses, ClusterLevel, Convergence, Copy, Explained, Facts,
+            KeyChanged, KeyRow, LargestValue, Left, Located, Member, MemberCounts, NodeStatus,
+            Peer, Refusal, ReloadReport, Replica, Ring, RingNode, RingStatus, Role, SdTarget,
+            SlotFilter, SlotRow, Slots, StalledIntent, Stamp, Status, StoreStatus, WorkProgress,
+            sd_targets,
         };
     }
 

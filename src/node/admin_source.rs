@@ -21,7 +21,7 @@ use crate::admin::slow_log::SlowCommands;
 use crate::admin::status::{
     ClusterLevel, Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus,
     Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
-    StoreStatus,
+    StoreStatus, WorkProgress,
 };
 use crate::admin::usage::{HotKeys, PrefixMetrics, Usage};
 use crate::admin::{AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions};
@@ -135,6 +135,10 @@ impl AdminSource for NodeSource {
             ready,
             phase: view.phase,
             fenced: node.shared.fenced().map(|why| why.to_string()),
+            progress: Some(WorkProgress {
+                steps: node.shared.cluster_steps(),
+                activities: node.activities.list(),
+            }),
             members,
             ring: RingStatus {
                 placement_id: view.placement.id().to_string(),

@@ -27,6 +27,7 @@
 //! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
 //! | `stop` | pausing and leaving |
+//! | `progress`, `work_timeout` | the progress of long work, and the end of a wait for it |
 
 mod actions;
 pub mod admin;
@@ -57,6 +58,7 @@ mod overview;
 mod peer_check;
 pub mod persist;
 mod ports;
+mod progress;
 mod provisional_file;
 mod reload;
 mod renewal;
@@ -75,6 +77,7 @@ mod tests;
 mod usage;
 mod vitals;
 mod warm_start;
+mod work_timeout;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -111,10 +114,12 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
 use overrides::Overrides;
+use progress::Activities;
 use shards::Threads;
 pub use stats::Stats;
 pub use stop::PauseError;
 use tokio::sync::{mpsc, watch};
+pub use work_timeout::WorkTimeout;
 
 use crate::admin::status::{Addresses, Member, Status};
 use crate::admin::{AdminSource, OverviewSnapshot};
@@ -205,6 +210,7 @@ pub(crate) struct NodeState {
     control_thread: Executor,
     descriptors: Descriptors,
     shards: Arc<[ShardHandle]>,
+    activities: Arc<Activities>,
     /// The calls of [`Cache::get_or_load`] that wait for a value.
     flights: Arc<Flights>,
     rng: Randomness,
@@ -338,8 +344,8 @@ impl Node {
         &self.inner.shared
     }
 
-    /// Leaves the cluster permanently and stops. Handing the data over may take up to
-    /// `cluster.leave_timeout`.
+    /// Leaves the cluster permanently and stops. Handing the data over continues while it makes
+    /// progress, or for `cluster.leave_timeout` if that is set.
     ///
     /// Returns the number of slots that were not handed over: those of which this node was still
     /// the primary or had an in-sync copy. Other nodes may have copies of them too.

@@ -33,6 +33,9 @@ pub(crate) const ADMIN_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// clients that do not read their response. A scraper reconnects.
 pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// How long saving, loading or handing over may make no progress. It outlasts a failover.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long large responses of one kind may be generated without a pause. After that, each new one
 /// is followed by a pause as long as it took to generate, during which it is reused. A flood of
 /// readers therefore takes at most half of the admin thread.

@@ -212,6 +212,7 @@ impl NodeState {
         };
         figures.set(FigureId::UPTIME_SECONDS, self.uptime().as_secs());
         figures.set(FigureId::WEIGHT, self.config.node.weight.get().into());
+        figures.set(FigureId::PROGRESS_STEPS, self.shared.steps().count());
         self.shared.add_load(&mut figures);
         let faults = self.disk_faults(&totals);
         let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());

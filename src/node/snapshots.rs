@@ -1,22 +1,32 @@
 //! Writes the snapshot file: when the node pauses, on request, and every `snapshot.interval` if
 //! that is set. `warm_start` loads it.
 
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::metrics::level;
+use chickadee_base::runtime::clock::within;
 use chickadee_base::runtime::tasks::{Executor, Stop};
-use chickadee_base::types::{Slot, WallMillis};
-use chickadee_cluster::SnapshotLag;
+use chickadee_base::types::{Slot, SlotSet, WallMillis};
+use chickadee_cluster::{ClusterState, SnapshotLag};
+use futures_util::future::join;
 use thiserror::Error;
 
 use super::NodeState;
 use super::disk::PROVISIONAL_NAME;
-use crate::persist::{Files, SnapshotHead, SnapshotWriter, StorageError};
+use super::work_timeout::WorkTimeout;
+use crate::admin::status::ActivityKind;
+use crate::limits::STALL_TIMEOUT;
+use crate::persist::{SnapshotHead, SnapshotWriter, StorageError};
 
 /// Bytes that are written to or read from the file in one call.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
+/// How often a requested snapshot is checked for progress.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn seconds(wall: WallMillis) -> f64 {
     Duration::from_millis(wall.0).as_secs_f64()
@@ -25,29 +35,46 @@ fn seconds(wall: WallMillis) -> f64 {
 /// Snapshot pieces that are not written yet. A piece holds some or all records of one slot.
 #[derive(Default)]
 struct PieceBuffer {
-    pieces: Vec<Vec<u8>>,
-    bytes: usize,
+    bytes: Vec<u8>,
+    pieces: Vec<Range<usize>>,
+    entries: u64,
 }
 
 impl PieceBuffer {
-    fn push(&mut self, piece: Vec<u8>) {
-        self.bytes += piece.len();
-        self.pieces.push(piece);
+    /// Replaces the contents with the next pieces. The buffer stays empty after the last slot.
+    async fn refill(&mut self, cluster: &ClusterState, walk: &mut SlotWalk) {
+        self.bytes.clear();
+        // A large value must not keep its memory for the rest of the snapshot.
+        self.bytes.shrink_to(4 * BATCH_BYTES);
+        self.pieces.clear();
+        self.entries = 0;
+        while self.bytes.len() < BATCH_BYTES
+            && let Some(slot) = walk.slots.front()
+        {
+            let start = self.bytes.len();
+            let (entries, next) = cluster.snapshot_piece(*slot, walk.hash, &mut self.bytes);
+            self.entries += entries;
+            walk.hash = next.unwrap_or(0);
+            if next.is_none() {
+                walk.slots.pop_front();
+            }
+            if self.bytes.len() > start {
+                self.pieces.push(start..self.bytes.len());
+                // The rounds, or the notifications of the service manager, share this thread.
+                tokio::task::yield_now().await;
+            }
+        }
     }
 
-    /// Appends the buffered pieces to the file.
-    async fn flush(
-        &mut self,
-        files: &Files,
-        mut writer: SnapshotWriter,
-    ) -> Result<SnapshotWriter, StorageError> {
-        let Self { pieces, .. } = std::mem::take(self);
-        let append = files.run(move |_| {
-            pieces.iter().try_for_each(|piece| writer.put(piece))?;
-            Ok(writer)
-        });
-        append.await
+    fn write_to(&self, writer: &mut SnapshotWriter) -> Result<(), StorageError> {
+        self.pieces.iter().try_for_each(|piece| writer.put(&self.bytes[piece.clone()]))
     }
+}
+
+/// The slots that are not encoded completely, and the position in the first of them.
+struct SlotWalk {
+    slots: VecDeque<Slot>,
+    hash: u64,
 }
 
 /// The size of a written snapshot.
@@ -106,11 +133,26 @@ impl NodeState {
         let serving = async {
             loop {
                 let ticket = requests.next().await;
-                let saved = self.save_snapshot().await;
+                let saved = self.save_on_request().await;
                 requests.finish(ticket, saved.map_err(|error| error.to_string()));
             }
         };
         self.tasks.stop_signal().until(serving).await;
+    }
+
+    /// Writes the snapshot file, and tells the waiting clients if the disk stalls. The write
+    /// continues then, because the disk may recover.
+    async fn save_on_request(&self) -> Result<(), SnapshotError> {
+        let mut timeout = WorkTimeout::new(None, STALL_TIMEOUT, self.clock.now());
+        let mut saving = pin!(self.save_snapshot());
+        loop {
+            if let Some(saved) = within(CHECK_INTERVAL, &mut saving).await {
+                return saved;
+            }
+            let is_stalled =
+                timeout.has_expired(Some(self.activities.file_bytes()), self.clock.now());
+            self.shared.snapshot_requests().set_stalled(is_stalled);
+        }
     }
 
     /// Writes the snapshot file. Every error except `Disabled` is logged. Only a `Storage` error is
@@ -174,28 +216,9 @@ impl NodeState {
         }
         let files = &self.disk.files;
         let was_provisional = self.shared.has_provisional_data();
-        let mut writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
-        let mut keys = 0;
-        let mut waiting = PieceBuffer::default();
-        for slot in Slot::all() {
-            let mut from = Some(0);
-            while let Some(hash) = from {
-                let mut piece = Vec::new();
-                let (entries, next) = self.shared.snapshot_piece(slot, hash, &mut piece);
-                if !piece.is_empty() {
-                    waiting.push(piece);
-                    // Yield after each piece, so that gossip, which shares this thread, can run.
-                    tokio::task::yield_now().await;
-                }
-                if waiting.bytes >= BATCH_BYTES {
-                    writer = waiting.flush(files, writer).await?;
-                }
-                keys += entries;
-                from = next;
-            }
-        }
-        writer = waiting.flush(files, writer).await?;
         let is_kept = self.keeps_snapshots();
+        let writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
+        let (writer, keys) = self.write_slots(writer, &SlotSet::full(), is_kept).await?;
         let is_provisional = was_provisional || self.shared.has_provisional_data();
         let commit = files.run(move |storage| {
             if is_provisional {
@@ -208,6 +231,57 @@ impl NodeState {
             Ok::<_, StorageError>(bytes)
         });
         Ok(SnapshotSize { keys, bytes: commit.await? })
+    }
+
+    /// Appends this node's copies of `slots` to a file, and returns it with the number of entries.
+    /// `is_durable` says whether the caller will commit it durably.
+    async fn write_slots(
+        &self,
+        writer: SnapshotWriter,
+        slots: &SlotSet,
+        is_durable: bool,
+    ) -> Result<(SnapshotWriter, u64), StorageError> {
+        let meter = self.activities.begin(ActivityKind::Saving, self.count_entries(slots));
+        let mut writer = self.meter_saving(writer, is_durable);
+        let mut walk = SlotWalk { slots: slots.iter().collect(), hash: 0 };
+        let mut entries = 0;
+        let mut full = PieceBuffer::default();
+        let mut spare = PieceBuffer::default();
+        full.refill(&self.shared, &mut walk).await;
+        while !full.pieces.is_empty() {
+            let write =
+                self.disk.files.run(move |_| full.write_to(&mut writer).map(|()| (writer, full)));
+            let (written, ()) = join(write, spare.refill(&self.shared, &mut walk)).await;
+            full = spare;
+            (writer, spare) = written?;
+            entries += spare.entries;
+            meter.add(spare.entries);
+        }
+        Ok((writer, entries))
+    }
+
+    fn count_entries(&self, slots: &SlotSet) -> u64 {
+        let mut entries = 0;
+        self.shared.store().each_header(|slot, header| {
+            if slots.contains(slot) {
+                entries += u64::from(header.keys()) + u64::from(header.tombstones());
+            }
+        });
+        entries
+    }
+
+    /// Makes a writer report its progress.
+    fn meter_saving(&self, writer: SnapshotWriter, is_durable: bool) -> SnapshotWriter {
+        let activities = Arc::clone(&self.activities);
+        let shared = Arc::clone(&self.shared);
+        let stopping = self.stopping.clone();
+        writer.metered(is_durable, move |bytes| {
+            activities.add_file_bytes(bytes);
+            // Periodic snapshots would prolong every wait in the cluster for ever.
+            if stopping.is_open() {
+                shared.steps().advance();
+            }
+        })
     }
 
     async fn write_snapshots_periodically(self: Arc<Self>, every: Duration, mut stop: Stop) {

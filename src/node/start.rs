@@ -147,6 +147,7 @@ async fn start_parts(
         control_thread: control.clone(),
         descriptors,
         shards: handles.into(),
+        activities: Arc::default(),
         flights: Arc::default(),
         rng,
         server,

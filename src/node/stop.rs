@@ -4,7 +4,11 @@
 //! for such notifications to move to another node. It hands its slots over, redirects the active
 //! cluster clients, announces its departure, and answers the remaining requests. Then it writes the
 //! snapshot, if it is pausing, and closes its connections.
+//!
+//! The handover and the snapshot take as long as the data needs. They time out after
+//! `STALL_TIMEOUT` without progress, unless the operator has set a total time instead.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,6 +23,9 @@ use thiserror::Error;
 
 use super::NodeState;
 use super::snapshots::SnapshotError;
+use super::work_timeout::WorkTimeout;
+use crate::admin::status::ActivityKind;
+use crate::limits::STALL_TIMEOUT;
 use crate::server::MovingTarget;
 
 /// How often a stopping node checks its progress.
@@ -97,12 +104,12 @@ impl NodeState {
         log::info!("pausing: handing over slots");
         let had = Mutex::new(self.shared.primary_slots());
         self.members.set_phase(Phase::Paused).await;
-        let timeout = self.config.cluster.leave_timeout;
-        let deadline = self.clock.now() + timeout;
+        let timeout = self.total_timeout();
+        let began = self.clock.now();
         // Wait until the new primaries report their roles: the response to a handover may still be
         // in flight.
         let awaited = self
-            .wait_until(deadline, |inner| {
+            .wait_for_handover(timeout, |inner| {
                 // A role that this node requested earlier may still arrive, and must be handed over
                 // too.
                 let expects_none = !inner.shared.is_asking();
@@ -126,15 +133,15 @@ impl NodeState {
         // Slots that were not handed over survive only in the snapshot, so writing it gets a
         // timeout of its own. The wait for clients and their scripts does not count in either case.
         let slots = awaited + stranded;
-        let left = if slots == 0 { deadline.saturating_since(self.clock.now()) } else { timeout };
+        let left = if slots == 0 { self.remainder(timeout, began) } else { timeout };
         self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
         self.close_clients().await;
         self.shared.resign();
-        let deadline = self.clock.now() + left;
+        let began = self.clock.now();
         let saved = self.save_final_snapshot(slots, left).await;
-        let left = deadline.saturating_since(self.clock.now());
-        if within(left, self.save_provisional_writes()).await.is_none() {
+        let left = self.remainder(left, began);
+        if self.wait_for_disk(left, self.save_provisional_writes()).await.is_none() {
             log::error!("provisional writes were not stored in time");
         }
         self.stop_tasks().await;
@@ -142,14 +149,18 @@ impl NodeState {
     }
 
     /// Writes the snapshot of a pausing node that could not hand over `slots` slots.
-    async fn save_final_snapshot(&self, slots: usize, left: Duration) -> Result<(), PauseError> {
+    async fn save_final_snapshot(
+        &self,
+        slots: usize,
+        left: Option<Duration>,
+    ) -> Result<(), PauseError> {
         let saved = async {
             // Write the cluster level to the node file first: a release that does not support that
             // level then refuses to start, and so never reads the snapshot.
             self.update_node_file().await;
             self.save_snapshot().await
         };
-        let cause = match within(left, saved).await {
+        let cause = match self.wait_for_disk(left, saved).await {
             Some(
                 Ok(())
                 | Err(SnapshotError::Disabled | SnapshotError::OnHold | SnapshotError::NotLoaded),
@@ -157,7 +168,12 @@ impl NodeState {
             Some(Err(error)) => error.to_string(),
             None => {
                 log::error!(slots, "snapshot was not written in time");
-                "writing it took longer than cluster.leave_timeout allows".to_owned()
+                match left {
+                    Some(_) => {
+                        "writing it took longer than cluster.leave_timeout allows".to_owned()
+                    }
+                    None => format!("writing it made no progress for {STALL_TIMEOUT:?}"),
+                }
             }
         };
         Err(PauseError { cause })
@@ -237,9 +253,11 @@ impl NodeState {
         // them again, and then becomes active.
         self.members.set_phase(Phase::Returning).await;
         self.is_leaving.store(false, Ordering::SeqCst);
-        Err(format!(
-            "the node stays: {held} slots were not handed over in time. Try a longer --timeout; {FORCE}"
-        ))
+        let advice = match timeout.or_else(|| self.total_timeout()) {
+            Some(_) => "Try a longer --timeout",
+            None => "The handover has stalled: see `chickadee status`",
+        };
+        Err(format!("the node stays: {held} slots were not handed over in time. {advice}; {FORCE}"))
     }
 
     /// Takes the node off the ring and waits until the others have its slots, the timeout passes,
@@ -252,8 +270,7 @@ impl NodeState {
     ) -> usize {
         self.warn_of_evictions();
         self.members.set_phase(Phase::Leaving).await;
-        let deadline = self.clock.now() + timeout.unwrap_or(self.config.cluster.leave_timeout);
-        self.wait_until(deadline, |inner| {
+        self.wait_for_handover(timeout.or_else(|| self.total_timeout()), |inner| {
             let held = inner.shared.own_held();
             (held == 0 || !inner.has_successors() || abort(), held)
         })
@@ -269,6 +286,66 @@ impl NodeState {
             && store.used() + store.used() / others > store.limit()
         {
             log::warn!("the other nodes may lack the memory for this node's data, and evict keys");
+        }
+    }
+
+    /// Returns `cluster.leave_timeout`, if it is set.
+    fn total_timeout(&self) -> Option<Duration> {
+        Some(self.config.cluster.leave_timeout).filter(|total| !total.is_zero())
+    }
+
+    /// Returns the rest of a total time that has run since `began`.
+    fn remainder(&self, total: Option<Duration>, began: Instant) -> Option<Duration> {
+        total.map(|total| (began + total).saturating_since(self.clock.now()))
+    }
+
+    /// Runs `work` on the data folder. Returns `None` if it times out.
+    async fn wait_for_disk<T>(
+        &self,
+        total: Option<Duration>,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut timeout = WorkTimeout::new(total, STALL_TIMEOUT, self.clock.now());
+        let mut work = pin!(work);
+        loop {
+            let result = within(CHECK_INTERVAL, &mut work).await;
+            let bytes = self.activities.file_bytes();
+            if result.is_some() || timeout.has_expired(Some(bytes), self.clock.now()) {
+                return result;
+            }
+        }
+    }
+
+    /// Polls `done` until it returns true or the handover times out. `done` also returns the number
+    /// of remaining slots, and the last such number is the result.
+    async fn wait_for_handover(
+        &self,
+        total: Option<Duration>,
+        done: impl Fn(&Self) -> (bool, usize),
+    ) -> usize {
+        let mut timeout = WorkTimeout::new(total, STALL_TIMEOUT, self.clock.now());
+        let mut meter = None;
+        // Slots that come and go are no progress, so only a new minimum counts.
+        let mut fewest = 0;
+        loop {
+            let (over, slots) = done(self);
+            match &meter {
+                None if slots > 0 => {
+                    meter = Some(self.activities.begin(ActivityKind::HandingOver, slots as u64));
+                    fewest = slots;
+                }
+                Some(meter) if slots < fewest => {
+                    meter.add((fewest - slots) as u64);
+                    self.shared.steps().advance();
+                    fewest = slots;
+                }
+                _ => {}
+            }
+            let steps = (slots > 0).then(|| self.shared.cluster_steps());
+            if over || timeout.has_expired(steps, self.clock.now()) {
+                return slots;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 

@@ -12,6 +12,7 @@ use chickadee_base::types::WallMillis;
 use chickadee_peer::wire::hello::Protocols;
 
 use super::{Error, Node, Seams, start};
+use crate::admin::status::ActivityKind;
 use crate::persist::{MemoryStorage, NewFile, NodeFile, Storage, StorageError};
 
 /// A disk that takes a second and a half to sync.
@@ -160,4 +161,30 @@ async fn a_stopping_node_resigns_before_its_final_snapshot() {
     drop(no_snapshot);
     stop.await;
     assert!(storage.read("snapshot").unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_loading_node_shows_its_progress_and_keeps_its_file_when_it_stops() {
+    let storage = MemoryStorage::default();
+    let start = || started(0, &storage, SimulatedClock::new(WallMillis(1_795_000_000_000)), &[]);
+    let node = start().await;
+    node.ready().await.unwrap();
+    for key in 0..20 {
+        node.cache().set(key.to_string(), "v".repeat(1 << 20)).await.unwrap();
+    }
+    node.shutdown().await;
+    let file = storage.read("snapshot").unwrap().unwrap();
+
+    storage.set_stall(Duration::from_millis(500));
+    let node = start().await;
+    let activity = || node.status().progress.unwrap().activities.pop().filter(|it| it.done > 0);
+    let loading = loop {
+        if let Some(activity) = activity() {
+            break activity;
+        }
+        assert!(within(Duration::from_millis(20), node.ready()).await.is_none());
+    };
+    assert_eq!((loading.kind, loading.total), (ActivityKind::Loading, file.len() as u64));
+    node.stop().await.unwrap();
+    assert!(storage.read("snapshot").unwrap().is_some_and(|kept| kept == file));
 }

@@ -104,7 +104,7 @@ fn container_variables_are_valid_settings() {
         let allowed = node["mem_limit"].as_str().unwrap().strip_suffix('m').unwrap();
         assert!(allowed.parse::<u64>().unwrap() << 20 >= needed, "{allowed} MiB, {needed} bytes");
         let grace = node["stop_grace_period"].as_str().unwrap().strip_suffix('s').unwrap();
-        let leaving = config.cluster.leave_timeout.as_secs();
+        let leaving = 60 + config.memory.limit.0 / (10 << 20);
         assert!(grace.parse::<u64>().unwrap() > leaving, "{grace} s, {leaving} s");
     }
 }

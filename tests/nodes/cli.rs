@@ -290,6 +290,7 @@ impl AdminSource for FakeNode {
                 Phase::Active
             },
             fenced: None,
+            progress: None,
             members: MemberCounts { alive: 1, ..MemberCounts::default() },
             ring: RingStatus { placement_id: "00ff".into(), nodes: 1, ..RingStatus::default() },
             store: StoreStatus { keys: 1, ..StoreStatus::default() },

@@ -40,6 +40,7 @@ mod parameters;
 mod peer_certificates;
 mod pipelines;
 mod poison;
+mod progress;
 mod queues;
 mod reads;
 mod recovery;

@@ -273,7 +273,8 @@ pub struct ClusterConfig {
     pub tombstone_grace: Duration,
     /// `cluster.repair_interval`: the time between two periodic repairs of all slots.
     pub repair_interval: Duration,
-    /// `cluster.leave_timeout`: how long leaving and pausing may take.
+    /// `cluster.leave_timeout`: how long leaving and pausing may take. With zero, the default, they
+    /// continue for as long as they make progress.
     pub leave_timeout: Duration,
     /// `cluster.on_stop`.
     pub on_stop: StopPolicy,

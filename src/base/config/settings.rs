@@ -302,9 +302,12 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "cluster.leave_timeout",
-        kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
-        default: "30s",
-        doc: "The timeout for handing slots over when the node leaves or pauses.",
+        kind: Kind::Span { min: secs(1), max: secs(DAY), zero: Some("no limit") },
+        default: "0s",
+        doc: "The total time for handing slots over and saving when the node leaves or pauses.",
+        more: "Without a limit, each of them ends only after 30 seconds without progress. A limit \
+               also ends work that makes progress, which can lose keys. If slots were not handed \
+               over, the snapshot gets this time again.",
         put: |c, v| c.cluster.leave_timeout = v.span(),
         get: |c| Value::Span(c.cluster.leave_timeout),
         ..BLANK
@@ -315,8 +318,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "pause",
         doc: "Whether a stopped node keeps its position for a restart, or leaves the cluster.",
         more: "Use `leave` for nodes that do not return, as under an autoscaler. If no other node \
-               takes the data within `cluster.leave_timeout`, the node pauses after all. So does \
-               the last node.",
+               takes the data, or the handover times out, the node pauses after all. So does the \
+               last node.",
         put: |c, v| c.cluster.on_stop = chosen(&ON_STOP, v),
         get: |c| word(&ON_STOP, c.cluster.on_stop),
         ..BLANK

@@ -182,6 +182,9 @@ impl FigureId {
     pub const RENEWAL_FAILING: Self = Self(62);
     /// 1 if the node's log collector takes no lines, or lines were dropped in the last minute.
     pub const LOG_BLOCKED: Self = Self(63);
+    /// The steps that the node has made since its start in loading, syncing and stopping.
+    #[doc(hidden)]
+    pub const PROGRESS_STEPS: Self = Self(71);
     /// A keyed digest of the node's users, with their passwords and rights. It is never shown.
     #[doc(hidden)]
     pub const USERS_DIGEST: Self = Self(75);

@@ -301,6 +301,7 @@ mod fixtures {
             ready: true,
             phase: Phase::Active,
             fenced: None,
+            progress: None,
             members: MemberCounts { alive: 2, ..MemberCounts::default() },
             ring: RingStatus { nodes: 2, ..RingStatus::default() },
             store: StoreStatus { limit_bytes: 1 << 30, ..StoreStatus::default() },

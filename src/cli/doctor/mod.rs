@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   probe, query ──► facts ──► checks ──► findings ──► a page
-//!                              (settings, host, trust, certificates, files, reach, cluster)
+//!                              (settings, host, stop, trust, certificates, files, reach, cluster)
 //! ```
 //!
 //! `probe` gathers the `Facts` from this machine, and `query` from a node's admin API. Probes have
@@ -19,6 +19,7 @@ mod probe;
 mod query;
 mod reach;
 mod settings;
+mod stop;
 mod trust;
 
 use facts::Facts;
@@ -83,6 +84,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     host::memory,
     host::huge_pages,
     host::data_folder,
+    stop::duration,
     host::disk,
     host::snapshot_files,
     trust::secret,

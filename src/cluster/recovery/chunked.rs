@@ -22,6 +22,7 @@ use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_store::KeyPlace;
 
 use super::CopyTransfer;
+use super::steps::SyncAttempt;
 use crate::limits::CHUNK_BYTES;
 use crate::link::group::{Group, is_large};
 use crate::link::quorum::{AckCounter, PendingWrite, Verdict, acknowledgements};
@@ -32,7 +33,7 @@ use crate::replication::chunk_waiters::WaitingWrite;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransferPurpose {
     /// A sync, which is limited to `peer.sync_rate`.
-    Sync,
+    Sync(SyncAttempt),
     /// A repair, which is not rate-limited because writes may wait for it.
     Repair,
 }
@@ -66,7 +67,7 @@ impl CopyTransfer {
             // thus finds that the replica already has it, and sends only the version.
             let _one_at_a_time = match purpose {
                 TransferPurpose::Repair => link.transfers.acquire().await.ok(),
-                TransferPurpose::Sync => None,
+                TransferPurpose::Sync(_) => None,
             };
             have_arrived &=
                 link.health.is_waited_for() && self.transfer(link, slot, &key, purpose).await;
@@ -114,8 +115,10 @@ impl CopyTransfer {
                 return false;
             };
             acknowledgements(std::slice::from_ref(&awaited)).await;
-            if purpose == TransferPurpose::Sync && next != TransferStep::Version {
-                self.pace(CHUNK_BYTES).await;
+            if let TransferPurpose::Sync(attempt) = purpose
+                && next != TransferStep::Version
+            {
+                self.recovery.steps.record_delay(attempt, self.pace(CHUNK_BYTES)).await;
             }
             next = match awaited.verdict() {
                 Some(Verdict::Enough) => behind,

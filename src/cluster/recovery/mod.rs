@@ -4,6 +4,7 @@
 //!
 //! - `comparison`: finds the entries in which two copies differ.
 //! - `sync`, `admission`: bring a slot in sync on a node.
+//! - `steps`: measures the progress of syncs, for those who wait for them.
 //! - `repair`: compares in-sync copies, and resolves their differences.
 //! - `pull`: merges the other copies of a slot into this node's copy, before this node becomes the
 //!   primary.
@@ -19,6 +20,7 @@ mod pull;
 pub(super) mod repair;
 mod restore;
 pub(super) mod snapshot;
+pub(super) mod steps;
 mod sync;
 
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use admission::SyncAdmission;
 use chickadee_base::types::{ByteSize, NodeId};
 use chickadee_peer::CallError;
 use chickadee_peer::wire::message::Request;
+use steps::{AttemptCounter, ProgressSteps};
 
 use crate::context::NodeContext;
 use crate::links::Links;
@@ -46,6 +49,9 @@ pub(super) struct Recovery {
     /// Bytes per second that syncs may send; 0 for unlimited.
     sync_rate: AtomicU64,
     admission: SyncAdmission,
+    pub(super) steps: ProgressSteps,
+    scan_attempts: AttemptCounter,
+    comparison_attempts: AttemptCounter,
 }
 
 impl Recovery {
@@ -60,6 +66,9 @@ impl Recovery {
             replication: Arc::clone(replication),
             sync_rate: AtomicU64::new(context.options.sync_rate.0),
             admission: SyncAdmission::default(),
+            steps: ProgressSteps::default(),
+            scan_attempts: AttemptCounter::default(),
+            comparison_attempts: AttemptCounter::default(),
         })
     }
 

@@ -11,8 +11,8 @@
 //! pausing primary does not wait for it to take these slots.
 //!
 //! A slot is not handed over if no active node remains, the custodian would exceed nine tenths of
-//! its memory, or `leave_timeout` passes. The stopping node then logs a warning and has that time
-//! again for its snapshot. The slot has no primary until a returning node promotes its copy. The
+//! its memory, or the handover times out. The stopping node then logs a warning and keeps the
+//! slot in its snapshot. The slot has no primary until a returning node promotes its copy. The
 //! custodian checks its memory only between messages, so very large collections can still make it
 //! evict.
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use chickadee_base::types::{LevelReport, MemberState, Phase, WallMillis};
+use chickadee_base::types::{ByteSize, LevelReport, MemberState, Phase, WallMillis};
 use chickadee_cluster::overview::Verdict;
 use serde::{Deserialize, Serialize};
 use time::format_description::well_known::Rfc3339;
@@ -70,6 +70,9 @@ pub struct Status {
     pub phase: Phase,
     /// The reason why it is fenced, or `None` if it is not.
     pub fenced: Option<String>,
+    /// The progress of long work; `None` from a release that does not report it.
+    #[serde(default)]
+    pub progress: Option<WorkProgress>,
     /// Members by state.
     pub members: MemberCounts,
     /// Placement.
@@ -100,6 +103,56 @@ pub struct StalledIntent {
     pub home_nodes: Vec<String>,
     /// Seconds since the writes were prepared.
     pub age_seconds: f64,
+}
+
+/// The progress of saving, loading and handing over.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WorkProgress {
+    /// A number that changes while any member makes progress in loading, syncing or stopping.
+    pub steps: u64,
+    /// The node's own running activities.
+    pub activities: Vec<Activity>,
+}
+
+/// Long work that a node is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Activity {
+    /// The kind of work, which determines the unit of the amounts.
+    pub kind: ActivityKind,
+    /// The finished amount.
+    pub done: u64,
+    /// The expected amount, at least `done`.
+    pub total: u64,
+}
+
+/// A kind of long work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ActivityKind {
+    /// Writing a snapshot, in entries.
+    Saving,
+    /// Reading a snapshot, in bytes.
+    Loading,
+    /// Passing roles or copies to other nodes, in slots.
+    HandingOver,
+}
+
+impl fmt::Display for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, done, total } = *self;
+        match kind {
+            ActivityKind::Saving => write!(f, "saving: {done} of {total} entries"),
+            ActivityKind::Loading => {
+                write!(f, "loading: {} of {}", ByteSize(done), ByteSize(total))
+            }
+            ActivityKind::HandingOver => write!(f, "handing over: {done} of {total} slots"),
+        }?;
+        write!(f, " ({}%)", done.saturating_mul(100).checked_div(total).unwrap_or(0))
+    }
 }
 
 /// The cluster level and the progress of an upgrade; also the response to `POST

@@ -14,6 +14,7 @@ use chickadee_base::types::{NodeId, WallMillis};
 use thiserror::Error;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use super::metered::{MeteredFile, MeteredReader};
 use super::storage::{NewFile, Storage, StorageError};
 
 /// The file's name in the node's storage.
@@ -81,6 +82,11 @@ impl SnapshotWriter {
         Ok(writer)
     }
 
+    /// Reports the bytes of each further write. If `is_durable`, also syncs the file as it grows.
+    pub(crate) fn metered(self, is_durable: bool, report: impl Fn(u64) + Send + 'static) -> Self {
+        Self { file: Box::new(MeteredFile::new(self.file, is_durable, report)), ..self }
+    }
+
     /// Appends a body, which must not be empty.
     pub fn put(&mut self, body: &[u8]) -> Result<(), StorageError> {
         let length = u32::try_from(body.len()).expect("values are bounded far below 4 GiB");
@@ -125,6 +131,11 @@ impl SnapshotReader {
     /// Removes the file, if there is one.
     pub fn discard(storage: &dyn Storage) -> Result<(), StorageError> {
         storage.remove(NAME)
+    }
+
+    /// Reports the bytes of each further read.
+    pub(crate) fn metered(self, report: impl Fn(u64) + Send + 'static) -> Self {
+        Self { file: Box::new(MeteredReader { file: self.file, report }), ..self }
     }
 
     /// Reads the next body; `None` at the end of the file.

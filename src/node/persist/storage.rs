@@ -61,6 +61,11 @@ pub trait Storage: Send + Sync + 'static {
         Ok(self.open(name)?.is_some())
     }
 
+    /// Returns the length of a file in bytes; 0 if it does not exist. The default reads the file.
+    fn length(&self, name: &str) -> Result<u64, StorageError> {
+        Ok(self.read(name)?.map_or(0, |contents| contents.len() as u64))
+    }
+
     /// Renames a file, and replaces the one that has the new name. After an error the file is still
     /// there under its old name.
     ///
@@ -104,6 +109,12 @@ pub trait Storage: Send + Sync + 'static {
 pub trait NewFile: Send {
     /// Appends bytes to the file.
     fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
+
+    /// Waits until the appended bytes are on disk. The default is for a storage without a write
+    /// cache.
+    fn sync(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
 
     /// Replaces the old file with this one.
     fn commit(self: Box<Self>) -> Result<(), StorageError>;
@@ -246,6 +257,15 @@ impl Storage for DirectoryStorage {
         path.try_exists().map_err(io_error("cannot look for", &path))
     }
 
+    fn length(&self, name: &str) -> Result<u64, StorageError> {
+        let path = self.folder.join(name);
+        match fs::metadata(&path) {
+            Ok(file) => Ok(file.len()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            Err(error) => Err(io_error("cannot measure", &path)(error)),
+        }
+    }
+
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
         let path = self.folder.join(from);
         fs::rename(&path, self.folder.join(to)).map_err(io_error("cannot rename", &path))
@@ -272,6 +292,11 @@ impl NewFile for NewDiskFile {
         self.file.write_all(bytes).map_err(io_error("cannot write", &self.temporary))
     }
 
+    fn sync(&mut self) -> Result<(), StorageError> {
+        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
+        synced.map_err(io_error("cannot write", &self.temporary))
+    }
+
     fn commit(mut self: Box<Self>) -> Result<(), StorageError> {
         let written = self.file.flush().and_then(|()| fs::rename(&self.temporary, &self.path));
         self.committed = written.is_ok();
@@ -279,8 +304,7 @@ impl NewFile for NewDiskFile {
     }
 
     fn commit_durably(mut self: Box<Self>) -> Result<(), StorageError> {
-        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        synced.map_err(io_error("cannot write", &self.temporary))?;
+        self.sync()?;
         let folder = self.path.with_file_name(".");
         self.commit()?;
         File::open(&folder).and_then(|it| it.sync_all()).map_err(io_error("cannot sync", &folder))
@@ -379,6 +403,7 @@ mod tests {
         storage.write("a", b"").unwrap();
         assert_eq!(storage.read("a").unwrap().unwrap(), b"");
         assert_eq!(storage.read("b").unwrap().unwrap(), b"other");
+        assert_eq!(["b", "c"].map(|name| storage.length(name).unwrap()), [5, 0]);
         assert!(storage.describe("a").contains('a'));
         let mut contents = String::new();
         assert!(storage.open("c").unwrap().is_none());

@@ -14,6 +14,8 @@
 //! of an orderly stop may lack them too, if other nodes served on and one of them has crashed or
 //! stays away.
 
+mod load;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,61 +25,16 @@ use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::types::Phase;
 use chickadee_cluster::{Loaded, OutdatedSnapshot, SnapshotFate, SnapshotLag, UNKNOWN_CLOCK};
 
+use self::load::LoadResult;
 use super::NodeState;
-use super::snapshots::BATCH_BYTES;
-use crate::persist::{SnapshotError, SnapshotHead, SnapshotReader};
+use crate::persist::{SnapshotHead, SnapshotReader};
 
-/// The number of pieces (chunks of the file's records) that are loaded before the task yields.
-const PIECES_PER_YIELD: usize = 4;
 /// How often unused files are counted again while there are any.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
 const REASON_SUPERSEDED: &str = "it is outdated, and the cluster has served since";
 const REASON_UNPROVED: &str =
     "it is outdated, and a former member that may have served since is missing or has no snapshot";
-
-/// The next pieces of a file that is being loaded.
-struct Batch {
-    /// `None` if the file has ended, or cannot be read any further.
-    reader: Option<SnapshotReader>,
-    pieces: Vec<Vec<u8>>,
-    /// The last error while reading them.
-    fault: Option<SnapshotError>,
-}
-
-impl Batch {
-    fn read(mut reader: SnapshotReader) -> Self {
-        let mut pieces = Vec::new();
-        let mut bytes = 0;
-        let mut fault = None;
-        while bytes < BATCH_BYTES {
-            match reader.next_body() {
-                Ok(Some(piece)) => {
-                    bytes += piece.len();
-                    pieces.push(piece);
-                }
-                Ok(None) => return Self { reader: None, pieces, fault },
-                Err(error @ SnapshotError::DamagedPiece) => fault = Some(error),
-                Err(error) => return Self { reader: None, pieces, fault: Some(error) },
-            }
-        }
-        Self { reader: Some(reader), pieces, fault }
-    }
-}
-
-/// The result of reading a file.
-#[derive(Default)]
-struct LoadResult {
-    records: Loaded,
-    /// The first reason why the file was not loaded completely.
-    fault: Option<String>,
-}
-
-impl LoadResult {
-    fn note_fault(&mut self, fault: &(impl ToString + ?Sized)) {
-        self.fault.get_or_insert_with(|| fault.to_string());
-    }
-}
 
 impl NodeState {
     /// Starts the task that loads the snapshot file. Must be called before this node joins, so that
@@ -209,40 +166,6 @@ impl NodeState {
             interval = interval.max(Duration::from_millis(served));
         }
         is_outdated.then_some(OutdatedSnapshot { clock, interval })
-    }
-
-    async fn load_pieces(&self, reader: SnapshotReader) -> LoadResult {
-        let mut result = LoadResult::default();
-        let mut next = Some(reader);
-        while let Some(reader) = next.take() {
-            let batch = self.disk.files.run(|_| Ok::<_, SnapshotError>(Batch::read(reader))).await;
-            let batch = batch.unwrap_or_else(|error| Batch {
-                reader: None,
-                pieces: Vec::new(),
-                fault: Some(error),
-            });
-            for (number, piece) in (1..).zip(&batch.pieces) {
-                if !self.shared.has_room() {
-                    result.note_fault("it does not fit into the memory limit");
-                    return result;
-                }
-                match self.shared.load_piece(piece) {
-                    Ok(loaded) => result.records.add(loaded),
-                    Err(error) => result.note_fault(&format!("a piece is not understood: {error}")),
-                }
-                if number % PIECES_PER_YIELD == 0 {
-                    tokio::task::yield_now().await;
-                }
-            }
-            if let Some(error) = &batch.fault {
-                result.note_fault(error);
-            }
-            next = batch.reader;
-        }
-        if result.records.unknown > 0 {
-            result.note_fault("it has records of a type that this release does not know");
-        }
-        result
     }
 
     /// Removes the file once this node is active: after a crash, the file would resurrect keys that

@@ -50,6 +50,7 @@ pub(super) use reader::summarize;
 use reader::{SummaryReader, read_ranges};
 
 use super::CopyTransfer;
+use super::steps::SyncAttempt;
 use crate::context::NodeContext;
 use crate::limits::{COMPARED_ENTRIES_MAX, COMPARED_SLOTS_MAX};
 
@@ -143,6 +144,26 @@ impl CopyTransfer {
         node: NodeId,
         slots: &[Slot],
     ) -> Result<Vec<Comparison>, CallError> {
+        self.compare_pages(node, slots, SyncAttempt::Uncounted).await
+    }
+
+    /// Like [`Self::compare`], but each page counts as progress of a sync.
+    pub(super) async fn compare_for_sync(
+        &self,
+        node: NodeId,
+        slots: &[Slot],
+    ) -> Result<Vec<Comparison>, CallError> {
+        let Some(first) = slots.first() else { return Ok(Vec::new()) };
+        let attempt = self.recovery.comparison_attempts.begin(&self.context.view(), node, *first);
+        self.compare_pages(node, slots, attempt).await
+    }
+
+    async fn compare_pages(
+        &self,
+        node: NodeId,
+        slots: &[Slot],
+        attempt: SyncAttempt,
+    ) -> Result<Vec<Comparison>, CallError> {
         if self.context.level() < LEVEL_FIVE {
             let lists = stream::iter(slots.to_vec()).map(|slot| self.list_both(node, slot));
             return lists.buffered(LISTS_IN_FLIGHT).try_collect().await;
@@ -150,6 +171,7 @@ impl CopyTransfer {
         let mut comparisons: Vec<_> = slots.iter().copied().map(Comparison::new).collect();
         while let Some(at) = comparisons.iter().position(|it| it.theirs.next.is_some()) {
             self.compare_page(node, &mut comparisons[at..]).await?;
+            self.recovery.steps.record(attempt);
         }
         Ok(comparisons)
     }

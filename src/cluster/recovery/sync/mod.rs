@@ -61,6 +61,7 @@ use verify::Verifier;
 
 use super::chunked::TransferPurpose;
 use super::comparison::summarize;
+use super::steps::SyncAttempt;
 use super::{CopyTransfer, Recovery};
 use crate::fault_injection::Rule;
 use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
@@ -366,6 +367,8 @@ struct SyncSender<'a> {
     buffer: Vec<u8>,
     /// The number of steps since the last yield.
     steps: u32,
+    /// The attempt at the slot that was scanned last.
+    attempt: SyncAttempt,
     /// The unsent final items of the scanned slots.
     ends: FuturesUnordered<BoxFuture<'static, Group>>,
 }
@@ -384,6 +387,7 @@ impl<'a> SyncSender<'a> {
             read_at,
             buffer: Vec::new(),
             steps: 0,
+            attempt: SyncAttempt::Uncounted,
             ends: FuturesUnordered::new(),
         }
     }
@@ -417,18 +421,21 @@ impl<'a> SyncSender<'a> {
         open: &OpenSlot,
         selects: &mut EntryFilter<'_>,
     ) -> Result<bool, CallError> {
+        let Recovery { context, steps, scan_attempts, .. } = &*self.transfer.recovery;
+        self.attempt = scan_attempts.begin(&context.view(), self.target, open.slot);
         let mut from = (open.part != SyncScope::Nothing).then_some(0);
         let mut large = Vec::new();
         while let Some(hash) = from {
             self.mark_read_time();
             from = self.walk_step(open, hash, selects, &mut large);
+            steps.record(self.attempt);
             self.end_step().await?;
         }
         if !large.is_empty() {
             self.send_all_ends().await?;
         }
-        let has_arrived =
-            self.transfer.send_large(&open.link, open.slot, large, TransferPurpose::Sync).await;
+        let purpose = TransferPurpose::Sync(self.attempt);
+        let has_arrived = self.transfer.send_large(&open.link, open.slot, large, purpose).await;
         self.mark_read_time();
         Ok(has_arrived)
     }
@@ -494,7 +501,7 @@ impl<'a> SyncSender<'a> {
             self.transfer.replication.sync_message(self.target, std::mem::take(&mut self.buffer));
         let message = BulkMessage { read_at: self.read_at, bytes: message };
         self.outgoing.send(message).await.map_err(|_| CallError::Lost)?;
-        self.transfer.pace(bytes).await;
+        self.transfer.recovery.steps.record_delay(self.attempt, self.transfer.pace(bytes)).await;
         Ok(())
     }
 }

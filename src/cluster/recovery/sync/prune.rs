@@ -42,7 +42,7 @@ impl CopyTransfer {
         }
         let void = store.slots_where(|it| it.has_entries() && self.recovery.is_void(it));
         for batch in batches(store, &void.intersection(slots)) {
-            let comparisons = match self.compare(source, &batch).await {
+            let comparisons = match self.compare_for_sync(source, &batch).await {
                 // The remaining copies are dropped unless their digests prove them equal.
                 Err(CallError::TimedOut) => break,
                 result => result?,

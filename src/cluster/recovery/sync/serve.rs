@@ -84,7 +84,7 @@ impl CopyTransfer {
             sender.end_step().await?;
         }
         let slots: Vec<Slot> = differing.iter().map(|(open, _)| open.slot).collect();
-        let comparisons = match self.compare(sender.target, &slots).await {
+        let comparisons = match self.compare_for_sync(sender.target, &slots).await {
             // The stream has no timeout, so it still makes progress on a link that is this slow.
             Err(CallError::TimedOut) => {
                 let node = self.context.name(sender.target);

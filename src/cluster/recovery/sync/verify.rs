@@ -119,7 +119,7 @@ impl<'a> Verifier<'a> {
         let compared: SlotSet = differing.keys().copied().collect();
         let mut removed = BTreeMap::new();
         for batch in batches(store, &compared) {
-            for comparison in self.transfer.compare(self.source, &batch).await? {
+            for comparison in self.transfer.compare_for_sync(self.source, &batch).await? {
                 let slot = comparison.slot;
                 self.transfer.merge_floors(slot, &comparison.theirs.floors);
                 removed.insert(slot, self.removed_at_source(&differing[&slot], &comparison));

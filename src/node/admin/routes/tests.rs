@@ -67,6 +67,7 @@ impl AdminSource for FakeNode {
             ready: true,
             phase: Phase::Active,
             fenced: None,
+            progress: None,
             members: MemberCounts { alive: 2, ..MemberCounts::default() },
             ring: RingStatus { placement_id: "00ff".into(), ..RingStatus::default() },
             store: StoreStatus::default(),
