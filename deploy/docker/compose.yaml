@@ -26,7 +26,7 @@ x-node: &node
   mem_limit: 600m
   # A node that has left the cluster must not be started again.
   restart: on-failure
-  # Longer than cluster.leave_timeout: a node that is killed writes no snapshot.
+  # A node that is killed writes no snapshot. Allow a minute, and a second for each 10 MiB of memory.limit.
   stop_grace_period: 90s
   read_only: true
   cap_drop: [ALL]

@@ -29,8 +29,9 @@ settings:
   node:
     threads: 1
 
-# cluster.leave_timeout. The pods' grace period is derived from it.
-leaveTimeoutSeconds: 60
+# cluster.leave_timeout, from which the pods' grace period is derived. With 0, a stop continues while it
+# makes progress, and the grace period follows memory.limit: 200 seconds, and one more for each 10 MiB.
+leaveTimeoutSeconds: 0
 # How long a terminating pod keeps accepting clients, while proxies remove it from the service.
 preStopSeconds: 5
 

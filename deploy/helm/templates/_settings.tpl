@@ -75,5 +75,7 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
     {{- $_ := set $settings $key $value -}}
   {{- end -}}
 {{- end -}}
+{{- /* The image of an earlier release would refuse 0. */ -}}
+{{- if not (int .Values.leaveTimeoutSeconds) }}{{ $_ := unset $fixed "cluster.leave_timeout" }}{{ end -}}
 {{- merge $settings $fixed | toYaml -}}
 {{- end -}}

@@ -6,6 +6,8 @@
 {{- with and .Release.IsInstall (include "chickadee.volumeShortfall" .) -}}
   {{- fail (print . ": raise it, or expand the existing claims and set skipSizeChecks") -}}
 {{- end -}}
+{{- /* The time to move a full node's data twice, over the network and the disk, at 20 MiB a second. */ -}}
+{{- $dataSeconds := div (include "chickadee.sizes" . | fromYaml).limit 10 -}}
 {{- $needsTmp := true -}}
 {{- range .Values.extraVolumeMounts -}}
   {{- if eq (clean .mountPath) "/tmp" }}{{ $needsTmp = false }}{{ end -}}
@@ -36,8 +38,13 @@ spec:
       annotations: {{ toJson $annotations }}
     spec:
       {{- include "chickadee.pod" . | nindent 6 }}
+      {{- if int .Values.leaveTimeoutSeconds }}
       # At worst, a leave, a pause and the snapshot each take the whole timeout.
       terminationGracePeriodSeconds: {{ add .Values.preStopSeconds (mul 3 .Values.leaveTimeoutSeconds) 20 }}
+      {{- else }}
+      # Kubernetes does not extend this for a node that makes progress.
+      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 200 $dataSeconds }}
+      {{- end }}
       {{- if .Values.affinity }}
       affinity: {{ toJson .Values.affinity }}
       {{- else if ne .Values.spread.hosts "Ignore" }}
@@ -89,12 +96,12 @@ spec:
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: peer, containerPort: 7401, protocol: UDP}
             - {name: admin, containerPort: 9400}
-          # A new pod has an hour to get its data. An update waits for that.
+          # A new pod has an hour to get its data, and more if it is large. An update waits for that.
           startupProbe:
             httpGet: {port: admin, path: /readyz}
             periodSeconds: 2
             timeoutSeconds: 5
-            failureThreshold: 1800
+            failureThreshold: {{ add 1800 (div $dataSeconds 2) }}
           # All nodes sync when one leaves, so /readyz would empty the service.
           readinessProbe:
             httpGet: {port: admin, path: "/readyz?serving"}
