@@ -12,6 +12,7 @@ const VARIABLES: &str = "\
 BENCH_PROGRAM=PATH  measures this program instead of the one that Cargo built
 BENCH_BASELINE=PATH compares with this Chickadee program too (redis, copies, sharded, latency)
 BENCH_CHART=PATH    writes a chart as SVG (copies, part peers)
+BENCH_MEMORY=SIZE   gives each node this memory limit instead of 4GiB (restarts)
 BENCH_SHORT=1       runs fewer and shorter rounds
 BENCH_ROUNDS=N      runs this odd number of rounds
 BENCH_REDIS7=PATH, BENCH_REDIS8=PATH, BENCH_VALKEY9=PATH
