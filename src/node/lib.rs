@@ -344,6 +344,13 @@ impl Node {
         &self.inner.shared
     }
 
+    /// Returns the actions of the admin socket, which a simulated node does not have.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn actions(&self) -> impl admin::Actions {
+        NodeSource(Arc::clone(&self.inner))
+    }
+
     /// Leaves the cluster permanently and stops. Handing the data over continues while it makes
     /// progress, or for `cluster.leave_timeout` if that is set.
     ///
