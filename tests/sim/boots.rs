@@ -2,57 +2,171 @@
 
 use std::time::Duration;
 
+use chickadee_base::config::Config;
+
+use super::inventory::Inventory;
+use super::restarts::{BOOT_GAP, WAIT, small_cache};
 use super::splits::{check, short_grace};
 use super::stage::Stage;
 
-/// Stops all nodes, and lets the first `early` ones serve before the others boot.
-fn slow_boot(seed: u64, nodes: usize, early: usize, is_outlived: bool) {
-    let mut stage = Stage::start(seed, nodes, |it| it.cluster.ring_grace = Duration::from_secs(10));
-    stage.expect(0, "MSET idle{#} old page{#} old price{#} old late{#} old", "OK");
-    let hosts = stage.hosts();
-    if is_outlived {
-        stage.stop(0);
-    }
-    stage.expect(1, "SET late{#} new", "OK");
-    stage.stop_together(&hosts[usize::from(is_outlived)..]);
+/// Fills a cluster to `percent`, and stops all its nodes.
+fn fill_and_stop(stage: &mut Stage, percent: u64) -> Inventory {
+    let inventory = Inventory::fill(stage, percent);
+    stage.stop_together(&stage.hosts());
+    inventory
+}
+
+/// Boots the first `early` hosts, uses the slots that they serve, and boots the others in time.
+fn boot_slowly(stage: &mut Stage, mut inventory: Inventory, early: usize) {
     (0..early).for_each(|node| stage.restart(node));
-    stage.run_for(Duration::from_secs(15));
-    stage.run_until("the early nodes serve", |stage| stage.serves_all(&hosts[..early]));
-    stage.run_for(Duration::from_secs(2));
-    assert!(stage.each(0, "DEL page{#}").iter().all(|reply| !reply.starts_with('-')));
-    stage.expect(0, "SET price{#} new", "OK");
-    (early..nodes).for_each(|node| stage.restart(node));
+    stage.run_for(BOOT_GAP);
+    inventory.check(stage, 0, "in the wait");
+    inventory.change(stage, 0);
+    (early..stage.hosts().len()).for_each(|node| stage.restart(node));
     stage.settle();
-    stage.expect(1, "GET idle{#}", "old");
-    stage.expect(1, "GET late{#}", "new");
-    stage.expect(1, "GET page{#}", "nil");
-    stage.expect(1, "GET price{#}", "new");
+    inventory.check(stage, 1, "in the end");
     stage.expect_verdict("All well");
+    stage.expect_one_writable_cluster();
+}
+
+fn restart_six(seed: u64, early: usize) {
+    let mut stage = Stage::start(seed, 6, small_cache);
+    let inventory = fill_and_stop(&mut stage, 60);
+    boot_slowly(&mut stage, inventory, early);
 }
 
 #[test]
-fn no_key_is_lost_if_one_of_three_boots_first() {
-    check(|seed| slow_boot(seed, 3, 1, false));
+fn no_key_is_lost_if_six_nodes_boot_together() {
+    check(|seed| restart_six(seed, 6));
 }
 
 #[test]
-fn no_key_is_lost_if_two_of_three_boot_first() {
-    check(|seed| slow_boot(seed, 3, 2, false));
+fn no_key_is_lost_if_one_of_six_boots_first() {
+    check(|seed| restart_six(seed, 1));
 }
 
 #[test]
-fn no_key_is_lost_if_one_of_five_boots_first() {
-    check(|seed| slow_boot(seed, 5, 1, false));
+fn no_key_is_lost_if_four_of_six_boot_first() {
+    check(|seed| restart_six(seed, 4));
 }
 
 #[test]
-fn no_key_is_lost_if_three_of_five_boot_first() {
-    check(|seed| slow_boot(seed, 5, 3, false));
+fn no_write_is_lost_if_the_oldest_snapshot_boots_first() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| {
+            small_cache(config);
+            config.cluster.ring_grace = Duration::from_secs(10);
+        });
+        let mut inventory = Inventory::fill(&mut stage, 40);
+        stage.stop(0);
+        inventory.change(&mut stage, 1);
+        stage.stop_together(&[1, 2]);
+        stage.restart(0);
+        stage.run_for(BOOT_GAP * 2);
+        inventory.change(&mut stage, 0);
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        inventory.check(&mut stage, 1, "in the end");
+        stage.expect_verdict("All well");
+    });
+}
+
+/// Only the first seed forms a cluster alone, so no slot has served without the others.
+#[test]
+fn a_host_that_cannot_form_the_cluster_gives_nobody_up() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        let mut inventory = fill_and_stop(&mut stage, 80);
+        stage.restart(1);
+        stage.run_for(WAIT + BOOT_GAP);
+        stage.restart(2);
+        stage.run_for(BOOT_GAP);
+        stage.restart(0);
+        stage.settle();
+        inventory.check(&mut stage, 0, "in the end");
+        stage.expect_verdict("All well");
+    });
+}
+
+/// Stops three nodes for longer than tombstones are kept.
+fn long_outage(seed: u64) -> (Stage, Inventory) {
+    let mut stage = Stage::start(seed, 3, |config| {
+        small_cache(config);
+        config.cluster.tombstone_grace = WAIT * 2;
+    });
+    let inventory = fill_and_stop(&mut stage, 80);
+    stage.run_for(WAIT * 4);
+    (stage, inventory)
 }
 
 #[test]
-fn no_key_is_lost_if_the_oldest_snapshot_boots_first() {
-    check(|seed| slow_boot(seed, 3, 1, true));
+fn outdated_snapshots_are_used_if_all_hosts_boot() {
+    check(|seed| {
+        let (mut stage, inventory) = long_outage(seed);
+        boot_slowly(&mut stage, inventory, 2);
+    });
+}
+
+/// The missing host may have served meanwhile, so the others may give their snapshots up.
+#[test]
+fn outdated_snapshots_are_used_or_set_aside_if_a_host_is_missing() {
+    check(|seed| {
+        let (mut stage, mut inventory) = long_outage(seed);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.await_roles(&[0, 1]);
+        let is_empty = stage.run(0, vec!["DBSIZE".into()]) == ["0"];
+        inventory.allow_evictions();
+        inventory.keep_only(&mut stage, 0, if is_empty { &[] } else { &[0, 1] });
+        inventory.change(&mut stage, 0);
+        stage.restart(2);
+        stage.settle();
+        inventory.check(&mut stage, 2, "in the end");
+        (0..3).for_each(|node| inventory.expect_set_aside(&stage, node));
+        stage.expect_one_writable_cluster();
+    });
+}
+
+/// Keeps the default `cluster.restart_wait`, which exceeds every timeout of the stage.
+const fn long_wait(config: &mut Config) {
+    config.cluster.ring_grace = Duration::from_secs(2);
+}
+
+#[test]
+fn a_restart_without_any_snapshot_waits_for_nobody() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, long_wait);
+        stage.expect(0, "SET idle# old", "OK");
+        (0..3).for_each(|node| stage.crash(node));
+        stage.retire(2);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect_one_writable_cluster();
+    });
+}
+
+#[test]
+fn a_running_cluster_replaces_absent_members_without_the_wait() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 4, long_wait);
+        stage.expect(0, "SET idle# old", "OK");
+        assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
+        stage.stop_together(&[0, 1, 2, 3]);
+        (0..4).for_each(|node| stage.restart(node));
+        stage.settle();
+        // A member dies soon after it was awaited.
+        stage.crash(3);
+        stage.await_roles(&[0, 1, 2]);
+        stage.restart(3);
+        stage.settle();
+        // The first seed restarts with a stored ring of which a member is absent.
+        stage.stop(0);
+        stage.stop(3);
+        stage.retire(3);
+        stage.restart(0);
+        stage.settle();
+        stage.expect(0, "GET idle#", "old");
+        stage.expect_one_writable_cluster();
+    });
 }
 
 #[test]
@@ -102,7 +216,7 @@ fn a_first_seed_that_formed_in_ignorance_undoes_no_write() {
         stage.heal();
         stage.settle();
         stage.expect(0, "HGET user# name", "old");
-        stage.expect_verdict("writes were dropped");
+        stage.expect_set_aside(0, &["user0", "user59"]);
         stage.expect_one_writable_cluster();
     });
 }
@@ -126,25 +240,32 @@ fn nodes_that_were_scaled_in_are_not_missed_after_a_restart() {
     });
 }
 
-/// The late snapshots are outdated by the time at which they arrive.
 #[test]
-fn late_keys_return_although_the_first_node_has_restarted_again() {
+fn the_wait_resumes_if_the_first_node_restarts_during_it() {
     check(|seed| {
-        let mut stage = Stage::start(seed, 3, |it| {
-            it.cluster.ring_grace = Duration::from_secs(2);
-            it.cluster.tombstone_grace = Duration::from_secs(20);
-        });
-        stage.expect(0, "MSET idle{#} old key{#} old", "OK");
-        stage.stop_together(&[0, 1, 2]);
+        let mut stage = Stage::start(seed, 3, small_cache);
+        let mut inventory = fill_and_stop(&mut stage, 80);
         stage.restart(0);
-        stage.run_for(Duration::from_secs(10));
-        stage.expect(0, "SET key{#} new", "OK");
+        stage.run_for(BOOT_GAP);
+        inventory.change(&mut stage, 0);
         stage.stop(0);
+        boot_slowly(&mut stage, inventory, 1);
+    });
+}
+
+#[test]
+fn late_keys_stay_out_although_the_first_node_has_restarted_again() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        let mut inventory = fill_and_stop(&mut stage, 80);
         stage.restart(0);
-        stage.run_for(Duration::from_secs(12));
-        (1..3).for_each(|node| stage.restart(node));
+        stage.await_roles(&[0]);
+        inventory.keep_only(&mut stage, 0, &[0]);
+        inventory.change(&mut stage, 0);
+        stage.stop(0);
+        (0..3).for_each(|node| stage.restart(node));
         stage.settle();
-        stage.expect(1, "GET idle{#}", "old");
-        stage.expect(1, "GET key{#}", "new");
+        inventory.check(&mut stage, 1, "in the end");
+        (1..3).for_each(|node| inventory.expect_set_aside(&stage, node));
     });
 }

@@ -134,6 +134,9 @@ pub(crate) struct Script {
     /// Whether a client deletes more keys than the nodes can keep tombstones for.
     #[serde(default)]
     pub(crate) many_deletions: bool,
+    /// Whether ballast fills most of the memory.
+    #[serde(default)]
+    pub(crate) nearly_full: bool,
     /// Whether nodes have weights and zones.
     pub(crate) lopsided: bool,
     /// Whether nodes write periodic snapshots, so that they restart with old data after a crash.
@@ -190,6 +193,7 @@ impl Script {
             quorum: copies == 3 && rng.random_bool(0.5),
             slow_disks: rng.random_bool(0.2),
             many_deletions: false,
+            nearly_full: false,
             readers: false,
             only_pairs: false,
             one_coordinator: false,

@@ -11,7 +11,7 @@
 //! - nodes that join or leave.
 //!
 //! In half of the worlds, the hosts' clocks also differ all the time (`clocks`). Keys expire during
-//! the faults of every world (`expiry`).
+//! the faults of every world (`expiry`). In some worlds the caches are 80 % full (`ballast`).
 //!
 //! Other worlds have up to seven nodes, whose graceful stops overlap (`stops`), or a fixed
 //! *script*, which is a predefined sequence of faults (`stories`). Each world runs in its own
@@ -40,6 +40,7 @@
 //! copy is enough while a majority has excluded the replica. Such worlds have long partitions only
 //! if a minority refuses commands. `splits` covers a minority that serves, step by step (`stage`).
 //! `sides` covers ties and merges, `boots` restarts of most nodes, and `fleet` a random mix.
+//! `restarts` enumerates the restarts of three nodes, and `returns` covers replaced hosts.
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -50,6 +51,7 @@
 
 #![expect(clippy::panic, reason = "a violated invariant fails the test")]
 
+mod ballast;
 mod bank;
 mod boots;
 mod client;
@@ -60,11 +62,14 @@ mod expiry;
 mod faults;
 mod fleet;
 mod history;
+mod inventory;
 mod log;
 mod members;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
 mod reads;
+mod restarts;
+mod returns;
 mod scale;
 mod sides;
 mod sleepers;

@@ -317,6 +317,7 @@ fn full_list_after_a_restart(seed: u64) {
     stage.run_for(Duration::from_secs(15));
     stage.await_takeover(&[0]);
     stage.overfill_list(0);
+    stage.expect(1, "SET key# majority", "OK");
     stage.heal();
     stage.settle();
     stage.expect_verdict("writes were dropped");
@@ -398,18 +399,25 @@ fn disaster(seed: u64) {
     stage.expect_kept(&replies[1], &format!("GET {long_key}1#"), "value");
 }
 
+/// Runs a scenario on a new thread with seeded entropy. Returns the message of its panic, if any.
+pub(crate) fn failure_of(name: String, seed: u64, run: impl FnOnce() + Send) -> Option<String> {
+    let panic = thread::scope(|scope| {
+        let thread = thread::Builder::new().name(name).spawn_scoped(scope, || {
+            entropy::seed(seed);
+            run();
+        });
+        thread.expect("a thread starts").join().err()
+    })?;
+    let literal = panic.downcast_ref::<&str>().copied().unwrap_or("a panic without a message");
+    Some(panic.downcast_ref::<String>().map_or(literal, String::as_str).to_owned())
+}
+
 pub(crate) fn holds(scenario: fn(u64), seed: u64, broken: Option<Rule>) -> bool {
-    let run = move || {
-        entropy::seed(seed);
+    let run = || {
         break_rule(broken);
         scenario(seed);
     };
-    thread::Builder::new()
-        .name(format!("seed {seed}"))
-        .spawn(run)
-        .expect("a thread starts")
-        .join()
-        .is_ok()
+    failure_of(format!("seed {seed}"), seed, run).is_none()
 }
 
 pub(crate) fn check(scenario: fn(u64)) {

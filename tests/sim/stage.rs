@@ -1,6 +1,6 @@
 //! A simulated cluster that a test directs step by step.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -12,9 +12,11 @@ use chickadee_base::resp::Reply;
 use chickadee_base::runtime::clock::SimulatedClock;
 use chickadee_base::runtime::net::Net;
 use chickadee_base::runtime::rng::Randomness;
-use chickadee_base::types::SLOTS;
+use chickadee_base::types::{SLOTS, Slot};
 use chickadee_cluster::ClusterState;
-use chickadee_node::persist::MemoryStorage;
+use chickadee_node::admin::Actions;
+use chickadee_node::persist::aside::unused_names;
+use chickadee_node::persist::{MemoryStorage, Storage, snapshot_file};
 use chickadee_node::{Node, Seams};
 use chickadee_peer::wire::hello::Protocols;
 use futures_util::future::join_all;
@@ -30,6 +32,32 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// A node's cluster layer, and its verdict of the last second.
 type RunningNode = (Arc<ClusterState>, String);
 
+type Configure = fn(&mut Config);
+
+enum Verb {
+    Form,
+    Forget(usize),
+}
+
+/// The verb that a node is to run, and then its result.
+#[derive(Default)]
+struct Operator {
+    request: RefCell<Option<(usize, Verb)>>,
+    result: RefCell<Option<Result<(), String>>>,
+}
+
+impl Operator {
+    async fn serve(&self, index: usize, node: &Node) {
+        let request = self.request.borrow_mut().take_if(|(target, _)| *target == index);
+        let result = match request {
+            Some((_, Verb::Form)) => node.actions().form().await,
+            Some((_, Verb::Forget(other))) => node.actions().forget(name(other)).await,
+            None => return,
+        };
+        self.result.replace(Some(result));
+    }
+}
+
 pub(crate) struct Stage {
     sim: Sim<'static>,
     running: Rc<RefCell<BTreeMap<usize, RunningNode>>>,
@@ -41,7 +69,8 @@ pub(crate) struct Stage {
     retired: Rc<RefCell<BTreeSet<usize>>>,
     disks: Rc<RefCell<BTreeMap<usize, MemoryStorage>>>,
     seed: u64,
-    configure: fn(&mut Config),
+    configure: Rc<Cell<Configure>>,
+    operator: Rc<Operator>,
     nodes: usize,
     clients: usize,
 }
@@ -66,7 +95,8 @@ impl Stage {
             retired: Rc::default(),
             disks: Rc::default(),
             seed,
-            configure,
+            configure: Rc::new(Cell::new(configure)),
+            operator: Rc::default(),
             nodes: 0,
             clients: 0,
         };
@@ -76,14 +106,18 @@ impl Stage {
     }
 
     pub(crate) fn add_node(&mut self) {
-        let Self { seed, configure, nodes: index, .. } = *self;
+        let Self { seed, nodes: index, .. } = *self;
         self.nodes += 1;
         let running = Rc::clone(&self.running);
         let stopping = Rc::clone(&self.stopping);
         let skews = Rc::clone(&self.skews);
         let retired = Rc::clone(&self.retired);
         let disks = Rc::clone(&self.disks);
+        let configure = Rc::clone(&self.configure);
+        let operator = Rc::clone(&self.operator);
         self.sim.host(name(index), move || {
+            let configure = configure.get();
+            let operator = Rc::clone(&operator);
             let running = Rc::clone(&running);
             let stopping = Rc::clone(&stopping);
             let skews = Rc::clone(&skews);
@@ -118,6 +152,7 @@ impl Stage {
                     running.borrow_mut().insert(index, (Arc::clone(node.cluster()), verdict));
                     for _ in (0..50).take_while(|_| !stopping.borrow().contains(&index)) {
                         tokio::time::sleep(Duration::from_millis(20)).await;
+                        operator.serve(index, &node).await;
                     }
                 }
                 node.shutdown().await;
@@ -125,6 +160,56 @@ impl Stage {
                 std::future::pending().await
             }
         });
+    }
+
+    /// Replaces the settings of the nodes that start from now on.
+    pub(crate) fn reconfigure(&self, configure: Configure) {
+        self.configure.set(configure);
+    }
+
+    /// Runs `chickadee form` at a node.
+    pub(crate) fn form(&mut self, node: usize) {
+        self.operate(node, Verb::Form).expect("`form` succeeds");
+    }
+
+    /// Runs `chickadee forget` at a node.
+    pub(crate) fn forget(&mut self, node: usize, dead: usize) {
+        self.operate(node, Verb::Forget(dead)).expect("`forget` succeeds");
+    }
+
+    fn operate(&mut self, node: usize, verb: Verb) -> Result<(), String> {
+        self.operator.request.replace(Some((node, verb)));
+        self.run_until("the verb returns", |stage| stage.operator.result.borrow().is_some());
+        self.operator.result.take().expect("the verb has returned")
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.sim.elapsed()
+    }
+
+    pub(crate) fn evictions(&self) -> u64 {
+        self.running.borrow().values().map(|(node, _)| node.counts().evicted).sum()
+    }
+
+    /// Returns for each slot whether it has a primary.
+    pub(crate) fn served_slots(&self) -> Vec<bool> {
+        let sets: Vec<_> = self.running.borrow().values().map(|it| it.0.primary_slots()).collect();
+        Slot::all().map(|slot| sets.iter().any(|set| set.contains(slot))).collect()
+    }
+
+    /// Checks that a node's unused snapshots have these keys, and that its verdict mentions them.
+    #[track_caller]
+    pub(crate) fn expect_set_aside(&self, node: usize, keys: &[&str]) {
+        let disk = self.disks.borrow()[&node].clone();
+        let files = unused_names(snapshot_file::NAME)
+            .filter_map(|file| disk.read(&file).expect("the disk works"));
+        // Keys are stored as they are, and ballast consists of zeros.
+        let text: String = files.flatten().filter(u8::is_ascii_graphic).map(char::from).collect();
+        let verdict = self.running.borrow()[&node].1.clone();
+        for key in keys {
+            assert!(text.contains(key), "n{node} has not set {key} aside: {verdict}");
+        }
+        assert!(verdict.contains("snapshot"), "n{node} does not report its file: {verdict}");
     }
 
     pub(crate) fn node(&self, node: usize) -> Arc<ClusterState> {
@@ -239,8 +324,19 @@ impl Stage {
         }
     }
 
+    #[track_caller]
     pub(crate) fn run_until(&mut self, condition: &str, holds: impl Fn(&Self) -> bool) {
-        let deadline = self.sim.elapsed() + TIMEOUT;
+        self.run_within(TIMEOUT, condition, holds);
+    }
+
+    #[track_caller]
+    pub(crate) fn run_within(
+        &mut self,
+        limit: Duration,
+        condition: &str,
+        holds: impl Fn(&Self) -> bool,
+    ) {
+        let deadline = self.sim.elapsed() + limit;
         while !holds(self) {
             assert!(
                 self.sim.elapsed() < deadline,
@@ -251,28 +347,42 @@ impl Stage {
         }
     }
 
-    /// Runs until the roles have settled, and then for the repairs and reports that follow.
-    pub(crate) fn settle(&mut self) {
-        self.run_until("the roles settle", |stage| {
-            let running =
-                stage.running.borrow().keys().map(|node| (*node, stage.node(*node))).collect();
-            unsettled_roles(&stage.hosts().into_iter().collect(), &running).is_none()
+    #[track_caller]
+    pub(crate) fn await_verdict(&mut self, part: &str) {
+        self.run_until(&format!("all verdicts say {part:?}"), |stage| {
+            stage.verdicts().iter().all(|verdict| verdict.contains(part))
         });
-        self.run_for(Duration::from_secs(8));
     }
 
-    /// Runs commands at a node concurrently, and returns their replies as text.
+    /// Runs until these nodes have a ring of their own, with settled roles.
+    #[track_caller]
+    pub(crate) fn await_roles(&mut self, nodes: &[usize]) {
+        self.run_until(&format!("the roles of n{nodes:?} settle"), |stage| {
+            let running = stage.running.borrow();
+            let chosen = running.keys().filter(|node| nodes.contains(node));
+            let chosen = chosen.map(|node| (*node, stage.node(*node))).collect();
+            unsettled_roles(&nodes.iter().copied().collect(), &chosen).is_none()
+        });
+        // A replica may still know a term of a slot that has started empty.
+        self.run_for(Duration::from_secs(2));
+    }
+
+    /// Runs until the roles have settled, and then for the repairs and reports that follow.
+    #[track_caller]
+    pub(crate) fn settle(&mut self) {
+        self.await_roles(&self.hosts());
+        self.run_for(Duration::from_secs(6));
+    }
+
+    /// Runs commands at a node concurrently, and returns their replies as text. Commands that are
+    /// joined by ` && ` share a connection, and give the last reply or the first error.
     pub(crate) fn run(&mut self, node: usize, commands: Vec<String>) -> Vec<String> {
         let replies = Rc::new(RefCell::new(None));
         let result = Rc::clone(&replies);
         let address = SocketAddr::new(self.sim.lookup(name(node)), CLIENT_PORT);
         self.clients += 1;
         self.sim.client(format!("c{}", self.clients), async move {
-            let run = async |command: &String| match Client::new(vec![address])
-                .run(&command.split(' ').collect::<Vec<_>>())
-                .await
-                .expect("the node replies")
-            {
+            let run = async |command: &String| match run_chain(address, command).await {
                 Reply::Bulk(value) => String::from_utf8_lossy(&value).into_owned(),
                 Reply::Integer(number) => number.to_string(),
                 Reply::Simple(_) => "OK".to_owned(),
@@ -285,4 +395,17 @@ impl Stage {
         self.run_until("all replies arrive", |_| replies.borrow().is_some());
         replies.take().expect("the replies have arrived")
     }
+}
+
+async fn run_chain(address: SocketAddr, chain: &str) -> Reply {
+    let mut client = Client::new(vec![address]);
+    let mut reply = Reply::Null;
+    for command in chain.split(" && ") {
+        reply =
+            client.run(&command.split(' ').collect::<Vec<_>>()).await.expect("the node replies");
+        if reply.as_error().is_some() {
+            break;
+        }
+    }
+    reply
 }

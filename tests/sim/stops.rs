@@ -33,6 +33,7 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         short_grace: false,
         forgetful: false,
         many_deletions: false,
+        nearly_full: false,
         lopsided: false,
         saving: false,
         slow_disks: false,

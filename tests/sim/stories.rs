@@ -25,6 +25,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         short_grace: true,
         forgetful: false,
         many_deletions: false,
+        nearly_full: false,
         lopsided: false,
         saving: false,
         slow_disks: false,

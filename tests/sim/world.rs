@@ -32,7 +32,9 @@ use super::pipeline::{Model, Step};
 use super::reads::ReadHistory;
 use super::tracking::CachingClient;
 use super::workers::work;
-use super::{bank, clocks, deletions, expiry, history, members, sleepers, verdicts, workers};
+use super::{
+    ballast, bank, clocks, deletions, expiry, history, members, sleepers, verdicts, workers,
+};
 
 /// The number of clients: two for each initial node.
 const CLIENTS: usize = 2 * INITIAL_NODES;
@@ -143,6 +145,8 @@ struct WorldState {
     synced: usize,
     has_forwarded: bool,
     fences: u64,
+    /// The evictions of the processes that have ended.
+    evicted: u64,
     history: Vec<(u64, String)>,
 }
 
@@ -217,7 +221,8 @@ pub(crate) struct World {
 impl World {
     /// Creates the world of a seed.
     pub(crate) fn new(seed: u64) -> Self {
-        Self::scripted(seed, Script::draw(&mut StdRng::seed_from_u64(seed)))
+        let script = Script::draw(&mut StdRng::seed_from_u64(seed));
+        Self::scripted(seed, Script { nearly_full: ballast::is_in_world(seed, &script), ..script })
     }
 
     /// Creates a world with a fixed script. Everything else is drawn from the seed.
@@ -303,6 +308,9 @@ impl World {
         }
         if self.script.readers {
             sim.client("readers", read_and_check(self.script.clone(), self.state.clone()));
+        }
+        if self.script.nearly_full {
+            sim.client("ballast", fill_and_check(self.script.clone(), self.state.clone()));
         }
         if self.script.many_deletions {
             sim.client("deleter", delete_and_check(self.seed, self.state.clone()));
@@ -508,7 +516,12 @@ impl World {
     fn unsettled(&mut self, now: u64, since: u64) -> Option<String> {
         let state = locked(&self.state);
         let copies = usize::from(self.script.copies);
-        let unsettled_roles = unsettled_roles(&state.wanted, &state.running);
+        let unsettled_roles = unsettled_roles(&state.wanted, &state.running).or_else(|| {
+            // The ballast leaves no room for the extra copies from forming the cluster.
+            let held = || state.running.values().map(|node| node.own_held()).sum::<usize>();
+            (self.script.nearly_full && since == 0 && held() > copies * usize::from(SLOTS))
+                .then(|| "former replicas keep their copies".to_owned())
+        });
         // Comparing all slots is expensive, so wait until the roles have settled.
         let differing = match unsettled_roles {
             Some(_) => DifferingSlots::new(),
@@ -583,6 +596,7 @@ fn retire(state: &mut WorldState, node: usize) {
     if let Some(shared) = state.running.remove(&node) {
         state.taken_over += shared.tallies().taken_over;
         state.synced += shared.tallies().synced;
+        state.evicted += shared.counts().evicted;
         state.fences += shared.tallies().fences;
     }
 }
@@ -825,6 +839,9 @@ fn config(node: usize, script: &Script) -> Config {
     if script.many_deletions {
         config.memory.limit = deletions::MEMORY_LIMIT;
     }
+    if script.nearly_full {
+        ballast::configure(&mut config, ballast::WORLD_LIMIT);
+    }
     if script.saving {
         config.snapshot.interval = SNAPSHOT_INTERVAL;
     }
@@ -965,6 +982,27 @@ async fn delete_and_check(
     let over = || locked(&state).checking;
     let on_deleted = |key: &str| locked(&state).newly_deleted.push(key.to_owned());
     deletions::churn(seed, nodes, over, on_deleted, settled_node(&state)).await;
+    Ok(())
+}
+
+/// Fills the cluster once it has formed. In the end, only a necessary eviction excuses a miss.
+async fn fill_and_check(
+    script: Script,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
+    while !locked(&state).history.iter().any(|(_, event)| event == "settled") {
+        tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
+    }
+    let keys = ballast::keys(&locked(&state).running[&0], 80);
+    let first = SocketAddr::new(turmoil::lookup(name(0)), CLIENT_PORT);
+    let missing = ballast::count_missing(&keys, first, settled_node(&state)).await;
+    let state = locked(&state);
+    let evicted = state.evicted + state.running.values().map(|it| it.counts().evicted).sum::<u64>();
+    tracing::info!(keys = keys.len(), missing, evicted, "ballast checked");
+    assert!(
+        missing == 0 || evicted > 0 && ballast::may_overflow(&script),
+        "{missing} keys of the ballast are missing after {evicted} evictions: {script:?}"
+    );
     Ok(())
 }
 
