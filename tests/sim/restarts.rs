@@ -51,6 +51,7 @@ pub(crate) fn small_cache(config: &mut Config) {
     ballast::configure(config, ByteSize(4 << 20));
     config.cluster.join = HOSTS.map(|host| format!("{}:{PEER_PORT}", name(host))).to_vec();
     config.cluster.ring_grace = Duration::from_secs(2);
+    config.cluster.restart_wait = WAIT;
 }
 
 #[derive(Clone, Copy)]

@@ -239,7 +239,10 @@ fn flush_of_a_minority(seed: u64, restarts: bool) {
 
 /// Starts three nodes, and lets n0 serve alone: it deletes `page#`, and sets `stock#` and `price#`.
 fn with_provisional_writes(seed: u64) -> Stage {
-    let mut stage = Stage::start(seed, 3, |it| it.cluster.ring_grace = Duration::from_secs(2));
+    let mut stage = Stage::start(seed, 3, |config| {
+        config.cluster.ring_grace = Duration::from_secs(2);
+        config.cluster.restart_wait = Duration::from_secs(5);
+    });
     stage.expect(2, "MSET page{#} old stock{#} old price{#} old", "OK");
     stage.cut_off(&[0]);
     stage.await_takeover(&[0]);
