@@ -30,13 +30,15 @@ pub const fn wall_of(reading: u64) -> WallMillis {
 /// A clock with strictly increasing readings.
 #[derive(Clone, Debug, Default)]
 pub struct Hlc {
+    /// The highest timestamp of a write that was issued or observed.
+    newest_write: u64,
     last: u64,
 }
 
 impl Hlc {
     /// Creates a clock whose readings are above `floor`, the high-water mark of an earlier run.
     pub const fn starting_above(floor: u64) -> Self {
-        Self { last: floor }
+        Self { newest_write: 0, last: floor }
     }
 
     /// Returns the next reading: above every earlier one, above `above`, and not behind the wall
@@ -44,6 +46,7 @@ impl Hlc {
     pub fn tick(&mut self, wall: WallMillis, above: u64) -> u64 {
         let next = self.last.max(above).saturating_add(1).max(reading_at(wall));
         self.last = next.min(READING_MAX);
+        self.newest_write = self.last;
         self.last
     }
 
@@ -51,6 +54,20 @@ impl Hlc {
     /// wall clock. Later readings are therefore above every stamp within that limit. Returns
     /// whether the stamp exceeded the limit.
     pub fn observe(&mut self, wall: WallMillis, remote: u64) -> bool {
+        self.newest_write = self.newest_write.max(remote);
+        self.advance(wall, remote)
+    }
+
+    /// Returns the highest timestamp of a write that was issued or observed; 0 if there was none.
+    #[doc(hidden)]
+    pub const fn newest_write(&self) -> u64 {
+        self.newest_write
+    }
+
+    /// Like [`Self::observe`], for a reading that belongs to no write.
+    #[doc(hidden)]
+    #[inline]
+    pub fn advance(&mut self, wall: WallMillis, remote: u64) -> bool {
         let ceiling = reading_at(wall.saturating_add(DRAG_MAX_MILLIS));
         self.last = self.last.max(remote.min(ceiling));
         remote > ceiling

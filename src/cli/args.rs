@@ -185,7 +185,7 @@ pub(super) enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// Form a new cluster now instead of waiting to join an existing one
+    /// Form a cluster now, or end the wait of a restarted one for its absent members
     Form,
     /// Make a node read its settings, users and certificates again, as SIGHUP does
     Reload,

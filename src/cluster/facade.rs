@@ -12,13 +12,14 @@ use chickadee_base::config::{Compression, GossipProfile, MinorityPolicy};
 use chickadee_base::resp::Proto;
 use chickadee_base::runtime::tasks::{BoxFuture, Executor, Stop};
 use chickadee_base::types::{
-    ByteSize, Db, Figures, Generation, Instant, NodeId, Slot, SlotSet, Span, WallMillis,
+    ByteSize, Db, Figures, Generation, Instant, NodeId, Phase, Slot, SlotSet, Span, WallMillis,
 };
 use chickadee_peer::membership::service::MemberTable;
 use chickadee_peer::pubsub::Channels;
 use chickadee_peer::wire::message::Request;
 use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use chickadee_peer::wire::snapshot::DecodeError;
+use chickadee_peer::wire::split::Resumption;
 use chickadee_peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
 use chickadee_store::{KeyPlace, Store};
 
@@ -43,6 +44,7 @@ use crate::registry::table::Changes;
 use crate::remote_clients::RemoteClients;
 use crate::roles::fence::FenceReason;
 use crate::roles::provisional::restart::SavedJournal;
+use crate::roles::restart_wait::{RestartOptions, RestartWait};
 use crate::roles::warm_restart::SnapshotLag;
 use crate::snapshot_requests::{SaveMode, SnapshotRequests};
 use crate::state::{ClusterHandle, ClusterState};
@@ -230,11 +232,10 @@ impl ClusterState {
         self.roles.has_provisional_data()
     }
 
-    /// Returns whether another member is active and answers.
+    /// Returns whether another member may still accept writes.
     #[doc(hidden)]
     pub fn has_serving_peer(&self) -> bool {
-        let view = self.context.view();
-        view.peers().any(|node| self.roles.is_serving(&view, node))
+        !self.roles.serving_peers(&self.context.view()).is_empty()
     }
 
     /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
@@ -246,25 +247,29 @@ impl ClusterState {
     /// Returns a number that changes whenever [`Self::provisional_summary`] may.
     #[doc(hidden)]
     pub fn provisional_revision(&self) -> u64 {
-        self.roles.provisional.revision() + self.roles.gap_revision()
+        self.roles.provisional.revision()
     }
 
     /// Returns the number of provisional writes in each slot.
     #[doc(hidden)]
     pub fn provisional_summary(&self) -> SavedJournal {
-        self.roles.with_gaps(self.roles.provisional.summary())
+        self.roles.provisional.summary()
     }
 
     /// Removes and returns all provisional writes, because the node stops.
     #[doc(hidden)]
     pub fn take_provisional_writes(&self) -> SavedJournal {
-        self.roles.with_gaps(self.roles.provisional.take_all(&self.context.store))
+        self.roles.provisional.take_all(&self.context.store)
     }
 
     /// Takes over the provisional writes of the run before the restart.
     #[doc(hidden)]
-    pub fn inherit_provisional_writes(&self, mut saved: SavedJournal) {
-        saved.gaps.0.take().into_iter().flatten().for_each(|gap| self.roles.record_gap(gap));
+    pub fn inherit_provisional_writes(&self, saved: SavedJournal) {
+        for gap in saved.gaps.0.iter().flatten() {
+            for node in &gap.absent {
+                self.roles.restore_late_member(*node, gap.bounds.into());
+            }
+        }
         self.roles.provisional.inherit(saved);
     }
 
@@ -302,10 +307,14 @@ impl ClusterState {
         self.roles.resign();
     }
 
-    /// Gives up all copies, because this node's cluster has formed in ignorance of another.
+    /// Gives up all copies, because this node has abandoned its cluster.
     #[doc(hidden)]
     pub fn start_over(&self) {
         self.roles.start_over();
+        self.roles.expect_restart(RestartOptions {
+            wait: self.roles.restart_wait_limit(),
+            ..RestartOptions::default()
+        });
     }
 
     /// Returns whether this node has copies from a snapshot that are not in sync yet.
@@ -313,9 +322,113 @@ impl ClusterState {
         self.roles.has_unproved_copies()
     }
 
-    /// Counts the former members for which the decision on an outdated snapshot waits.
+    /// Counts the absent members for which a restarted cluster waits.
     pub fn awaited_members(&self) -> usize {
-        self.roles.awaited_members()
+        self.roles.restart_wait(&self.context.view()).map_or(0, |wait| wait.missing.len())
+    }
+
+    /// Sets what this node knows about a restart of its cluster. Must be called before it joins.
+    #[doc(hidden)]
+    pub fn expect_restart(&self, options: RestartOptions) {
+        self.roles.expect_restart(options);
+    }
+
+    /// Returns the wait for absent members, after ending it if its time is up.
+    #[doc(hidden)]
+    pub fn review_restart_wait(&self) -> Option<RestartWait> {
+        self.roles.review_restart_wait()
+    }
+
+    /// Ends the wait for absent members.
+    #[doc(hidden)]
+    pub fn end_restart_wait(&self) {
+        self.roles.end_restart_wait();
+    }
+
+    /// Returns whether that wait has ended, or is not needed any more.
+    #[doc(hidden)]
+    pub fn is_wait_over(&self) -> bool {
+        self.roles.is_wait_over()
+    }
+
+    /// Returns the other members that have stopped, or accept no more writes.
+    #[doc(hidden)]
+    pub fn stopped_members(&self) -> BTreeSet<NodeId> {
+        self.roles.stopped_members(&self.context.view())
+    }
+
+    /// Returns whether only stopping members still accept writes, and asks for their reports if so.
+    #[doc(hidden)]
+    pub fn awaits_resignations(&self) -> bool {
+        let view = self.context.view();
+        let serving = self.roles.serving_peers(&view);
+        let awaits = !serving.is_empty()
+            && serving.iter().all(|node| view.phase_of(*node) == Some(Phase::Paused));
+        if awaits {
+            self.roles.request_round();
+        }
+        awaits
+    }
+
+    /// Returns the members without whose copies slots have started.
+    #[doc(hidden)]
+    pub fn late_members(&self) -> BTreeMap<NodeId, Resumption> {
+        self.roles.late_members()
+    }
+
+    /// Adds a late member from the node file.
+    #[doc(hidden)]
+    pub fn restore_late_member(&self, node: NodeId, resumption: Resumption) {
+        self.roles.restore_late_member(node, resumption);
+    }
+
+    /// Sets the clock of the snapshot to judge; `None` once it is used or given up.
+    #[doc(hidden)]
+    pub fn review_snapshot(&self, clock: Option<u64>) {
+        self.roles.review_snapshot(clock);
+    }
+
+    /// Returns whether the snapshot must be set aside, because slots have started without it.
+    #[doc(hidden)]
+    pub fn is_snapshot_late(&self) -> bool {
+        self.roles.is_snapshot_late()
+    }
+
+    /// Returns a receiver that is notified whenever a round ends.
+    #[doc(hidden)]
+    pub fn completed_rounds(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.roles.completed_rounds()
+    }
+
+    /// Waits until this node's copies must be set aside.
+    #[doc(hidden)]
+    pub async fn set_aside_requested(&self) {
+        self.roles.set_aside.requested().await;
+    }
+
+    /// Lets this node give up the copies that were to be set aside.
+    #[doc(hidden)]
+    pub fn finish_set_aside(&self) {
+        self.roles.set_aside.finish();
+        self.roles.request_round();
+    }
+
+    /// Records that the cluster has held a key before this node's start.
+    #[doc(hidden)]
+    pub fn note_held_keys(&self) {
+        self.roles.note_held_keys();
+    }
+
+    /// Returns whether the cluster has ever held a key.
+    #[doc(hidden)]
+    pub fn has_held_keys(&self) -> bool {
+        self.roles.has_held_keys()
+    }
+
+    /// Like [`Self::has_held_keys`], but also `true` if a member has not told.
+    #[doc(hidden)]
+    pub fn may_have_held_keys(&self) -> bool {
+        self.roles.may_have_held_keys()
     }
 
     /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted

@@ -169,6 +169,7 @@ pub use remote_clients::RemoteClients;
 use roles::fence;
 pub use roles::fence::FenceReason;
 pub use roles::provisional::restart::SavedJournal;
+pub use roles::restart_wait::{RestartOptions, RestartWait};
 pub use roles::warm_restart::{SnapshotLag, UNKNOWN_CLOCK};
 pub use serve::PeerService;
 pub use snapshot_requests::{SaveMode, SnapshotRequests};

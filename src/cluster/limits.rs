@@ -146,8 +146,8 @@ pub(crate) const ABSENCE_MAX: Duration = Duration::from_hours(24);
 /// The most absent nodes that are remembered as a possible second majority. Each report names them.
 pub(crate) const RIVALS_MAX: usize = 64;
 
-/// The most groups of slots for which a node awaits the keys of absent voters.
-pub(crate) const GAPS_MAX: usize = 16;
+/// The most late members that a node remembers. It keeps the latest.
+pub(crate) const LATE_MEMBERS_MAX: usize = 128;
 
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
@@ -297,10 +297,9 @@ pub(crate) const TOMBSTONE_SETTLED: Duration = Duration::from_secs(10);
 /// The minimum time for which the tombstone of a ledger or a watched key is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
-/// The longest time that a node with an outdated snapshot (such as one older than
-/// `tombstone_grace`) waits for the members that it knew before its restart: enough for the hosts
-/// of a cluster to boot. The node serves nothing meanwhile.
-pub(crate) const FORMER_MEMBERS_WAIT_MAX: Duration = Duration::from_mins(10);
+/// How long a stopping node waits for others that are stopping too to drop their roles. Their
+/// snapshots then have the same writes.
+pub const RESIGN_WAIT: Duration = Duration::from_secs(5);
 
 /// Maximum attempts of a write to reserve memory. Other writes may take the memory that was freed
 /// for it.

@@ -10,6 +10,7 @@ use chickadee_peer::wire::bundle;
 use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::message::{Request, Response, SlotOperation};
 use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::split::RestoreOutcome;
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::Access;
 
@@ -179,7 +180,6 @@ const fn needs_standing(request: &Request<'_>) -> bool {
             | Request::HandoverWithEvents { .. }
             | Request::ReadLease(_)
             | Request::Nominate(_)
-            | Request::Restore(_)
     )
 }
 
@@ -252,7 +252,7 @@ impl PeerService {
             Request::ReplicateCompressed(Raw(batch)) => self.replicate_compressed(from.node, batch),
             Request::SlotReport { known, heard, notice } => {
                 ownership.handle_notice(from.node, notice.0);
-                respond_now(&ownership.answer_report(from.node, known, heard))
+                respond_now(&ownership.answer_report(known, heard))
             }
             Request::Handover { .. } => respond_now(&Response::Unsupported),
             Request::HandoverWithEvents { slots, paused_at } => {
@@ -277,7 +277,9 @@ impl PeerService {
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
             Request::Digests { .. } if shared.roles.is_defeated() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),
-            Request::Restore(pieces) => services.transfer.serve_restore(pieces),
+            Request::Restore(pieces) => {
+                respond_now(&Response::Restored(vec![RestoreOutcome::Lost; pieces.len()]))
+            }
             Request::Compare(request) => services.transfer.serve_comparison(request),
             Request::List { slot, from } => respond_now(&answer_list(&context.store, slot, from)),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),

@@ -242,8 +242,9 @@ impl View {
 
     /// Returns whether another member is paused and still on the ring. That member's snapshot file
     /// may hold the newest copy of any slot, because a primary need not be in the replica set.
-    pub(super) fn awaits_paused(&self) -> bool {
-        let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
+    pub(super) fn awaits_paused(&self, excused: &BTreeSet<NodeId>) -> bool {
+        let is_other = |node| node != self.me && !excused.contains(&node);
+        let mut others = self.table.members.iter().filter(|it| is_other(it.identity.node));
         others.any(|member| member.identity.phase == Phase::Paused && member.is_placed())
     }
 
@@ -318,10 +319,11 @@ impl View {
         self.others().any(|member| member.identity.phase != Phase::Paused)
     }
 
-    /// Returns whether a dead member is still on the ring.
-    pub(super) fn has_dead_ring_member(&self) -> bool {
-        let is_missed = |it: &&MemberInfo| it.state == MemberState::Dead;
-        self.table.members.iter().filter(is_missed).any(|member| is_placed(&self.table, member))
+    /// Returns the dead members that are still on the ring.
+    pub(super) fn dead_ring_members(&self) -> impl Iterator<Item = NodeId> {
+        let is_missed =
+            |it: &&MemberInfo| it.state == MemberState::Dead && is_placed(&self.table, it);
+        self.table.members.iter().filter(is_missed).map(|member| member.identity.node)
     }
 
     /// Returns the address at which peers reach a node.

@@ -47,9 +47,9 @@ impl Actions for NodeSource {
     fn form(&self) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             let formed = self.0.members.form().await;
-            // A node that has restarted alone may have formed the cluster by itself, provisionally.
+            // A restarted cluster may have formed by itself, and miss members.
             match formed {
-                Err(FormError::Formed) if self.0.shared.give_up_former_members() => Ok(()),
+                Err(FormError::Formed) if self.0.give_up_absent_members() => Ok(()),
                 _ => formed.map_err(|error| error.to_string()),
             }
         })

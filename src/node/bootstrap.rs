@@ -12,8 +12,10 @@ use chickadee_base::metrics::Metrics;
 use chickadee_base::runtime::clock::{SharedClock, SteadyClock};
 use chickadee_base::runtime::tasks::{Executor, TaskGroup};
 use chickadee_base::tls::{ClientTls, Credentials, Secret};
-use chickadee_base::types::{ClusterFacts, Identity, NodeId, NodeMeta, Phase, Zone};
-use chickadee_cluster::{ClusterOptions, ClusterParts, ClusterState};
+use chickadee_base::types::{
+    ClusterFacts, ClusterId, Identity, MemberRecord, NodeId, NodeMeta, Phase, Zone,
+};
+use chickadee_cluster::{ClusterOptions, ClusterParts, ClusterState, RestartOptions};
 use chickadee_peer::membership::service::{
     MemberCodec, MemberTable, MembersOptions, VersionedKeys,
 };
@@ -31,7 +33,8 @@ use super::node_file_writer::NodeFileWriter;
 use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
 use super::{Addresses, Error, Seams, library_file, provisional_file};
-use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file};
+use crate::persist::stored_ring::{StoredRing, guessed_placeholder};
+use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file, snapshot_file};
 use crate::server::UsersDigest;
 use crate::server::{Admission, Users};
 
@@ -48,6 +51,8 @@ pub(super) struct Bootstrap {
     is_on_hold: bool,
     /// The owner that the node file names.
     owner: Option<Owner>,
+    /// Whether there is a snapshot file to load.
+    has_snapshot: bool,
     /// The users and TLS settings for clients.
     pub(super) admission: Admission,
     /// The gossip key ring, as read from disk.
@@ -86,6 +91,8 @@ impl Bootstrap {
         };
         let keys = key_file(&config, &seams, &secret).read(&*seams.storage, &secret)?;
         let credentials = peer_credentials(&config, seams.clock.wall())?;
+        let has_snapshot =
+            config.snapshot.enabled && seams.storage.contains(snapshot_file::NAME)?;
         Ok(Self {
             config,
             seams,
@@ -93,6 +100,7 @@ impl Bootstrap {
             file,
             is_on_hold,
             owner,
+            has_snapshot,
             admission,
             keys,
             credentials,
@@ -103,6 +111,44 @@ impl Bootstrap {
     /// Returns the history in the node file, or an empty one.
     fn history(&self) -> node_file::History {
         self.owner.as_ref().and_then(|owner| owner.history.0.clone()).unwrap_or_default()
+    }
+
+    /// Returns the stored ring. Without one, a former member presumes that its cluster had keys.
+    fn stored_ring(&self) -> StoredRing {
+        let has_held_keys = self.file.facts.is_some();
+        self.history()
+            .ring
+            .0
+            .unwrap_or_else(|| StoredRing { has_held_keys, ..StoredRing::default() })
+    }
+
+    /// Returns whether this node has a snapshot of a cluster that has held keys.
+    pub(super) fn has_data(&self) -> bool {
+        self.has_snapshot && self.stored_ring().has_held_keys
+    }
+
+    fn placeholders(&self, addresses: &Addresses) -> Vec<MemberRecord> {
+        let history = self.history();
+        let stored = history.ring.0.unwrap_or_default().members;
+        let identity = self.identity(addresses);
+        let meta = self.meta(addresses);
+        let placeholders = self.file.members.iter().map(|seed| {
+            let known = stored.iter().find(|it| it.identity.node == seed.node).cloned();
+            known.unwrap_or_else(|| {
+                guessed_placeholder(seed.node, seed.peer, &history.ancestry, &identity, &meta)
+            })
+        });
+        placeholders.collect()
+    }
+
+    /// Returns the cluster id. A node that has always been alone stores none. It needs one if it has
+    /// data, because it would otherwise enter the cluster of its seeds as a new node.
+    fn cluster_id(&self) -> Option<ClusterId> {
+        let is_single = self.file.members.is_empty() && !self.is_on_hold && self.has_data();
+        self.owner
+            .as_ref()?
+            .cluster
+            .or_else(|| self.file.facts.as_ref().filter(|_| is_single).map(ClusterId::derive))
     }
 
     /// Returns the identity that this node presents to peers.
@@ -174,7 +220,9 @@ impl Bootstrap {
             keys: self.keys.clone(),
             first_keys: key_file.first_keys(&self.secret),
             ancestry: self.history().ancestry,
-            id: self.owner.as_ref().and_then(|owner| owner.cluster),
+            id: self.cluster_id(),
+            stored_ring: self.placeholders(addresses),
+            snapshot_wait: self.has_data().then_some(cluster.restart_wait),
             asks_last_known: self.owner.as_ref().is_none_or(|owner| owner.name == config.node.name),
             needs_majority: kept.is_some() && cluster.minority == MinorityPolicy::Refuse,
             level: if kept.is_some() { file.level } else { 0 },
@@ -295,6 +343,19 @@ impl Bootstrap {
         shared.registry().restore(&libraries);
         shared.restore_voters(self.history().voters_revision);
         shared.inherit_provisional_writes(provisional);
+        let ring = self.stored_ring();
+        if ring.has_held_keys {
+            shared.note_held_keys();
+        }
+        for (node, resumption) in ring.late_members {
+            shared.restore_late_member(node, resumption);
+        }
+        let has_peer_snapshot = self.config.snapshot.enabled && ring.has_paused_member;
+        shared.expect_restart(RestartOptions {
+            wait: self.config.cluster.restart_wait,
+            expects_snapshots: ring.has_held_keys && (self.has_snapshot || has_peer_snapshot),
+            stopped_earlier: ring.stopped_earlier,
+        });
         Ok(shared)
     }
 

@@ -6,11 +6,14 @@
 //! | `keep-snapshots` | nothing; a client has asked for a snapshot | an operator |
 //! | `served-since-snapshot` | nothing, or `others` if only they have served; `snapshot` may lack writes | the last node to stop in order |
 //! | `provisional-snapshot` | nothing; `snapshot` was taken without a majority | the next snapshot with one |
-//! | `snapshot-unused-N` | data that was not loaded, and may have no other copy | an operator |
+//! | `snapshot-unused-N` | data that the cluster has not taken, and that may have no other copy | an operator |
 //! | `snapshot-superseded` | older data than the cluster has | the next superseded file |
 //!
-//! Disk use is bounded because a node writes no snapshot while [`UNUSED_SNAPSHOTS_MAX`] unused
-//! files exist.
+//! # Decision: the current data comes first
+//!
+//! There are at most [`UNUSED_SNAPSHOTS_MAX`] unused files. A further one replaces the last, because
+//! the oldest are the likeliest to hold the only copy. A snapshot that fits on the disk only without
+//! such files removes them. The price: data that the operator has left there can be lost.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,7 +23,7 @@ use chickadee_base::metrics::{Metrics, level};
 use chickadee_base::runtime::tasks::lock;
 use chickadee_cluster::SnapshotLag;
 use metrics::{Counter, Gauge};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::disk_health::DiskHealth;
 use crate::limits::UNUSED_SNAPSHOTS_MAX;
@@ -43,6 +46,10 @@ pub(super) struct Disk {
     pub(super) snapshot_lock: Semaphore,
     /// Whether a snapshot file existed at startup.
     pub(super) had_snapshot: bool,
+    /// Whether that file may have keys.
+    had_data: bool,
+    /// Notified whenever unused files are counted.
+    pub(super) counted: Notify,
     /// Whether that file was taken without a majority.
     pub(super) was_provisional: bool,
     /// Whether a client has ever asked this node for a snapshot.
@@ -56,11 +63,28 @@ pub(super) struct Disk {
     superseded: Counter,
 }
 
+/// Returns the name for the next unused file.
+pub(super) fn next_unused_name(storage: &dyn Storage) -> Result<String, StorageError> {
+    let mut last = String::new();
+    for name in aside::unused_names(NAME).take(UNUSED_SNAPSHOTS_MAX) {
+        if !storage.contains(&name)? {
+            return Ok(name);
+        }
+        last = name;
+    }
+    log::error!(
+        file = storage.describe(&last),
+        "too many snapshots are set aside: one is replaced"
+    );
+    Ok(last)
+}
+
 impl Disk {
     /// Inspects the data folder. This blocks the thread, so it is called before the node runs.
     pub(super) fn open(
         files: Files,
         storage: &dyn Storage,
+        had_data: bool,
         metrics: &Metrics,
     ) -> Result<Self, StorageError> {
         let disk = Self {
@@ -68,6 +92,8 @@ impl Disk {
             health: DiskHealth::new(storage),
             snapshot_lock: Semaphore::new(1),
             had_snapshot: storage.contains(NAME)?,
+            had_data,
+            counted: Notify::new(),
             was_provisional: storage.contains(PROVISIONAL_NAME)?,
             was_requested: storage.contains(KEEP_NAME)?.into(),
             lag: Mutex::new(match storage.read(LAG_NAME)?.as_deref() {
@@ -84,9 +110,8 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Returns the number of *unused* files: snapshots that were set aside because the node loaded
-    /// them only in part or not at all, and that no operator has removed yet. A snapshot that could
-    /// not be renamed counts too.
+    /// Returns the number of *unused* files: snapshots that were set aside, and that no operator has
+    /// removed yet. A snapshot that could not be renamed counts too.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
     }
@@ -124,15 +149,16 @@ impl Disk {
         }
     }
 
-    /// Returns whether unused files prevent writing a snapshot, as of the last count.
+    /// Returns whether a snapshot would replace a file that could not be set aside.
     pub(super) fn is_blocked(&self) -> bool {
-        self.is_stuck.load(Ordering::Relaxed) || self.unused() >= UNUSED_SNAPSHOTS_MAX
+        self.is_stuck.load(Ordering::Relaxed)
     }
 
     fn show_unused(&self, set_aside: usize) {
         let unused = set_aside + usize::from(self.is_stuck.load(Ordering::Relaxed));
         self.unused.store(unused, Ordering::Relaxed);
         self.unused_gauge.set(level(unused));
+        self.counted.notify_one();
     }
 
     /// Counts the unused files again: an operator may have removed some.
@@ -146,26 +172,73 @@ impl Disk {
         Ok(())
     }
 
-    /// Sets the snapshot file aside because it may hold the only copy of some data.
+    /// Sets the snapshot file aside, if there is one, because it may hold the only copy of some data.
     pub(super) async fn set_aside_unused(&self, reason: &str) {
-        match self.files.run(|storage| aside::set_aside(storage, NAME)).await {
-            Ok(file) => {
-                self.show_unused(self.unused() + 1);
-                log::warn!(file, reason, "snapshot was not loaded whole and is set aside");
+        let rename = |storage: &dyn Storage| {
+            if !storage.contains(NAME)? {
+                return Ok(None);
+            }
+            let name = next_unused_name(storage)?;
+            storage.rename(NAME, &name)?;
+            Ok(Some((storage.describe(&name), aside::count_unused(storage, NAME)?)))
+        };
+        match self.files.run(rename).await {
+            Ok(None) => {}
+            Ok(Some((file, count))) => {
+                self.show_unused(count);
+                log::warn!(file, reason, "snapshot is set aside");
             }
             Err(error) => self.note_stuck(reason, &error),
         }
     }
 
-    /// Sets the snapshot file aside because the cluster has a newer state.
+    /// Sets aside a snapshot file that the cluster cannot take. That of an empty cluster needs no
+    /// operator.
+    pub(super) async fn set_aside_late(&self, reason: &str) {
+        if self.had_data {
+            self.set_aside_unused(reason).await;
+        } else {
+            self.set_aside_superseded(reason).await;
+        }
+    }
+
+    /// Removes one file that was set aside, if a snapshot of `bytes` can fit without such files.
+    /// Returns whether it did.
+    pub(super) async fn free_space(&self, bytes: u64) -> Result<bool, StorageError> {
+        let remove = move |storage: &dyn Storage| {
+            let mut space = storage.available()?.unwrap_or(0);
+            let mut last = None;
+            for name in aside::unused_names(NAME).chain([SUPERSEDED_NAME.to_owned()]) {
+                if let size @ 1.. = storage.length(&name)? {
+                    space = space.saturating_add(size);
+                    last = Some(name);
+                }
+            }
+            let Some(name) = last.filter(|_| space >= bytes) else { return Ok(false) };
+            log::error!(
+                file = storage.describe(&name),
+                "the disk is full: a snapshot that was set aside is removed"
+            );
+            storage.remove(&name).map(|()| true)
+        };
+        let is_removed = self.files.run(remove).await?;
+        self.recount().await?;
+        Ok(is_removed)
+    }
+
+    /// Sets the snapshot file aside, if there is one, because the cluster has a newer state.
     pub(super) async fn set_aside_superseded(&self, reason: &str) {
         let rename = |storage: &dyn Storage| {
+            if !storage.contains(NAME)? {
+                return Ok(None);
+            }
             let replaces = storage.contains(SUPERSEDED_NAME)?;
             storage.rename(NAME, SUPERSEDED_NAME)?;
-            Ok::<_, StorageError>((storage.describe(SUPERSEDED_NAME), replaces))
+            Ok::<_, StorageError>(Some((storage.describe(SUPERSEDED_NAME), replaces)))
         };
         match self.files.run(rename).await {
-            Ok((file, replaces)) => {
+            Ok(None) => {}
+            Ok(Some((file, replaces))) => {
                 self.superseded.increment(1);
                 log::warn!(file, reason, replaces, "snapshot is superseded and set aside");
             }

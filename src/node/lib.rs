@@ -26,6 +26,7 @@
 //! | `minority` | the policy of a node that sees no majority |
 //! | `node_file_writer`, `key_file`, `library_file` | the small files in the data folder |
 //! | `snapshots`, `warm_start`, `disk`, `disk_health` | writing and loading snapshots |
+//! | `restart_wait`, `set_aside` | the wait for absent members; the files of data that is given up |
 //! | `stop` | pausing and leaving |
 //! | `progress`, `work_timeout` | the progress of long work, and the end of a wait for it |
 
@@ -62,8 +63,10 @@ mod progress;
 mod provisional_file;
 mod reload;
 mod renewal;
+mod restart_wait;
 mod sentinel;
 pub mod server;
+mod set_aside;
 mod shards;
 mod slot_map;
 mod slow_commands;
@@ -395,6 +398,7 @@ impl NodeState {
     async fn update_node_file(&self) {
         let (voters, revision) = self.shared.voters();
         self.node_file.remember(voters, revision);
+        self.node_file.remember_past(self.shared.has_held_keys(), self.shared.late_members());
         let table = self.members.table();
         let ids = self.members.ids();
         let newest = self.shared.newest_stamp().max(self.serving_clock());

@@ -53,9 +53,7 @@ pub const DISK_RESERVE: u64 = 256 * 1024;
 
 // --- store --------------------------------------------------------------------------------------
 
-/// A node keeps each snapshot file that it did not load completely. Once it has this many, it
-/// writes no further snapshot: each file can be as large as the memory limit, and the node never
-/// removes one.
+/// The most snapshot files that a node sets aside. Each can be as large as the memory limit.
 pub const UNUSED_SNAPSHOTS_MAX: usize = 3;
 
 // --- transport ----------------------------------------------------------------------------------

@@ -89,12 +89,18 @@ fn without_cluster(table: &MemberTable) -> Arc<MemberTable> {
     Arc::new(MemberTable { formed: false, members, ..table.clone() })
 }
 
-/// Gives up the data of a cluster that has formed in ignorance of another.
+/// Gives up the data of a cluster that this node has abandoned.
 async fn start_over(inner: &NodeState, table: &MemberTable) {
+    const REASON: &str = "this node has joined another cluster";
     inner.shared.publish(without_cluster(table));
     inner.shared.start_over();
     let _one_at_a_time = inner.disk.snapshot_lock.acquire().await;
-    inner.disk.discard().await;
+    if inner.shared.has_unproved_copies() {
+        inner.disk.set_aside_late(REASON).await;
+    } else {
+        // The copies in memory are newer, and are set aside when the node lifts its fence.
+        inner.disk.set_aside_superseded(REASON).await;
+    }
 }
 
 /// Tells the cluster layer which voters count, given how this node has formed its cluster.
@@ -102,8 +108,12 @@ fn apply_forming(inner: &NodeState, last: &ClusterIds, ids: &ClusterIds) {
     if ids.inherited_voters != last.inherited_voters {
         inner.shared.expect_voters(&ids.inherited_voters);
     }
-    if ids.is_forced && !last.is_forced && inner.config.cluster.minority == MinorityPolicy::Refuse {
+    let gives_up = ids.has_given_up || inner.config.cluster.minority == MinorityPolicy::Refuse;
+    if ids.is_forced && !last.is_forced && gives_up {
         inner.shared.give_up_former_members();
+    }
+    if ids.has_given_up || ids.has_waited {
+        inner.shared.end_restart_wait();
     }
 }
 

@@ -10,7 +10,7 @@
 //! changes no file in it until it has formed or joined a cluster. It may meet an older cluster
 //! instead, whose release must then find the folder as it was.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use chickadee_base::hlc;
@@ -18,8 +18,10 @@ use chickadee_base::log;
 use chickadee_base::runtime::tasks::{Latch, lock};
 use chickadee_base::types::{Generation, MemberState, NodeId, NodeName, Phase, Trailer};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable};
+use chickadee_peer::wire::split::Resumption;
 
 use crate::persist::node_file::History;
+use crate::persist::stored_ring::{StoredRing, placeholder_of};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 
 /// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
@@ -53,6 +55,7 @@ struct State {
     /// The voters, which stay in the file even if they are dead or the member table lacks them.
     remembered: BTreeSet<NodeId>,
     voters_revision: u64,
+    ring: StoredRing,
     /// Failed writes since the file was last up to date.
     failures: u64,
 }
@@ -77,12 +80,15 @@ impl NodeFileWriter {
     /// level, and the hold ends once that is on disk.
     pub(super) fn on_hold(file: NodeFile, owner: Option<Owner>, files: Files) -> Self {
         let floor = file.clock_high;
+        let ring =
+            owner.as_ref().and_then(|it| it.history.0.as_ref()?.ring.0.clone()).unwrap_or_default();
         let wanted = Content { file, owner };
         let state = State {
             stored: wanted.clone(),
             wanted,
             remembered: BTreeSet::new(),
             voters_revision: 0,
+            ring,
             failures: 0,
         };
         Self { state: Arc::new(Mutex::new(state)), files, floor, writable: Latch::new() }
@@ -115,6 +121,22 @@ impl NodeFileWriter {
         state.voters_revision = revision;
     }
 
+    /// Sets the cluster's past, for the next [`Self::note`].
+    pub(super) fn remember_past(
+        &self,
+        has_held_keys: bool,
+        late_members: BTreeMap<NodeId, Resumption>,
+    ) {
+        let ring = &mut lock(&self.state).ring;
+        ring.has_held_keys = has_held_keys;
+        ring.late_members = late_members;
+    }
+
+    /// Sets the members that have ceased to serve before this node, for the next [`Self::note`].
+    pub(super) fn remember_stop(&self, stopped_earlier: BTreeSet<NodeId>) {
+        lock(&self.state).ring.stopped_earlier = Some(stopped_earlier);
+    }
+
     /// Records the cluster facts, the members, and the clock's high-water mark. `newest` is the
     /// node's latest timestamp. The mark stays several seconds ahead of it, so that the clock
     /// normally does not pass the mark before the next call.
@@ -125,15 +147,26 @@ impl NodeFileWriter {
         ids: &ClusterIds,
         newest: u64,
     ) {
-        let (voters, voters_revision) = {
+        let (voters, voters_revision, mut ring) = {
             let state = lock(&self.state);
-            (state.remembered.clone(), state.voters_revision)
+            (state.remembered.clone(), state.voters_revision, state.ring.clone())
         };
         let stays = |node: NodeId| {
             let is_voter = voters.contains(&node);
             table.get(node).map_or(is_voter, |member| is_expected(member, is_voter))
         };
-        let lacks_address = |node| table.get(node).is_none_or(|member| member.meta.is_none());
+        let lacks_address = |node| {
+            table.get(node).is_none_or(|it| it.meta.is_none() || it.identity.is_placeholder())
+        };
+        let others = || {
+            table
+                .members
+                .iter()
+                .filter(|it| it.identity.node != table.me && stays(it.identity.node))
+        };
+        ring.members.retain(|it| table.get(it.identity.node).is_none() && stays(it.identity.node));
+        ring.members.extend(others().map(placeholder_of));
+        ring.has_paused_member = others().any(|it| it.identity.phase == Phase::Paused);
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
@@ -147,11 +180,17 @@ impl NodeFileWriter {
                 let name = earlier.map_or(name, |earlier| &earlier.name).clone();
                 let known = table.last_known().filter(|(node, _)| stays(*node));
                 file.members.extend(known.map(|(node, peer)| Seed { node, peer }));
+                file.members.sort_by_key(|seed| seed.node);
+                file.members.dedup_by_key(|seed| seed.node);
                 file.level = table.level.current;
                 // A node that has always been alone is free to join the cluster of its seeds.
                 let had_id = owner.as_ref().is_some_and(|owner| owner.cluster.is_some());
                 let cluster = ids.own.filter(|_| had_id || !file.members.is_empty());
-                let history = History { voters_revision, ancestry: (*ids.ancestry).clone() };
+                let history = History {
+                    voters_revision,
+                    ancestry: (*ids.ancestry).clone(),
+                    ring: Trailer(Some(ring)),
+                };
                 *owner = Some(Owner { name, cluster, history: Trailer(Some(history)) });
             }
         })

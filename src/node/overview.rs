@@ -221,6 +221,7 @@ impl NodeState {
             (FigureId::QUARANTINED_COMMANDS, self.vitals.quarantine.count() as u64),
             (FigureId::OVERLOADED, u64::from(self.is_overloaded.load(Ordering::Relaxed))),
             (FigureId::FOREIGN_CLUSTER, self.members.ids().foreign.first().map_or(0, |id| id.0)),
+            (FigureId::UNUSED_SNAPSHOTS, self.disk.unused() as u64),
             (FigureId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (FigureId::FAILED_NODE_FILES, faults.failed_node_files),
             (FigureId::USERS_DIGEST, self.users_digest.current(&self.server)),

@@ -2,6 +2,7 @@
 //! that is set. `warm_start` loads it.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
@@ -95,9 +96,8 @@ pub(super) enum SnapshotError {
     /// The existing file is not loaded yet, so overwriting it would lose the node's data.
     #[error("the existing file was not loaded yet")]
     NotLoaded,
-    /// The data folder has too many earlier snapshots that the node could not use, or one that it
-    /// could not rename. An operator must remove them first.
-    #[error("its unused snapshots must be removed first")]
+    /// The node could not set an earlier snapshot aside. An operator must move that file first.
+    #[error("its earlier snapshot must be moved away first")]
     Blocked,
     /// The data folder cannot be written.
     #[error(transparent)]
@@ -171,23 +171,29 @@ impl NodeState {
             return Err(SnapshotError::OnHold);
         }
         if self.disk.is_blocked() {
-            let unused = self.disk.unused();
-            log::error!(unused, "no snapshot is written until unused ones are removed");
+            log::error!("no snapshot is written until the earlier one is moved away");
             return Err(SnapshotError::Blocked);
         }
         let is_final = self.stopping.is_open();
+        // Copies that are still those of the previous file are as complete as that was.
+        let lag = (!self.shared.has_unproved_copies()).then(|| self.snapshot_lag(is_final));
+        if is_final && lag.is_some() {
+            self.node_file.remember_stop(self.shared.stopped_members());
+        }
+        // The snapshot needs its ring. And a release that does not support the level in the node file
+        // refuses to start, and so never reads the snapshot.
+        self.update_node_file().await;
         let began = self.clock.now();
         let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
-        match self.write_snapshot(head).await {
+        match self.write_or_free_space(head).await {
             Ok(SnapshotSize { keys, bytes }) => {
                 let took = self.clock.now().saturating_since(began);
                 let metrics = &self.metrics.cluster;
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
                 self.show_snapshot(head);
                 log::info!(keys, bytes, ?took, "snapshot written");
-                // Copies that are still those of the previous file are as complete as that was.
-                if !self.shared.has_unproved_copies() {
-                    self.disk.set_lag(self.snapshot_lag(is_final)).await;
+                if let Some(lag) = lag {
+                    self.disk.set_lag(lag).await;
                 }
                 Ok(())
             }
@@ -207,6 +213,21 @@ impl NodeState {
             SnapshotLag::Outlived
         } else {
             SnapshotLag::Complete
+        }
+    }
+
+    /// Writes the file. On a full disk, it takes the space of the files that were set aside.
+    async fn write_or_free_space(&self, head: SnapshotHead) -> Result<SnapshotSize, StorageError> {
+        loop {
+            let written = self.write_snapshot(head).await;
+            let is_full = matches!(&written, Err(StorageError::Io { source, .. }) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
+            if !is_full {
+                return written;
+            }
+            let memory = self.shared.store().totals(self.clock.wall()).memory;
+            if !self.disk.free_space(memory.entries + memory.tombstones).await? {
+                return written;
+            }
         }
     }
 
@@ -235,7 +256,7 @@ impl NodeState {
 
     /// Appends this node's copies of `slots` to a file, and returns it with the number of entries.
     /// `is_durable` says whether the caller will commit it durably.
-    async fn write_slots(
+    pub(super) async fn write_slots(
         &self,
         writer: SnapshotWriter,
         slots: &SlotSet,

@@ -101,7 +101,8 @@ async fn start_parts(
     let (mut metrics, recorder) = Metrics::new();
     let striped_metrics = StripedMetrics::install(&mut metrics);
     let (files, node_file) = bootstrap.files(files, &metrics);
-    let disk = Disk::open(files.clone(), &*bootstrap.seams.storage, &metrics)?;
+    let disk =
+        Disk::open(files.clone(), &*bootstrap.seams.storage, bootstrap.has_data(), &metrics)?;
     let tasks = TaskGroup::new();
     let ports = Ports::bind(&bootstrap.config, bootstrap.seams.net, &gossip).await?;
     let directory = Arc::new(LateDirectory::default());
@@ -121,8 +122,15 @@ async fn start_parts(
     let joined: Arc<dyn MemberPort> = Arc::new(members.clone());
     let control_peers = transport.peers(0)?;
     let handles = serve_peers(&shards, &transport, &shared, &joined, &tasks).await?;
-    let parts =
-        members_parts(&bootstrap.seams, ports.gossip, &control_peers, &vitals, &metrics, &tasks);
+    let parts = members_parts(
+        &bootstrap.seams,
+        ports.gossip,
+        &control_peers,
+        &vitals,
+        &shared,
+        &metrics,
+        &tasks,
+    );
     let users_digest = bootstrap.users_digest();
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
@@ -183,15 +191,19 @@ async fn start_parts(
 }
 
 /// Returns the dependencies of the membership service.
+#[expect(clippy::too_many_arguments, reason = "one for each dependency")]
 fn members_parts(
     seams: &Seams,
     socket: impl Datagrams,
     peers: &Arc<dyn Peers>,
     vitals: &Arc<Vitals>,
+    shared: &Arc<cluster::ClusterState>,
     metrics: &Metrics,
     tasks: &TaskGroup,
 ) -> MembersParts {
+    let shared = Arc::clone(shared);
     MembersParts {
+        has_held_keys: Box::new(move || shared.may_have_held_keys()),
         clock: Arc::clone(&seams.clock),
         randomness: seams.rng.clone(),
         datagrams: Arc::new(socket),
@@ -224,6 +236,8 @@ fn run(
     tasks.spawn_on(gossip, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "await join", await_join(Arc::clone(inner)));
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
+    tasks.spawn_on(control, "restart wait", Arc::clone(inner).run_restart_wait());
+    tasks.spawn_on(control, "set aside", Arc::clone(inner).serve_set_aside());
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
     tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
     tasks.spawn_on(control, "library file", Arc::clone(inner).maintain_library_file());

@@ -19,6 +19,7 @@ use chickadee_base::runtime::clock::within;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{Instant, MemberState, Phase};
 use chickadee_cluster::Port;
+use chickadee_cluster::limits::RESIGN_WAIT;
 use thiserror::Error;
 
 use super::NodeState;
@@ -138,6 +139,10 @@ impl NodeState {
         self.redirect_cluster_clients().await;
         self.close_clients().await;
         self.shared.resign();
+        self.wait_until(self.clock.now() + RESIGN_WAIT, |inner| {
+            (!inner.shared.awaits_resignations(), 0)
+        })
+        .await;
         let began = self.clock.now();
         let saved = self.save_final_snapshot(slots, left).await;
         let left = self.remainder(left, began);
@@ -155,8 +160,7 @@ impl NodeState {
         left: Option<Duration>,
     ) -> Result<(), PauseError> {
         let saved = async {
-            // Write the cluster level to the node file first: a release that does not support that
-            // level then refuses to start, and so never reads the snapshot.
+            // The next start needs the ring even without a snapshot.
             self.update_node_file().await;
             self.save_snapshot().await
         };

@@ -116,8 +116,8 @@ pub(crate) const MEMBERS_MAX: usize = 10_000;
 /// Maximum other starting nodes that a node remembers while it looks for a cluster.
 pub(crate) const STARTERS_MAX: usize = 1024;
 
-/// Maximum absent members whose names a node remembers. It keeps those that it has seen last.
-pub(crate) const ABSENT_NAMES_MAX: usize = 256;
+/// The time within which the sides of a split find each other, once two of them have met.
+pub const REUNION_WAIT: Duration = Duration::from_secs(8);
 
 /// Maximum ids of abandoned clusters that a node remembers. It keeps the latest.
 pub(crate) const ABANDONED_IDS_MAX: usize = 32;

@@ -39,6 +39,10 @@ fn another_cluster_at_a_seed_is_reported_and_an_operator_merges_it() {
     cluster.add_at(other, &[], &[]);
     cluster.add_at(free_port(), &[other], &[]);
     cluster.wait_agreed(&[2, 3], 2);
+    // A cluster that has never held a key would join the other by itself.
+    for node in [0, 2] {
+        assert_eq!(cluster.client(node).run(&["SET", "key", "value"]), ok());
+    }
     let node = &mut cluster.nodes[1];
     assert_eq!(node.terminate(), Some(0));
     node.args.extend(["--join".to_owned(), format!("127.0.0.1:{other}")]);

@@ -71,23 +71,6 @@ fn no_write_is_lost_if_the_oldest_snapshot_boots_first() {
     });
 }
 
-/// Only the first seed forms a cluster alone, so no slot has served without the others.
-#[test]
-fn a_host_that_cannot_form_the_cluster_gives_nobody_up() {
-    check(|seed| {
-        let mut stage = Stage::start(seed, 3, small_cache);
-        let mut inventory = fill_and_stop(&mut stage, 80);
-        stage.restart(1);
-        stage.run_for(WAIT + BOOT_GAP);
-        stage.restart(2);
-        stage.run_for(BOOT_GAP);
-        stage.restart(0);
-        stage.settle();
-        inventory.check(&mut stage, 0, "in the end");
-        stage.expect_verdict("All well");
-    });
-}
-
 /// Stops three nodes for longer than tombstones are kept.
 fn long_outage(seed: u64) -> (Stage, Inventory) {
     let mut stage = Stage::start(seed, 3, |config| {
@@ -267,5 +250,43 @@ fn late_keys_stay_out_although_the_first_node_has_restarted_again() {
         stage.settle();
         inventory.check(&mut stage, 1, "in the end");
         (1..3).for_each(|node| inventory.expect_set_aside(&stage, node));
+    });
+}
+
+/// The quick node either restarts while the others save, or is off for longer than `ring_grace`.
+#[test]
+fn the_ring_survives_a_stop_in_which_the_snapshots_take_unequal_times() {
+    check(|seed| {
+        for restarts_at_once in [true, false] {
+            let mut stage = Stage::start(seed, 3, small_cache);
+            let mut inventory = Inventory::fill(&mut stage, 80);
+            (0..2).for_each(|node| stage.stop_slowly(node, Duration::from_secs(2)));
+            stage.stop(2);
+            if restarts_at_once {
+                stage.restart(2);
+            }
+            (0..2).for_each(|node| stage.await_stop(node));
+            stage.run_for(BOOT_GAP * 2);
+            (0..2).for_each(|node| stage.restart(node));
+            if !restarts_at_once {
+                stage.run_for(BOOT_GAP);
+                stage.restart(2);
+            }
+            stage.settle();
+            inventory.check(&mut stage, 2, "in the end");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
+#[test]
+fn an_empty_node_replaces_a_member_of_a_full_cluster_without_evictions() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        let mut inventory = Inventory::fill(&mut stage, 80);
+        stage.wipe(2);
+        stage.restart(2);
+        stage.settle();
+        inventory.check(&mut stage, 2, "in the end");
     });
 }

@@ -134,8 +134,8 @@ impl Scenario {
     fn is_distinct(&self) -> bool {
         let hosts = hosts_of(&self.early);
         let has_snapshot = !disks_of(&self.early).is_empty();
-        // The manual lets only the first seed, or most seeds, form a cluster without an operator.
-        let forms = hosts != [1];
+        // Without a snapshot, only the first seed or most seeds form a cluster by themselves.
+        let forms = has_snapshot || hosts != [1];
         let is_possible = match self.end {
             WaitEnd::JointBoot => {
                 hosts == HOSTS && (self.early[1].has_disk || !self.early[2].has_disk)

@@ -146,3 +146,21 @@ fn a_minority_that_new_nodes_make_a_majority_still_yields() {
         stage.expect(0, "GET idle#", "old");
     });
 }
+
+#[test]
+fn a_majority_that_has_accepted_no_write_drops_none_of_the_minority() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, short_grace);
+        stage.expect(0, "MSET idle# old page# old", "OK");
+        stage.run_for(Duration::from_secs(2));
+        stage.cut_off(&[2]);
+        stage.await_takeover(&[2]);
+        stage.expect(2, "HSET cart# item new", "1");
+        assert!(stage.each(2, "DEL page#").iter().all(|reply| !reply.starts_with('-')));
+        stage.heal();
+        stage.settle();
+        stage.expect(0, "HGET cart# item", "new");
+        stage.expect(0, "GET idle#", "old");
+        stage.expect(0, "GET page#", "nil");
+    });
+}

@@ -271,6 +271,19 @@ impl Stage {
         }
     }
 
+    /// Begins the orderly stop of a node whose disk takes `stall` for each access.
+    pub(crate) fn stop_slowly(&self, node: usize, stall: Duration) {
+        self.disks.borrow()[&node].set_stall(stall);
+        self.stopping.borrow_mut().insert(node);
+    }
+
+    /// Waits for the end of [`Self::stop_slowly`].
+    pub(crate) fn await_stop(&mut self, node: usize) {
+        self.run_until("the node stops", |stage| !stage.running.borrow().contains_key(&node));
+        self.disks.borrow()[&node].set_stall(Duration::ZERO);
+        self.crash(node);
+    }
+
     /// Crashes a node, and empties its disk.
     pub(crate) fn wipe(&mut self, node: usize) {
         self.crash(node);

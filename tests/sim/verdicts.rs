@@ -22,7 +22,7 @@ pub(crate) fn is_true(verdict: &Verdict, script: &Script, offsets: &[u64]) -> bo
             || sentence.starts_with(super::clocks::VERDICT) && differ_by(20)
             || sentence.starts_with("Messages were dropped") && script.faults().next().is_some()
             || sentence.contains("dropped after a network split") && !script.stays_connected()
-            || sentence.contains("not loaded whole") && script.forgetful
+            || sentence.contains(" set aside ") && script.forgetful
     })
 }
 

@@ -280,6 +280,8 @@ pub struct ClusterConfig {
     pub on_stop: StopPolicy,
     /// `cluster.upgrade_grace`: how long a rollback stays possible after the last node's upgrade.
     pub upgrade_grace: Duration,
+    /// `cluster.restart_wait`: how long a restarted cluster waits for members with snapshots.
+    pub restart_wait: Duration,
 }
 
 /// How many nodes of the replica set must have applied a write before it is acknowledged.

@@ -290,6 +290,18 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "cluster.restart_wait",
+        kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
+        default: "10m",
+        doc: "How long a cluster that has restarted waits for members that may have a snapshot.",
+        more: "They keep their places on the ring meanwhile. Afterwards the slots without a copy \
+               start empty. A member that is loading is awaited in any case. The shortest value \
+               among the nodes applies, and `chickadee form` ends the wait.",
+        put: |c, v| c.cluster.restart_wait = v.span(),
+        get: |c| Value::Span(c.cluster.restart_wait),
+        ..BLANK
+    },
+    Setting {
         key: "cluster.upgrade_grace",
         kind: Kind::Span { min: secs(0), max: secs(365 * DAY), zero: None },
         default: "1h",

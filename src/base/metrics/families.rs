@@ -533,7 +533,7 @@ family! {
             disk_shortfall;
         }
         Gauge "chickadee_snapshot_files_unused" {
-            "Snapshot files in the data folder that were not loaded completely."
+            "Snapshot files in the data folder that were set aside."
             snapshots_unused;
         }
         Counter "chickadee_snapshots_superseded_total" {

@@ -174,6 +174,21 @@ impl FigureId {
     pub const HAS_SNAPSHOT: Self = Self(39);
     /// The id of another cluster of the same name that the node has recently kept out.
     pub const FOREIGN_CLUSTER: Self = Self(40);
+    /// 1 while the node recovers with a snapshot after which no absent member has served.
+    #[doc(hidden)]
+    pub const SNAPSHOT_CURRENT: Self = Self(90);
+    /// The milliseconds for which the node still waits for members that may have a snapshot.
+    #[doc(hidden)]
+    pub const RESTART_WAIT_MILLIS: Self = Self(91);
+    /// The hybrid clock of the newest write that the node's process has seen, and at least 1.
+    #[doc(hidden)]
+    pub const NEWEST_WRITE: Self = Self(92);
+    /// 1 if the node's cluster has ever held a key.
+    #[doc(hidden)]
+    pub const HAS_HELD_KEYS: Self = Self(93);
+    /// The snapshot files that the node has set aside.
+    #[doc(hidden)]
+    pub const UNUSED_SNAPSHOTS: Self = Self(94);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

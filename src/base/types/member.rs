@@ -122,6 +122,15 @@ pub struct Identity {
     pub zone: u32,
 }
 
+impl Identity {
+    /// Returns whether this is a *placeholder*: it comes from a node file, and stands for a member
+    /// that has not appeared since its cluster's restart. Any identity of a process replaces it.
+    #[doc(hidden)]
+    pub const fn is_placeholder(&self) -> bool {
+        self.generation.0 == 0
+    }
+}
+
 impl foca::Identity for Identity {
     type Addr = NodeId;
 

@@ -164,11 +164,12 @@ pub(super) fn disk(facts: &Facts) -> Vec<Finding> {
     faults.into_iter().flatten().map(|found| Finding::fail(CHECK, found, FIX)).collect()
 }
 
-/// Reports snapshot files that a node *set aside* (renamed) because it did not load them
-/// completely. They may hold the only copy of some keys.
+/// Reports snapshot files that a node *set aside* (renamed) instead of using them.
+/// They may hold the only copy of some keys.
 pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "snapshot files";
-    const FIX: &str = "the node's log has the reason; restore the data, or remove the files";
+    const FIX: &str = "the node's log has the reason; remove the files, after `chickadee import FILE` \
+                       if you want their keys";
     let is_elsewhere = facts.node.is_some() && facts.node_here().is_none();
     let files = Some(&facts.set_aside).filter(|_| !is_elsewhere).cloned().unwrap_or_default();
     let of_node = facts.node.as_ref().and_then(|node| node.figures.get("snapshot_files_unused"));
@@ -176,10 +177,14 @@ pub(super) fn snapshot_files(facts: &Facts) -> Vec<Finding> {
     let names: Vec<String> = files.unused.iter().map(|path| path.display().to_string()).collect();
     let names =
         if names.is_empty() { "see the node's data folder".to_owned() } else { names.join(", ") };
-    let found = format!("{unused} not loaded completely, so keys may be missing: {names}");
+    let found = format!("{unused} set aside, so keys may be missing: {names}");
     let mut findings = Vec::new();
     if unused >= UNUSED_SNAPSHOTS_MAX as u64 {
-        findings.push(Finding::fail(CHECK, format!("{found}; no snapshot is written"), FIX));
+        findings.push(Finding::fail(
+            CHECK,
+            format!("{found}; a further one replaces the last"),
+            FIX,
+        ));
     } else if unused > 0 {
         findings.push(Finding::warn(CHECK, found, FIX));
     }

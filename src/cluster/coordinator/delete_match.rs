@@ -76,9 +76,6 @@ impl Coordinator {
         let Some(start) = Cursor::from_number(call.db, cursor) else {
             return call.refuse("ERR invalid cursor", out);
         };
-        if !is_dry_run {
-            self.roles.note_pattern_deletion();
-        }
         let CommandCall { db, proto, .. } = *call;
         let coordinator = Arc::clone(self);
         let pattern = pattern.to_vec();

@@ -86,6 +86,9 @@ impl SlotExecutor {
             return (CarryOutcome::Retry, None);
         }
         if let Some(outcome) = outcome_without_write(&shard, slot, &key, write) {
+            if outcome == CarryOutcome::Applied && self.roles.provisional.is_open() {
+                self.roles.provisional.list(&self.context.store, slot, write.db, &write.name);
+            }
             return (outcome, None);
         }
         let view = self.context.view.load();

@@ -15,6 +15,8 @@ use chickadee_peer::wire::split::{ExclusionNotice, Severity};
 #[derive(Debug, Default)]
 pub(crate) struct Exclusion {
     record: Mutex<Option<ExclusionRecord>>,
+    /// The first record that the peer has confirmed since its last slot report.
+    confirmed: Mutex<Option<ExclusionRecord>>,
     /// Whether there is a record, for readers that take no lock.
     is_set: AtomicBool,
 }
@@ -65,10 +67,32 @@ impl Exclusion {
         self.is_set().then(|| lock(&self.record).as_ref().map(|record| record.notice(now)))?
     }
 
+    /// Returns the exclusions since the peer's last slot report, even if it has confirmed them.
+    pub(crate) fn since_last_report(
+        &self,
+        now: Instant,
+    ) -> impl Iterator<Item = ExclusionNotice> + use<> {
+        let confirmed = lock(&self.confirmed).as_ref().map(|record| record.notice(now));
+        confirmed.into_iter().chain(self.notice(now))
+    }
+
+    pub(crate) fn note_report(&self) {
+        *lock(&self.confirmed) = None;
+    }
+
+    /// Ends the exclusion without a notice, because the peer's side has prevailed.
+    pub(crate) fn withdraw(&self) {
+        let mut record = lock(&self.record);
+        *record = None;
+        self.is_set.store(false, Ordering::SeqCst);
+    }
+
     /// Ends the exclusion, unless it has changed since the confirmed notice was made.
     pub(crate) fn end(&self, notice_made_at: Instant) {
         let mut record = lock(&self.record);
-        record.take_if(|record| record.updated_at < notice_made_at);
+        if let Some(ended) = record.take_if(|record| record.updated_at < notice_made_at) {
+            lock(&self.confirmed).get_or_insert(ended);
+        }
         self.is_set.store(record.is_some(), Ordering::SeqCst);
     }
 }

@@ -25,10 +25,7 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
     stop.until(async {
         while rounds.changed().await.is_ok() {
             pending.extend(maintenance.roles.provisional.take_outbox());
-            // An offered copy has the same writes, with the clocks at which they were made.
-            let is_due =
-                maintenance.roles.fenced().is_none() && !maintenance.roles.offers.is_pending();
-            if is_due && !Rule::CarryOver.is_broken() {
+            if maintenance.roles.fenced().is_none() && !Rule::CarryOver.is_broken() {
                 pending = maintenance.carry_over(std::mem::take(&mut pending)).await;
             }
         }

@@ -23,6 +23,7 @@ mod host;
 mod hot_spot;
 mod journal;
 mod losses;
+mod restart;
 mod scene;
 mod strain;
 mod strangers;

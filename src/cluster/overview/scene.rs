@@ -32,6 +32,12 @@ pub struct Scene {
     pub snapshots: SnapshotState,
     /// The minority that the observing node is in; `None` if it sees a majority.
     pub minority: Option<Minority>,
+    /// The names of the absent members for which a restarted cluster waits.
+    #[doc(hidden)]
+    pub awaited: Vec<String>,
+    /// The rest of that wait.
+    #[doc(hidden)]
+    pub wait_left: Duration,
 }
 
 /// The state of a node that sees no more than half of the *voters*: the members that are meant to
@@ -73,13 +79,11 @@ impl fmt::Display for Minority {
 /// The problems of a node's snapshot files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
-    /// The number of members from before this node's restart that are still absent. The node waits
-    /// for them before it decides whether to use its outdated snapshot. 0 if no such decision is
-    /// pending.
+    /// The number of absent members for which a restarted cluster waits.
     pub awaited_members: usize,
-    /// The number of snapshot files that were set aside because they were not loaded completely.
+    /// The number of snapshot files that were set aside, and may have the last copy of keys.
     pub unused: usize,
-    /// Whether the files counted in `unused` keep the node from writing a snapshot.
+    /// Whether a file that could not be set aside keeps the node from writing a snapshot.
     pub is_blocked: bool,
 }
 

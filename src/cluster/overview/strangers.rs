@@ -18,6 +18,7 @@ pub(super) fn with_foreign_cluster(scene: &Scene, other: Verdict) -> Verdict {
     let said = format!("{name} has met another cluster with the same name and secret.");
     let advice = format!(
         "The log of {name} has that cluster's address. If it was reused, correct `cluster.join`. \
+         To give one cluster up, restart its nodes with empty data folders. \
          To merge the clusters, which can lose keys of both, run `chickadee cluster merge {id}` on \
          {name}."
     );

@@ -10,6 +10,7 @@ use super::Level;
 use super::disk::has_disk_faults;
 use super::host::{has_wrong_clocks, host_faults};
 use super::hot_spot::hot_spots;
+use super::restart::{awaits_members, has_unused_snapshots};
 use super::scene::{Member, Scene, SlotsShort};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::strangers::with_foreign_cluster;
@@ -79,6 +80,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         has_rolled_back(observations),
         has_stale_primaries(observations),
         has_dropped_writes(scene, observations),
+        has_unused_snapshots(scene),
         has_quarantined_commands(scene),
         has_failing_commands(scene),
         refuses_clients(scene),
@@ -127,7 +129,7 @@ fn combine(mut first: Verdict, warning: &Verdict) -> Verdict {
 fn first_cause(scene: &Scene, observations: Observations) -> Option<Verdict> {
     let rules = [
         looks_for_cluster,
-        awaits_former_members,
+        |scene: &Scene, _| awaits_members(scene),
         sees_minority,
         lacks_data,
         has_members_too_old,
@@ -138,7 +140,6 @@ fn first_cause(scene: &Scene, observations: Observations) -> Option<Verdict> {
         refuses_writes,
         |scene: &Scene, _| has_broken_links(scene),
         moves,
-        has_unused_snapshots,
         meets_other_release,
         |scene: &Scene, _| is_overloaded(scene),
     ];
@@ -200,19 +201,6 @@ fn looks_for_cluster(scene: &Scene, observations: Observations) -> Option<Verdic
     ))
 }
 
-fn awaits_former_members(scene: &Scene, _: Observations) -> Option<Verdict> {
-    let members = match scene.snapshots.awaited_members {
-        0 => return None,
-        1 => "one former member".to_owned(),
-        many => format!("{many} former members"),
-    };
-    let said = format!("{} waits for {members}.", named(&of(scene, |it| it.is_self)));
-    let cost = "Its snapshot is old, and is served only if no other node has a later state.";
-    let advice = "Start all nodes of the cluster. Otherwise the snapshot is set aside within ten \
-                  minutes, and its slots begin empty.";
-    Some(verdict(Level::Bad, said, cost.to_owned(), advice))
-}
-
 /// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
 /// data, which assume that the silent members are down. Only the first matching rule is shown, so
 /// this verdict's text also includes what those rules find about unserved data.
@@ -247,24 +235,6 @@ fn sees_minority(scene: &Scene, observations: Observations) -> Option<Verdict> {
     }
     let level = if is_mild { Level::Care } else { Level::Bad };
     Some(verdict(level, said, format!("No answer comes from {silent}. {effect}"), advice))
-}
-
-fn has_unused_snapshots(scene: &Scene, _: Observations) -> Option<Verdict> {
-    let files = match scene.snapshots.unused {
-        0 => return None,
-        1 => "a snapshot file that was".to_owned(),
-        many => format!("{many} snapshot files that were"),
-    };
-    let said = format!("{} has {files} not loaded whole.", named(&of(scene, |it| it.is_self)));
-    let mut cost = "Keys that no other node had may be missing.".to_owned();
-    if scene.snapshots.is_blocked {
-        cost.push_str(
-            " The node writes no snapshot: a stop loses the keys that only this node has.",
-        );
-    }
-    let advice =
-        "The log has the reason, and `chickadee doctor` names the files. Restore or remove them.";
-    Some(verdict(Level::Care, said, cost, advice))
 }
 
 fn has_members_too_old(scene: &Scene, _: Observations) -> Option<Verdict> {

@@ -45,16 +45,24 @@ impl Ownership {
             return;
         }
         let copies = OtherCopies { slots, terms };
-        if !self.roles.end_defeat(|defeat| self.yield_copies(view, defeat, copies)) {
+        let mut merged = None;
+        let has_ended = self.roles.end_defeat(|defeat| {
+            merged = self.yield_copies(view, defeat, copies);
+            merged.is_some()
+        });
+        if !has_ended {
             return;
         }
+        let merged = merged.unwrap_or_else(|| self.slots_to_merge_by_repair(copies));
         if self.roles.provisional.is_open() {
             self.report_conflicts(copies);
+            self.prepare_merge(copies, &merged);
         }
         let mut lost = 0;
         for (index, slot) in slots.iter().enumerate() {
             let others =
                 terms.values().filter_map(|answer| answer.held.get(index).copied().flatten());
+            let others = others.filter(|_| !merged.contains(slot));
             lost += usize::from(end_fence_of(
                 &self.context.store,
                 slot,
@@ -62,7 +70,6 @@ impl Ownership {
                 self.roles.is_outvoted(),
             ));
         }
-        self.offer_overruled_gaps(copies);
         if self.roles.fence().lift(count) {
             self.roles.reports().changed();
             self.roles.request_round();

@@ -13,6 +13,10 @@
 //!    version or, for a missing key, the slot has a later floor or eviction watermark. A flush
 //!    raises the floor to the last version from before that clock.
 //!
+//! Winners that have accepted no write take nothing away. The copies with writes that cannot be
+//! carried over, and those of slots that the winners have started empty, stay in sync, and a repair
+//! merges them. Otherwise the member first sets aside what may be the last copy of some keys.
+//!
 //! A member that a majority has excluded only briefly keeps its copies, unless another follows a
 //! higher term. If such a stale copy still differs after two sync attempts, it is dropped, so that
 //! its unacknowledged writes do not appear later. With `cluster.acks = "one"` it is merged instead.
@@ -20,14 +24,11 @@
 use std::collections::BTreeMap;
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Slot, SlotSet, Term};
 use chickadee_peer::wire::message::{CopyDescription, Terms};
-use chickadee_peer::wire::split::GapBounds;
 
 use super::Ownership;
 use crate::roles::standing::{Defeat, DefeatKind};
-use crate::roles::warm_restart::UNKNOWN_CLOCK;
 use crate::view::View;
 
 /// The other members' copies of the slots that this node held when it was fenced.
@@ -43,12 +44,11 @@ impl OtherCopies<'_> {
         self.terms.iter().filter_map(move |(node, it)| Some((*node, (*it.held.get(index)?)?)))
     }
 
-    /// Returns the highest term among the winners' copies of each slot. `is_gap` selects the slots
-    /// in which an empty copy can still get this node's keys.
-    fn winning_terms(self, defeat: &Defeat, is_gap: impl Fn(Slot) -> bool) -> BTreeMap<Slot, Term> {
+    /// Returns the highest term among the winners' copies of each slot.
+    fn winning_terms(self, defeat: &Defeat) -> BTreeMap<Slot, Term> {
         let highest = |(index, slot)| {
             // A majority starts a slot empty only after it has removed its nodes from the ring.
-            let counts_if_empty = defeat.kind > DefeatKind::Outvoted || is_gap(slot);
+            let counts_if_empty = defeat.kind > DefeatKind::Outvoted;
             let winners = self.at(index).filter(|(node, copy)| {
                 !defeat.companions.contains(node)
                     && !copy.is_stale
@@ -61,55 +61,112 @@ impl OtherCopies<'_> {
 }
 
 impl Ownership {
-    /// Gives up the copies that the winners of a split have too. A copy is dropped only if it has
-    /// writes of the losing side. Otherwise it stays, as a stale one, until a sync has replaced it.
-    pub(super) fn yield_copies(&self, view: &View, defeat: &Defeat, others: OtherCopies<'_>) {
-        let is_ignorant = defeat.kind == DefeatKind::Ignorant;
-        let gaps = if is_ignorant { Vec::new() } else { self.roles.named_gaps(view) };
-        let gap_of = |slot| gaps.iter().find(|(slots, _)| slots.contains(slot)).map(|it| it.1);
-        let may_offer = view.table.level.current >= LEVEL_FIVE;
-        let winning_terms =
-            others.winning_terms(defeat, |slot| may_offer && gap_of(slot).is_some());
-        let mut yielded = SlotSet::full();
-        let is_only_copy = |slot: &Slot| !is_ignorant && !winning_terms.contains_key(slot);
-        yielded.subtract(&others.slots.iter().filter(is_only_copy).collect());
+    /// Returns whether the winners of a split have accepted no write during it.
+    fn are_winners_idle(&self, defeat: &Defeat, others: OtherCopies<'_>) -> bool {
+        let began = self
+            .roles
+            .resumed_without_this_node()
+            .into_iter()
+            .fold(self.roles.provisional.winners_began(), u64::min);
+        let mut winners = others.terms.keys().filter(|node| !defeat.companions.contains(node));
+        defeat.kind < DefeatKind::Forgotten
+            && !winners.any(|node| self.roles.has_written_since(*node, began))
+    }
+
+    /// Returns the slots in which only this node's side has keys.
+    fn slots_that_winners_lack(&self, defeat: &Defeat, others: OtherCopies<'_>) -> SlotSet {
+        let is_lacked = |(index, slot): &(usize, Slot)| {
+            others
+                .at(*index)
+                .all(|(node, copy)| copy.digest == 0 || defeat.companions.contains(&node))
+                && self.context.store.lock(*slot).header(*slot).keys() > 0
+        };
+        others.slots.iter().enumerate().filter(is_lacked).map(|(_, slot)| slot).collect()
+    }
+
+    /// Gives up the copies that the winners of a split have too. Returns the slots that are merged
+    /// instead; `None` while the copies are being set aside.
+    pub(super) fn yield_copies(
+        &self,
+        view: &View,
+        defeat: &Defeat,
+        others: OtherCopies<'_>,
+    ) -> Option<SlotSet> {
+        let store = &self.context.store;
         let provisional = &self.roles.provisional;
+        let is_ignorant = defeat.kind == DefeatKind::Ignorant;
+        let is_late =
+            defeat.kind > DefeatKind::Outvoted && self.roles.resumed_without_this_node().is_some();
+        let is_idle = self.are_winners_idle(defeat, others);
         if defeat.kind == DefeatKind::Rival {
             provisional.resume_last_split();
         }
-        let written = provisional.written_slots(&self.context.store);
+        let written = provisional.written_slots(store);
+        let is_last_copy = is_ignorant
+            || is_late && !is_idle
+            || defeat.kind >= DefeatKind::Rival && !written.is_empty();
+        let has_keys = || !store.slots_where(|it| it.copy.is_in_sync() && it.keys() > 0).is_empty();
+        if !self.roles.set_aside.permits_dropping(is_last_copy && has_keys()) {
+            return None;
+        }
+        let mut merged = if is_idle { provisional.slots_to_merge(store) } else { SlotSet::new() };
+        if is_idle && is_late {
+            merged.union_with(&self.slots_that_winners_lack(defeat, others));
+        }
+        merged.intersect_with(&store.slots_where(|it| it.copy.is_fenced()));
+        let mut terms = others.winning_terms(defeat);
+        let mut yielded = SlotSet::full();
+        let is_only_copy = |slot: &Slot| !is_ignorant && !terms.contains_key(slot);
+        yielded.subtract(&others.slots.iter().filter(is_only_copy).collect());
+        let was_apart = provisional.is_open() || defeat.kind >= DefeatKind::Rival;
+        let started_here =
+            if was_apart { self.roles.retract_losses(&yielded) } else { SlotSet::new() };
+        if !is_late {
+            self.roles.retract_stale(&terms.keys().copied().collect());
+        }
+        yielded.subtract(&merged);
+        if defeat.kind == DefeatKind::Forgotten {
+            provisional.discard();
+        }
         provisional.forfeit(&self.context, &yielded);
-        let started_here = self.roles.abandon_gaps(&yielded);
-        // In a gap of the winners, this node's copy may be the best one that is left.
-        let served = winning_terms.keys().copied().filter(|slot| gap_of(*slot).is_none());
-        self.roles.retract_stale(&served.collect());
+        // The remaining copies stay, as stale ones, until a sync has replaced them.
+        terms.retain(|slot, _| {
+            defeat.kind < DefeatKind::Forgotten
+                && !is_late
+                && !written.contains(*slot)
+                && !started_here.contains(*slot)
+        });
+        self.give_up_copies(view, defeat.kind, &yielded, &written, &terms);
+        log::warn!(
+            merged = merged.len(),
+            "copies given up: a majority has served without this node"
+        );
+        Some(merged)
+    }
+
+    /// Drops the copies of `slots`, or makes them stale if `winning_terms` has a term for them.
+    fn give_up_copies(
+        &self,
+        view: &View,
+        kind: DefeatKind,
+        slots: &SlotSet,
+        written: &SlotSet,
+        winning_terms: &BTreeMap<Slot, Term>,
+    ) {
         let mut unlisted = 0;
-        for slot in yielded.iter() {
+        for slot in slots.iter() {
             let mut shard = self.context.store.lock(slot);
             let header = shard.header_mut(slot);
             if header.copy.is_in_sync() && header.copy.term().node == view.me.tag() {
-                unlisted += match defeat.kind {
+                unlisted += match kind {
                     DefeatKind::Ignorant => header.copy.writes().max(header.keys()).into(),
-                    DefeatKind::Rival => u64::from(written.contains(slot)),
+                    DefeatKind::Rival | DefeatKind::Forgotten => u64::from(written.contains(slot)),
                     DefeatKind::Outvoted | DefeatKind::Removed => 0,
                 };
             }
-            let is_clean = |term: &&Term| {
-                !is_ignorant
-                    && !written.contains(slot)
-                    && header.newest_term() <= term.counter
-                    && (header.has_entries() || !started_here.contains(slot))
-            };
-            let gap = gap_of(slot).filter(|it| header.newest_clock() > it.complete_until);
-            self.roles.count_lost(usize::from(gap.is_some() && !may_offer));
-            if let Some(bounds) = gap.filter(|_| may_offer) {
-                header.copy.forfeit();
-                header.copy.keep_from_before(UNKNOWN_CLOCK);
-                header.followers.clear();
-                header.watermarks.clear();
-                drop(shard);
-                self.roles.offers.add(slot, bounds);
-            } else if let Some(term) = winning_terms.get(&slot).filter(is_clean) {
+            if let Some(term) =
+                winning_terms.get(&slot).filter(|it| header.newest_term() <= it.counter)
+            {
                 header.copy.yield_to(*term);
                 header.followers.clear();
                 header.watermarks.clear();
@@ -117,8 +174,7 @@ impl Ownership {
                 self.roles.forfeit_copy(&mut shard, slot);
             }
         }
-        provisional.count_dropped(&self.context, unlisted);
-        log::warn!("copies given up: a majority has served without this node");
+        self.roles.provisional.count_dropped(&self.context, unlisted);
     }
 
     /// Reports the provisional writes to slots that another side without a majority has changed
@@ -137,16 +193,38 @@ impl Ownership {
         provisional.count_dropped(&self.context, conflicts);
     }
 
-    /// Offers the keys of the slots that this node has started without a voter, if that voter is
-    /// back and another copy has prevailed.
-    pub(super) fn offer_overruled_gaps(&self, others: OtherCopies<'_>) {
-        if !others.terms.keys().any(|node| self.roles.misses(*node)) {
-            return;
+    /// Returns the slots with provisional writes that no claim will merge, because an equal side has
+    /// kept its primaries.
+    pub(super) fn slots_to_merge_by_repair(&self, others: OtherCopies<'_>) -> SlotSet {
+        let mut taken = SlotSet::new();
+        if self.roles.provisional.is_open() {
+            for (node, terms) in others.terms {
+                taken.union_with(&self.roles.started_without(*node).intersection(&terms.taken));
+            }
+            taken.intersect_with(&self.roles.provisional.slots_to_merge(&self.context.store));
         }
-        let stale = self.context.store.slots_where(|header| header.copy.is_stale());
-        let abandoned = self.roles.abandon_gaps(&stale);
-        for slot in abandoned.iter().filter(|_| self.context.level() >= LEVEL_FIVE) {
-            self.roles.offers.add(slot, GapBounds::default());
+        taken
+    }
+
+    /// Prepares the slots that have started here, and whose data another side has brought back.
+    pub(super) fn prepare_merge(&self, others: OtherCopies<'_>, merged: &SlotSet) {
+        let mut found = SlotSet::new();
+        for (node, terms) in others.terms {
+            let copies = others.slots.iter().zip(&terms.held);
+            let real = copies.filter(|(_, copy)| copy.is_some_and(|it| !it.term.is_hollow()));
+            found.union_with(
+                &self
+                    .roles
+                    .started_without(*node)
+                    .intersection(&real.map(|(slot, _)| slot).collect()),
+            );
         }
+        self.roles.retract_losses(&found);
+        for slot in found.iter() {
+            // What this copy has evicted says nothing about the keys that it never had.
+            self.context.store.lock(slot).header_mut(slot).forgotten = 0;
+        }
+        found.union_with(merged);
+        self.roles.provisional.protect(&self.context.store, &found);
     }
 }

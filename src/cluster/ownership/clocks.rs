@@ -332,17 +332,21 @@ impl Ownership {
 }
 
 impl Clocks {
-    /// Returns whether all members that are not gone or paused have answered in this round, and no
-    /// member from before the restart is still awaited. Also returns `true` once the wait for those
-    /// earlier members has timed out. They are awaited because a cluster starts node by node after
-    /// a full shutdown. The first node may have a wrong clock, and cannot detect that alone.
+    /// Returns whether all members that are not gone or paused have answered in this round, or
+    /// `ring_grace` has passed. While a restarted cluster misses members, the clocks of at least two
+    /// nodes must also agree: the first node may have a wrong clock, and cannot detect that alone.
     fn has_all_samples(&self, roles: &Roles, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
+        let is_complete = roles.restart_wait(view).is_none();
         let samples = lock(&self.samples);
+        let is_confirmed = !samples.is_empty()
+            && samples.values().all(|sample| {
+                sample.clocks.is_some_and(|it| it.system.unsigned_abs() < STEP_MILLIS)
+            });
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
         let has_answered = |node| samples.get(node).is_some_and(|sample| sample.fresh);
         roles.warm_restart().has_run_for(view.table.facts.ring_grace, now)
-            || !roles.awaits_voters(view)
+            || (is_complete || is_confirmed)
                 && awaited.all(|member| has_answered(&member.identity.node))
     }
 }

@@ -36,6 +36,9 @@ impl Ownership {
                 return;
             }
         };
+        if let Some(link) = self.links.link(node) {
+            link.health.exclusion.note_report();
+        }
         self.clocks.record_sample(
             node,
             extras.wall,
@@ -61,7 +64,6 @@ impl Ownership {
     /// peer's list of live members. If this node's list differs, the answer includes it.
     pub(crate) fn answer_report(
         &self,
-        requester: NodeId,
         known: Option<(Generation, u64)>,
         heard: u64,
     ) -> Response<'static> {
@@ -79,7 +81,7 @@ impl Ownership {
             heard,
             lagging,
             figures: self.roles.figures.own_figures(&self.roles),
-            standing: Trailer(Some(Box::new(self.roles.standing_report(voters, requester)))),
+            standing: Trailer(Some(Box::new(self.roles.standing_report(voters)))),
         };
         if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);
@@ -102,13 +104,9 @@ mod tests {
         let shared = node(table(&[(0, Active), (1, Active)]));
         let before = shared.roles.own_report();
         let known = Some((before.generation, before.revision));
-        assert!(matches!(
-            shared.ownership.answer_report(NodeId(1), known, 0),
-            Response::Unchanged(_)
-        ));
+        assert!(matches!(shared.ownership.answer_report(known, 0), Response::Unchanged(_)));
         shared.publish(table(&[(0, Active), (1, Active), (2, Active)]));
-        let Response::SlotReport(now, _) = shared.ownership.answer_report(NodeId(1), known, 0)
-        else {
+        let Response::SlotReport(now, _) = shared.ownership.answer_report(known, 0) else {
             panic!("the peer keeps the old placement")
         };
         assert_ne!(now.placement, before.placement);

@@ -244,7 +244,7 @@ impl Ownership {
         for handover in handed_over {
             let in_sync = {
                 let mut shard = self.context.store.lock(handover.slot);
-                shard.clock_mut().observe(wall, handover.clock);
+                shard.clock_mut().advance(wall, handover.clock);
                 let header = shard.header_mut(handover.slot);
                 let followed = header.copy.term() == handover.term;
                 if !followed {

@@ -1,7 +1,7 @@
 //! Decides which of the slots without an in-sync copy have lost data.
 //!
-//! An empty start is harmless in a new cluster, and after a restart from snapshots, which omit
-//! empty slots.
+//! An empty start is harmless in a new cluster, and after a restart from snapshots that omit
+//! empty slots, as those of a single node or of an older release do.
 
 use std::time::Duration;
 
@@ -9,12 +9,17 @@ use chickadee_base::hlc;
 use chickadee_base::types::{FigureId, MemberState, NodeId, Phase, SlotSet};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::SlotReport;
-use chickadee_peer::wire::split::GapBounds;
+use chickadee_peer::wire::split::Resumption;
 
 use super::Ownership;
 use super::attempt::ClaimAttempt;
-use crate::roles::gaps::Gap;
+use crate::limits::RESIGN_WAIT;
+use crate::roles::late_members::StartedSlots;
+use crate::roles::warm_restart::SnapshotLag;
 use crate::view::View;
+
+/// The time within which all nodes begin the snapshots of one `SAVE`.
+const SAVE_SPREAD: Duration = Duration::from_secs(1);
 
 /// The slots that lose data if this node promotes them.
 #[derive(Debug, Default)]
@@ -51,7 +56,17 @@ impl Ownership {
         // A node without a record of an earlier run may still replace one in a running cluster.
         let is_newcomer = view.phase != Phase::Active
             && self.roles.reports().peers().values().any(|peer| !peer.report.in_sync.is_empty());
-        let absent = self.roles.unseen_voters(view).len();
+        let mut absent = self.roles.unseen_voters(view);
+        // A member that an empty node has replaced is no voter any more.
+        absent.extend(
+            view.table
+                .members
+                .iter()
+                .map(|it| &it.identity)
+                .filter(|it| it.is_placeholder())
+                .map(|it| it.node),
+        );
+        let absent = absent.len();
         let has_copies = !own.in_sync.is_empty() || self.roles.slots_synced() > 0;
         let is_founder = own.kept == 0 && !has_copies && !is_newcomer && absent == 0;
         if is_founder {
@@ -85,7 +100,8 @@ impl Ownership {
                 if behind == restored {
                     damage.rolled_back.insert(slot);
                 }
-            } else if !has_snapshots || witnesses().next().is_none() {
+            } else if !has_snapshots || absent > 0 && !has_all_slots || witnesses().next().is_none()
+            {
                 damage.lost.insert(slot);
             } else if witnesses().all(|it| behind.contains(&it.node)) {
                 damage.rolled_back.insert(slot);
@@ -94,38 +110,30 @@ impl Ownership {
         damage
     }
 
-    /// Returns an empty gap for the slots that this node is about to promote.
-    ///
-    /// A majority asks only for the keys of voters that are late after a restart. One that it has
-    /// seen die may have served since, and must undo nothing.
-    pub(super) fn begin_gap(&self, view: &View) -> Gap {
-        let Restarts { restored, emptied, .. } = self.restarts(view, &self.roles.own_report());
+    /// Records that `slots` have started without the absent members. `is_restored` says whether they
+    /// all have the contents of this node's snapshot.
+    pub(super) fn record_late_members(&self, view: &View, slots: &StartedSlots, is_restored: bool) {
         let mut absent = self.roles.unseen_voters(view);
-        if self.roles.provisional.is_open() {
-            absent.extend(self.roles.tally().0.silent);
+        absent.extend(self.roles.restart_wait(view).into_iter().flat_map(|wait| wait.missing));
+        let is_off_ring = |it: &&MemberInfo| it.is_gone() && !it.is_placed();
+        absent.extend(view.table.members.iter().filter(is_off_ring).map(|it| it.identity.node));
+        if absent.is_empty() || slots.all.is_empty() {
+            return;
         }
-        let wall = self.context.wall();
-        let has_just_gone = |member: &&MemberInfo| {
-            let age = Duration::from_millis(wall.saturating_since(member.since));
-            member.is_gone()
-                && member.identity.phase != Phase::Paused
-                && !absent.contains(&member.identity.node)
-                && age <= view.table.facts.ring_grace * 2
+        // The snapshots of one stop, or of one `SAVE`, differ a little in their times.
+        let tolerance = match self.roles.warm_restart().lag() {
+            Some(SnapshotLag::Complete) => RESIGN_WAIT + SAVE_SPREAD,
+            Some(SnapshotLag::Behind) => SAVE_SPREAD,
+            Some(SnapshotLag::Outlived) | None => Duration::ZERO,
         };
-        let gone = view.table.members.iter().filter(has_just_gone).count();
-        let count = |id| restored.iter().filter(|node| self.has_figure(**node, id)).count();
-        Gap {
-            slots: SlotSet::new(),
-            bounds: GapBounds {
-                complete_until: 0,
-                resumed_at: hlc::reading_at(wall).saturating_sub(1),
-            },
-            lost: SlotSet::new(),
-            rolled_back: SlotSet::new(),
-            absent,
-            damaged: emptied.len() + count(FigureId::SNAPSHOT_BEHIND) + gone,
-            is_outlived: count(FigureId::SNAPSHOT_OUTLIVED) > 0,
-        }
+        let taken_at = hlc::wall_of(self.roles.warm_restart().until());
+        let latest = hlc::reading_at(taken_at.saturating_add(tolerance.as_secs() * 1_000));
+        let resumption = Resumption {
+            at: hlc::reading_at(self.context.wall()),
+            complete_until: if is_restored { latest } else { 0 },
+            is_provisional: self.roles.provisional.is_open(),
+        };
+        self.roles.record_resumption(&absent, resumption, slots);
     }
 
     fn has_figure(&self, node: NodeId, id: FigureId) -> bool {
@@ -149,10 +157,11 @@ impl Ownership {
         // The members that outlived a snapshot have newer ones, unless they have crashed.
         let is_gone =
             |node: &NodeId| view.table.get(*node).is_none_or(|it| it.state == MemberState::Dead);
-        let has_crashes =
-            !emptied.is_empty() || !behind.is_empty() || self.roles.voters().0.iter().any(is_gone);
-        let outlived =
-            if has_crashes { restored_with(FigureId::SNAPSHOT_OUTLIVED) } else { Vec::new() };
+        let has_crashes = !emptied.is_empty() || !behind.is_empty();
+        let misses_member = self.roles.voters().0.iter().any(is_gone)
+            || view.table.members.iter().any(|it| it.identity.is_placeholder());
+        let mut outlived = restored_with(FigureId::SNAPSHOT_OUTLIVED);
+        outlived.retain(|it| has_crashes || misses_member && !has(*it, FigureId::SNAPSHOT_CURRENT));
         let is_own_behind = behind.contains(&view.me) || outlived.contains(&view.me);
         // The last node to stop may have been the custodian of a slot, and found it empty.
         if behind.len() + outlived.len() == restored.len() {

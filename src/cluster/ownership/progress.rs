@@ -60,7 +60,6 @@ impl Ownership {
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
         if done || is_sure && !self.roles.warm_restart().is_loading() {
             self.roles.confirm_kept_copies();
-            self.roles.note_complete();
             self.roles.provisional.settle_inherited(&self.context);
         }
         done && !awaits_other_joiners(view, self.context.clock.wall())

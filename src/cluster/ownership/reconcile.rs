@@ -152,10 +152,6 @@ impl Reconciler {
                             reconciler.transfer.sync_from(source, slots).await;
                         });
                     }
-                    Action::Offer(to, slots) => {
-                        let transfer = Arc::clone(&self.transfer);
-                        tasks.spawn("offer", async move { transfer.offer_to(to, &slots).await });
-                    }
                     Action::AskHandover { of, slots, both } => {
                         let reconciler = Arc::clone(self);
                         tasks.spawn("handover", async move {

@@ -24,6 +24,7 @@ impl Ownership {
         let last = self.context.view.load_full();
         // This comes first, so that no provisional write is queued for a member that returns.
         if self.roles.provisional.is_open() && has_revived_member(&last.table, &table) {
+            self.roles.begin_reunion();
             self.roles.fence_off(FenceReason::Alone);
         }
         let links = self.update_links(&table);

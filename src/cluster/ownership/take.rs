@@ -20,8 +20,8 @@
 //! - It waits while a member of the replica set is gone, or any paused member is still on the ring.
 //!   A copy from before a restart also waits for every dead member, which may have been a
 //!   custodian.
-//! - A restarted node waits up to `ring_grace` for all its stored voters, because a stopped cluster
-//!   starts node by node.
+//! - A restarted cluster waits for its absent members, unless every slot has a current copy
+//!   (`roles::restart_wait`).
 //!
 //! A slot that starts empty while members are dead gets a *hollow term*, with the counter 0. Every
 //! other term beats it, because this node may be the one that is cut off.
@@ -40,6 +40,7 @@ use super::Ownership;
 use super::attempt::ClaimAttempt;
 use crate::link::ToDrive;
 use crate::link::group::Group;
+use crate::roles::late_members::StartedSlots;
 use crate::view::View;
 
 impl Ownership {
@@ -150,17 +151,19 @@ impl Ownership {
     /// *hollow* term, which every other term beats: when the partition heals, the side with the
     /// data wins. Returns whether the slot starts under a hollow term.
     pub(crate) fn promote(&self, view: &View, slot: Slot, attempt: &mut ClaimAttempt) -> bool {
-        let some_are_dead =
-            view.table.members.iter().any(|member| member.state == MemberState::Dead);
+        let some_are_dead = view
+            .table
+            .members
+            .iter()
+            .any(|it| it.state == MemberState::Dead && !it.identity.is_placeholder());
         let mut shard = self.context.store.lock(slot);
         if self.is_fenced_since(attempt) || shard.header(slot).copy.is_in_sync() {
             return false;
         }
         shard.receipts.note_discontinuity(None, self.context.clock.now());
         let header = shard.header_mut(slot);
-        // A restored copy whose keys were all deleted still knows more than an absent one.
-        let is_emptied =
-            header.forgotten > 0 && header.copy.as_of() != 0 && !header.copy.is_stale();
+        // A restored copy without keys still knows more than an absent one.
+        let is_emptied = header.copy.as_of() != 0 && !header.copy.is_stale();
         if header.has_entries() || is_emptied || !some_are_dead {
             header.copy.declare_in_sync();
             header.copy.hear_of(attempt.remembered);
@@ -184,9 +187,7 @@ impl Ownership {
         }
         let damage = self.assess_damage(view, slots, attempt);
         let kept = self.roles.own_report().kept_slots;
-        let mut empty = self.begin_gap(view);
-        let mut restored = empty.clone();
-        restored.bounds.complete_until = self.roles.warm_restart().until();
+        let mut started = StartedSlots::default();
         let mut promoted = SlotSet::new();
         let mut stale = SlotSet::new();
         for slot in slots.iter() {
@@ -195,28 +196,26 @@ impl Ownership {
                 continue;
             }
             promoted.insert(slot);
-            // A snapshot omits empty slots, so it also covers those that have no damage.
-            let is_lost = is_hollow || damage.lost.contains(slot);
-            let is_covered = kept.contains(slot) || !(is_lost || damage.rolled_back.contains(slot));
-            let gap = if is_covered { &mut restored } else { &mut empty };
-            gap.slots.insert(slot);
-            if is_lost {
-                gap.lost.insert(slot);
+            if is_hollow || damage.lost.contains(slot) {
+                started.lost.insert(slot);
             } else if damage.rolled_back.contains(slot) {
-                gap.rolled_back.insert(slot);
+                started.rolled_back.insert(slot);
             } else if damage.stale.contains(slot) {
                 stale.insert(slot);
             }
         }
         self.report_stale(&stale);
         self.roles.provisional.keep_inherited(&self.context.store, &promoted);
+        started.all = promoted.intersection(&kept);
         if self.roles.has_provisional_snapshot() {
-            self.roles.provisional.taint(&restored.slots);
+            self.roles.provisional.taint(&started.all);
         }
-        let lost = empty.lost.len() + restored.lost.len();
-        let rolled_back = empty.rolled_back.len() + restored.rolled_back.len();
-        self.roles.record_gap(empty);
-        self.roles.record_gap(restored);
+        for damaged in [&started.lost, &started.rolled_back, &stale] {
+            started.all.union_with(damaged);
+        }
+        self.record_late_members(view, &started, started.lost.is_empty() && stale.is_empty());
+        let lost = started.lost.len();
+        let rolled_back = started.rolled_back.len();
         if rolled_back > 0 {
             self.roles.warm_restart().count_rolled_back(rolled_back);
             log::warn!(slots = rolled_back, "slots went back to a snapshot");

@@ -113,6 +113,7 @@ impl Ownership {
         let recorded =
             link.health.exclusion.notice(self.context.clock.now()).map(|notice| notice.severity);
         let has_stopped = member.state == MemberState::Left
+            && !self.roles.is_rival(member.identity.node)
             || member.identity.phase == Phase::Paused && !member.is_gone();
         (recorded.is_some() || !has_stopped)
             .then(|| self.roles.severity(member, quorum))

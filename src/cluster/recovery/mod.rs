@@ -8,7 +8,6 @@
 //! - `repair`: compares in-sync copies, and resolves their differences.
 //! - `pull`: merges the other copies of a slot into this node's copy, before this node becomes the
 //!   primary.
-//! - `restore`: returns the keys of an old copy to a slot that was started without them.
 //! - `chunked`: transfers large collections in parts.
 //! - `snapshot`, `outdated`: write and load snapshots, and decide whether an old one is usable.
 
@@ -18,7 +17,6 @@ mod comparison;
 pub(super) mod outdated;
 mod pull;
 pub(super) mod repair;
-mod restore;
 pub(super) mod snapshot;
 pub(super) mod steps;
 mod sync;

@@ -61,7 +61,7 @@ impl Recovery {
     /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
     /// Returns their number, and the hash at which to continue.
     ///
-    /// Appends nothing to `body` for an empty slot, or for a copy that is neither in sync nor kept
+    /// Appends nothing to `body` for a copy that is neither in sync nor kept
     /// over a restart: the remains of an interrupted sync must not be mistaken for a recent copy.
     pub(crate) fn snapshot_piece(
         &self,
@@ -76,7 +76,12 @@ impl Recovery {
         // A copy whose keys were all removed must win over an older snapshot of another node.
         let is_empty = !header.has_entries() && floors.is_empty() && header.forgotten == 0;
         let is_kept = self.roles.warm_restart().until() != 0 && header.copy.as_of() != 0;
-        if is_empty || !(header.copy.is_in_sync() || is_kept) {
+        // Peers must know that an empty slot was empty. Without a majority it may only have started so.
+        let lists_empty =
+            self.context.view.load().table.members.len() > 1 && !self.roles.has_provisional_data();
+        if is_empty && !lists_empty && (header.copy.is_in_sync() || !is_kept)
+            || !(header.copy.is_in_sync() || is_kept)
+        {
             return (0, None);
         }
         let arrived = hlc::reading_at(WallMillis(wall.0.saturating_sub(ARRIVES_WITHIN_MILLIS)));

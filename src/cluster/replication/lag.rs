@@ -62,7 +62,6 @@ impl Replication {
             && self.roles.syncs().in_progress().is_empty()
             && self.are_all_in_sync(&view)
             && !self.roles.provisional.is_open()
-            && !self.roles.gaps.is_any_open()
     }
 
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica

@@ -73,7 +73,14 @@ impl MemberFigures {
             ..own
         };
         let lag = roles.warm_restart().lag();
+        let view = roles.context.view();
+        let wait = roles.restart_wait(&view).filter(|it| it.is_for_snapshots);
+        let wait = wait.map_or(0, |it| u64::try_from(it.left.as_millis() + 1).unwrap_or(u64::MAX));
         let optional = [
+            (FigureId::RESTART_WAIT_MILLIS, wait),
+            (FigureId::SNAPSHOT_CURRENT, roles.is_snapshot_current(&view).into()),
+            (FigureId::NEWEST_WRITE, roles.newest_write().max(1)),
+            (FigureId::HAS_HELD_KEYS, roles.has_held_keys().into()),
             (FigureId::STARTED_AT, self.started.0),
             (FigureId::HAS_SNAPSHOT, roles.warm_restart().has_snapshot().into()),
             (FigureId::SNAPSHOT_BEHIND, (lag == Some(SnapshotLag::Behind)).into()),

@@ -7,7 +7,8 @@
 //! - `outage`: the slots for which no successor can be expected.
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
 //! - `standing`, `quorum`, `provisional`: whether a majority answers, and the work without one.
-//! - `bypass`, `gaps`, `offers`: the writes that copies lack after an absence.
+//! - `bypass`, `writes`: the writes that copies lack after an absence, and who has accepted any.
+//! - `restart_wait`, `late_members`, `set_aside`: absent members, and the copies that come late.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `warm_restart`, `watermarks`, `custody`: the state of this node's copies.
 //! - `figures`: the statistics that the members report.
@@ -20,23 +21,25 @@ mod custody;
 mod failover;
 pub(super) mod fence;
 pub(super) mod figures;
-pub(super) mod gaps;
 mod hints;
-mod offers;
+pub(super) mod late_members;
 mod outage;
 pub(super) mod provisional;
 pub(super) mod quorum;
 mod reachability;
 mod redirects;
 pub(super) mod reports;
+pub(super) mod restart_wait;
 mod role;
 pub(super) mod route;
+mod set_aside;
 pub(super) mod standing;
 mod timer_lag;
 pub(super) mod warm_restart;
 pub(super) mod watermarks;
+mod writes;
 
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use active_syncs::ActiveSyncs;
@@ -69,8 +72,10 @@ pub(super) struct Roles {
     fence: Fence,
     standing: quorum::SharedStanding,
     bypasses: bypass::Bypasses,
-    pub(super) gaps: gaps::Gaps,
-    pub(super) offers: offers::Offers,
+    wait: restart_wait::SharedWait,
+    late: late_members::SharedLateState,
+    pub(super) set_aside: set_aside::SetAsideRequest,
+    has_held_keys: AtomicBool,
     pub(super) provisional: provisional::ProvisionalWrites,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
@@ -114,8 +119,10 @@ impl Roles {
             fence: Fence::new(context.clock.now()),
             standing: quorum::SharedStanding::new(context),
             bypasses: bypass::Bypasses::default(),
-            gaps: gaps::Gaps::default(),
-            offers: offers::Offers::default(),
+            wait: restart_wait::SharedWait::default(),
+            late: Mutex::default(),
+            set_aside: set_aside::SetAsideRequest::default(),
+            has_held_keys: AtomicBool::default(),
             provisional: provisional::ProvisionalWrites::default(),
             custody_declined: CustodyDeclined::default(),
             round_request: Notify::new(),

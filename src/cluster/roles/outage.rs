@@ -9,6 +9,9 @@ use crate::view::View;
 impl Roles {
     /// Returns whether only members that are down have a copy of a slot.
     pub(crate) fn has_no_live_copy(&self, slot: Slot) -> bool {
+        if self.is_wait_an_outage() {
+            return true;
+        }
         let view = self.context.view.load();
         let is_down = |node| node != view.me && self.is_down(&view, node);
         let has_own_copy = || {
@@ -24,6 +27,9 @@ impl Roles {
     /// Returns whether a member is dead, or has been excluded for as long as a command waits. A
     /// shorter stall, split or restart must fail no command.
     fn is_down(&self, view: &View, node: NodeId) -> bool {
+        if view.table.get(node).is_some_and(|it| it.identity.is_placeholder()) {
+            return false;
+        }
         let now = self.context.clock.now();
         let exclusion = self.links.link(node).and_then(|link| link.health.exclusion.notice(now));
         exclusion.is_some_and(|it| it.duration >= self.context.options.op_timeout)

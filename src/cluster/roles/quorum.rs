@@ -9,17 +9,19 @@ use chickadee_base::config::{Acks, MinorityPolicy};
 use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::level::LEVEL_FIVE;
-use chickadee_base::types::{FigureId, Instant, NodeId, Phase, Quorum, WallMillis};
+use chickadee_base::types::level::{LEVEL_FIVE, LEVEL_SIX};
+use chickadee_base::types::{FigureId, Instant, MemberState, NodeId, Phase, Quorum, WallMillis};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::Response;
-use chickadee_peer::wire::split::{ExclusionNotice, Severity, Voter, VoterReport};
+use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity, Voter, VoterReport};
 
 use crate::context::NodeContext;
 use crate::roles::Roles;
 use crate::roles::fence::FenceReason;
+use crate::roles::standing::contest::OwnSide;
 use crate::roles::standing::voters::{Attendance, Census, MemberStatus, Tally};
 use crate::roles::standing::{Defeat, NoticeContext, Standing, StandingEffect, StandingState};
+use crate::roles::writes::EXCLUSION_DELAY;
 use crate::view::View;
 
 #[derive(Debug)]
@@ -33,9 +35,9 @@ pub(super) struct SharedStanding {
 }
 
 impl SharedStanding {
-    pub(super) fn new(NodeContext { options, clock, .. }: &NodeContext) -> Self {
+    pub(super) fn new(NodeContext { options, .. }: &NodeContext) -> Self {
         Self {
-            machine: Mutex::new(Standing::new(options.me, &options.former, 0, clock.now())),
+            machine: Mutex::new(Standing::new(options.me, &options.former, 0)),
             is_yielding: AtomicBool::new(false),
             is_outvoted: AtomicBool::new(false),
             has_started_over: AtomicBool::new(false),
@@ -50,6 +52,11 @@ pub(crate) struct VoteStart {
     pub(crate) at: Instant,
     pub(crate) fences: u64,
     notices: u64,
+}
+
+/// Returns whether a member has neither appeared since the cluster's restart, nor been forgotten.
+fn is_unseen(member: &MemberInfo) -> bool {
+    member.identity.is_placeholder() && member.state != MemberState::Left
 }
 
 /// Queries.
@@ -75,29 +82,23 @@ impl Roles {
         &self.voters().0 & &self.context.options.former
     }
 
-    /// Counts the former members for which the decision on an outdated snapshot waits.
-    pub(crate) fn awaited_members(&self) -> usize {
-        let view = self.context.view();
-        let is_absent = |node: &&NodeId| !view.peers().any(|peer| peer == **node);
-        if self.warm_restart.is_pending() {
-            self.former_voters().iter().filter(is_absent).count()
-        } else {
-            0
-        }
+    pub(super) fn counted_voters(&self) -> BTreeSet<NodeId> {
+        lock(&self.standing.machine).voters().counted().collect()
     }
 
     /// Returns the voters that have not appeared since the cluster's restart.
     pub(crate) fn unseen_voters(&self, view: &View) -> BTreeSet<NodeId> {
         let standing = lock(&self.standing.machine);
-        standing.voters().others().filter(|node| view.table.get(*node).is_none()).collect()
+        standing
+            .voters()
+            .others()
+            .filter(|node| view.table.get(*node).is_none_or(is_unseen))
+            .collect()
     }
 
-    /// Returns whether an unseen voter may be about to return. A stopped cluster starts node by
-    /// node, and the first node may have the oldest copies.
-    pub(crate) fn awaits_voters(&self, view: &View) -> bool {
-        let since = lock(&self.standing.machine).expected_since();
-        self.context.clock.now().saturating_since(since) < view.table.facts.ring_grace
-            && !self.unseen_voters(view).is_empty()
+    /// Returns whether a node may be in another majority.
+    pub(crate) fn is_rival(&self, node: NodeId) -> bool {
+        lock(&self.standing.machine).is_rival(node)
     }
 
     /// Returns whether the voters must be counted even if no member changes.
@@ -146,7 +147,7 @@ impl Roles {
             (it.identity.node, MemberStatus { phase, state: it.state, is_placed: it.is_placed() })
         };
         Census {
-            members: view.table.members.iter().map(status).collect(),
+            members: view.table.members.iter().filter(|it| !is_unseen(it)).map(status).collect(),
             policy: *lock(&self.standing.policy),
             breaks_ties: view.table.level.current >= LEVEL_FIVE,
             is_recovering: true,
@@ -170,30 +171,34 @@ impl Roles {
 
     /// Sets the revision of the stored voters. Must be called before the first round.
     pub(crate) fn restore_voters(&self, revision: u64) {
-        let NodeContext { options, clock, .. } = &*self.context;
-        *lock(&self.standing.machine) =
-            Standing::new(options.me, &options.former, revision, clock.now());
+        let options = &self.context.options;
+        *lock(&self.standing.machine) = Standing::new(options.me, &options.former, revision);
     }
 
     pub(crate) fn expect_voters(&self, voters: &BTreeSet<NodeId>) {
-        lock(&self.standing.machine).expect_voters(voters, self.context.clock.now());
+        lock(&self.standing.machine).expect_voters(voters);
     }
 
     /// Stops counting the unseen voters. Returns whether there were any.
     pub(crate) fn give_up_unseen_voters(&self) -> bool {
         let census = self.census(&self.context.view());
-        let had_any = lock(&self.standing.machine).give_up_unseen(&census);
+        let had_any = lock(&self.standing.machine).give_up_unseen(&census, Rival::Outnumbered);
         self.request_round();
         had_any
     }
 
-    /// Gives up all copies, because this node's cluster has formed in ignorance of another.
+    /// Gives up all copies, because this node has abandoned its cluster.
     pub(crate) fn start_over(&self) {
         self.standing.has_started_over.store(true, Ordering::Relaxed);
         let standing = &mut *lock(&self.standing.machine);
-        standing.start_over(self.context.options.me, self.context.clock.now());
+        standing.start_over(self.context.options.me);
+        self.forget_late_members();
         self.run_standing_effects(standing, None);
         self.provisional.discard();
+    }
+
+    pub(crate) fn begin_reunion(&self) {
+        lock(&self.standing.machine).begin_reunion(self.context.clock.now());
     }
 
     pub(crate) fn begin_vote(&self) -> VoteStart {
@@ -238,6 +243,7 @@ impl Roles {
         let Tally { quorum, voters, .. } = tally;
         if quorum != standing.tally().quorum {
             log::info!(?quorum, voters, silent = tally.silent.len(), "quorum changed");
+            self.request_round();
         }
         standing.handle_tally(&census, attendance, tally, start.at);
         self.run_standing_effects(standing, None);
@@ -249,21 +255,46 @@ impl Roles {
     pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
         let now = self.context.clock.now();
         let standing = &mut *lock(&self.standing.machine);
-        let context = NoticeContext {
-            sender,
-            is_fenced: self.fenced().is_some(),
-            has_copies: !self.own_report().in_sync.is_empty(),
-        };
+        let context = self.notice_context(standing, sender, notice);
         let is_current = standing.handle_exclusion(notice, context, now);
         self.run_standing_effects(standing, Some(notice));
         if is_current && context.has_copies {
             let excluded_at = self.clock_before(notice.duration);
             self.note_bypassed(&notice.by, hlc::wall_of(excluded_at));
             if self.is_defeated() {
+                let first_write =
+                    self.clock_before(notice.duration.saturating_add(EXCLUSION_DELAY));
+                self.provisional.note_winners_began(first_write);
                 self.provisional.note_excluded_at(excluded_at);
             }
         }
         is_current
+    }
+
+    fn notice_context(
+        &self,
+        standing: &Standing,
+        sender: NodeId,
+        notice: &ExclusionNotice,
+    ) -> NoticeContext {
+        let now = self.context.clock.now();
+        let links = notice.by.iter().filter_map(|node| self.links.link(*node));
+        let own: Vec<_> =
+            links.flat_map(|link| link.health.exclusion.since_last_report(now)).collect();
+        let duration = own.iter().map(|it| it.duration).max().unwrap_or_default();
+        let split = self.clock_before(duration.saturating_add(EXCLUSION_DELAY));
+        let own_side = OwnSide {
+            severity: own.iter().map(|it| it.severity).max(),
+            duration,
+            has_written: self.newest_write() > split
+                || standing.side().iter().any(|node| self.has_written_since(*node, split)),
+        };
+        NoticeContext {
+            sender,
+            is_fenced: self.fenced().is_some(),
+            has_copies: !self.own_report().in_sync.is_empty(),
+            own_side: (self.context.level() >= LEVEL_SIX).then_some(own_side),
+        }
     }
 
     /// Answers a ping that carries an exclusion notice.
@@ -273,28 +304,31 @@ impl Roles {
         notice: &ExclusionNotice,
     ) -> Response<'static> {
         let is_current = self.handle_exclusion(sender, notice);
-        let rebuttal = lock(&self.standing.machine).rebuttal(notice, self.context.clock.now());
+        let standing = lock(&self.standing.machine);
+        let context = self.notice_context(&standing, sender, notice);
+        let rebuttal = standing.rebuttal(notice, context, self.context.clock.now());
         let may_rebut = !is_current && self.context.level() >= LEVEL_FIVE;
         rebuttal.filter(|_| may_rebut).map_or(Response::Present(is_current), Response::Excluded)
     }
 
     /// Handles a member's answer that it has had a majority while this node excluded it.
     pub(crate) fn handle_rebuttal(&self, sender: NodeId, notice: &ExclusionNotice) {
-        let is_rival = lock(&self.standing.machine).is_rival(sender);
-        if is_rival {
+        if self.is_rival(sender) {
             self.handle_exclusion(sender, notice);
         }
     }
 
     /// Prepares the end of a fence. If the node yields, `give_up` must give up its copies. Returns
-    /// `false` and does nothing if an exclusion has arrived since the last round with a quorum.
-    pub(crate) fn end_defeat(&self, give_up: impl FnOnce(&Defeat)) -> bool {
+    /// `false` if that cannot yet, or an exclusion has arrived since the last round with a quorum.
+    pub(crate) fn end_defeat(&self, give_up: impl FnOnce(&Defeat) -> bool) -> bool {
         let standing = &mut *lock(&self.standing.machine);
         if !standing.may_lift_fence() {
             return false;
         }
         if let StandingState::Yielding(defeat) = standing.state() {
-            give_up(defeat);
+            if !give_up(defeat) {
+                return false;
+            }
             standing.end_defeat();
             self.run_standing_effects(standing, None);
         }
@@ -313,13 +347,21 @@ impl Roles {
                 StandingEffect::FenceExcluded => self.fence_off(FenceReason::Suspected),
                 StandingEffect::OpenJournal(age) => {
                     self.provisional.open(store, self.clock_before(age));
+                    self.begin_split_losses();
                 }
-                StandingEffect::CloseJournal => self.provisional.close(&self.context),
+                StandingEffect::CloseJournal => {
+                    self.provisional.close(&self.context);
+                    self.confirm_split_losses();
+                }
                 StandingEffect::Concede(companions) => {
                     for link in self.links.links().values() {
                         link.drop_queues();
                         if let Some(notice) = notice.filter(|_| companions.contains(&link.node)) {
                             link.health.exclusion.merge(notice.clone(), clock.now());
+                        } else if notice.is_some_and(|it| {
+                            it.severity > Severity::Outvoted && it.by.contains(&link.node)
+                        }) {
+                            link.health.exclusion.withdraw();
                         }
                     }
                 }
@@ -338,11 +380,11 @@ impl Roles {
 impl Roles {
     /// Returns the severity with which this node excludes a member under `quorum`.
     pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
-        // Below level 5, a defeated member cannot return the keys of slots that started empty here.
-        let must_merge = self.context.level() < LEVEL_FIVE && self.misses(member.identity.node);
-        if quorum != Quorum::Majority || must_merge {
+        if quorum != Quorum::Majority {
             Severity::Bypassed
-        } else if member.is_gone() && !member.is_placed() {
+        } else if member.state == MemberState::Left && self.context.level() >= LEVEL_SIX {
+            Severity::Forgotten
+        } else if member.is_gone() && !member.is_placed() && !member.identity.is_placeholder() {
             Severity::Removed
         } else {
             Severity::Outvoted

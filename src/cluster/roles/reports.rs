@@ -187,11 +187,29 @@ impl SlotReports {
 
     /// Returns whether each slot outside `own` has a primary in a fresh report.
     pub(super) fn cover_all(&self, own: &SlotSet) -> bool {
+        self.cover_all_among(own, |_| true)
+    }
+
+    /// Like [`Self::cover_all`], with only the selected peers.
+    pub(super) fn cover_all_among(
+        &self,
+        own: &SlotSet,
+        is_selected: impl Fn(NodeId) -> bool,
+    ) -> bool {
         let mut served = own.clone();
-        for peer in lock(&self.peers).values().filter(|peer| peer.fresh) {
+        for (_, peer) in
+            lock(&self.peers).iter().filter(|(node, it)| it.fresh && is_selected(**node))
+        {
             served.union_with(&peer.report.primary);
         }
         served.len() == usize::from(SLOTS)
+    }
+
+    /// Returns whether a peer last reported a copy in sync, and no fence.
+    pub(super) fn has_copies(&self, node: NodeId) -> bool {
+        lock(&self.peers)
+            .get(&node)
+            .is_some_and(|it| it.is_reliable() && !it.report.in_sync.is_empty())
     }
 
     /// Returns a peer that reports being the primary of a slot.

@@ -57,6 +57,8 @@ pub(crate) struct WarmRestart {
     /// Whether at least a part of a snapshot was loaded, and not rejected.
     is_restored: AtomicBool,
     lag: Mutex<SnapshotLag>,
+    /// Whether the cluster has continued without the kept copies.
+    is_void: AtomicBool,
     /// Whether the snapshot was taken without a majority.
     is_provisional: AtomicBool,
     /// The slots that this node has promoted from such snapshots.
@@ -74,6 +76,7 @@ impl WarmRestart {
             clock_was_ahead: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
             lag: Mutex::default(),
+            is_void: AtomicBool::new(false),
             is_provisional: AtomicBool::new(false),
             rolled_back: AtomicU64::new(0),
         }
@@ -106,7 +109,7 @@ impl WarmRestart {
     }
 
     /// Returns the lag of the snapshot with which this node recovers, if it has one.
-    pub(super) fn lag(&self) -> Option<SnapshotLag> {
+    pub(crate) fn lag(&self) -> Option<SnapshotLag> {
         self.has_snapshot().then(|| *lock(&self.lag))
     }
 
@@ -123,9 +126,9 @@ impl WarmRestart {
         self.rolled_back.fetch_sub(slots as u64, Ordering::Relaxed);
     }
 
-    /// Returns the lag of the snapshot from which this process has started, if any.
-    pub(super) fn restored_lag(&self) -> Option<SnapshotLag> {
-        self.is_restored.load(Ordering::SeqCst).then(|| *lock(&self.lag))
+    /// Returns the lag of the snapshot file, even before it is loaded.
+    pub(super) fn file_lag(&self) -> SnapshotLag {
+        *lock(&self.lag)
     }
 
     /// Returns whether this node is recovering from a restart with the copies of its snapshot.
@@ -138,9 +141,13 @@ impl WarmRestart {
         *lock(&self.outdated) == OutdatedState::Pending
     }
 
-    /// Returns whether the unconfirmed copies are from an outdated snapshot.
-    pub(crate) fn is_outdated(&self) -> bool {
-        *lock(&self.outdated) != OutdatedState::No
+    /// Returns whether the unconfirmed copies must contribute nothing to a sync.
+    pub(crate) fn is_void(&self) -> bool {
+        self.is_void.load(Ordering::SeqCst) || *lock(&self.outdated) != OutdatedState::No
+    }
+
+    pub(super) fn make_void(&self) {
+        self.is_void.store(true, Ordering::SeqCst);
     }
 
     pub(crate) fn accept_outdated(&self) {
@@ -263,6 +270,7 @@ impl Roles {
             return;
         }
         *lock(&self.warm_restart.outdated) = OutdatedState::No;
+        self.warm_restart.is_void.store(false, Ordering::SeqCst);
         if self.warm_restart.until.swap(0, Ordering::SeqCst) != 0 {
             self.reports().changed();
         }

@@ -163,7 +163,13 @@ impl StatusReporter {
             }
         }
         let facts = &view.table.facts;
+        let wait = self.roles.restart_wait(&view);
+        let mut awaited: Vec<_> =
+            wait.iter().flat_map(|it| &it.missing).map(|node| self.context.name(*node)).collect();
+        awaited.sort_unstable();
         Scene {
+            awaited,
+            wait_left: wait.map(|it| it.left).unwrap_or_default(),
             now: wall,
             cluster: facts.name.to_string(),
             replicas: facts.replicas,

@@ -1,12 +1,6 @@
 //! Files that a node could not use. They are renamed, so that the next write does not replace them.
 //!
-//! The file `name` becomes `name-unused-1`, or takes the next free number. The node never removes
-//! such a file; that is left to the operator.
-//!
-//! # Decision: unused snapshots are not deleted
-//!
-//! The oldest file is the likeliest to hold the only copy. The price: with three of them, a node
-//! writes no snapshot.
+//! The file `name` becomes `name-unused-1`, or takes the next free number. An operator removes it.
 
 use std::io;
 

@@ -16,6 +16,7 @@ mod metered;
 pub mod node_file;
 pub mod snapshot_file;
 pub mod storage;
+pub(crate) mod stored_ring;
 
 pub(crate) use files::Files;
 pub(crate) use node_file::Owner;

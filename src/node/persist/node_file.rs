@@ -7,9 +7,9 @@
 //! Version `2` has the cluster level after the fields of version `1`. A file of version `1` is at
 //! level 1, or has no level if its node has never been in a cluster.
 //!
-//! Either version may end in a trailer with the node's name and the cluster id, and a second one
-//! with the cluster's history. A release skips a trailer that it does not know, and drops it when
-//! it writes the file.
+//! Either version may end in a trailer with the node's name and the cluster id, a second one with
+//! the cluster's history, and a third with its ring. A release skips a trailer that it does not
+//! know, and drops it when it writes the file.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
@@ -27,6 +27,7 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::persist::storage::{Storage, StorageError, read_in};
+use crate::persist::stored_ring::StoredRing;
 
 /// The file's name in the node's storage.
 pub const NAME: &str = "node";
@@ -80,8 +81,10 @@ pub(crate) struct Owner {
 pub(crate) struct History {
     /// The revision of the voters in [`NodeFile::members`].
     pub voters_revision: u64,
-    /// The founding, the names of the members, and the abandoned clusters.
+    /// The abandoned clusters.
     pub ancestry: Ancestry,
+    /// The third trailer.
+    pub ring: Trailer<StoredRing>,
 }
 
 /// The reason why the node file cannot be used. The file is unchanged.
@@ -353,7 +356,7 @@ mod tests {
     fn the_history_follows_the_owner() {
         let abandoned = [(ClusterId(5), WallMillis(6))].into();
         let ancestry = Ancestry { abandoned, ..Ancestry::default() };
-        let history = Trailer(Some(History { voters_revision: 9, ancestry }));
+        let history = Trailer(Some(History { voters_revision: 9, ancestry, ring: Trailer(None) }));
         let owner = Owner { name: "n".parse().unwrap(), cluster: Some(ClusterId(7)), history };
         let file = NodeFile { level: 4, ..sample() };
         let bytes = file.encode(Some(&owner));

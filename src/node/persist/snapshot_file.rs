@@ -73,7 +73,15 @@ pub struct SnapshotWriter {
 impl SnapshotWriter {
     /// Starts a new file. The old one stays until [`commit`](Self::commit).
     pub fn begin(storage: &dyn Storage, head: SnapshotHead) -> Result<Self, StorageError> {
-        let mut writer = Self { file: storage.create(NAME)?, bytes: 0 };
+        Self::begin_named(storage, NAME, head)
+    }
+
+    pub(crate) fn begin_named(
+        storage: &dyn Storage,
+        name: &str,
+        head: SnapshotHead,
+    ) -> Result<Self, StorageError> {
+        let mut writer = Self { file: storage.create(name)?, bytes: 0 };
         let mut body = MAGIC.to_vec();
         body.extend_from_slice(&head.node.0.to_le_bytes());
         body.extend_from_slice(&head.taken_at.0.to_le_bytes());

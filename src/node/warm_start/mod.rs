@@ -5,7 +5,7 @@
 //! node may write a new one. The renamed file is *superseded* if the cluster has a newer state.
 //! Otherwise it is *unused*, and stays until an operator removes it. The cluster layer decides
 //! whether to use an outdated file, one whose data is at least as old as `tombstone_grace`
-//! (`cluster::recovery::outdated`).
+//! (`cluster::recovery::outdated`), and whether a file is late (`cluster::roles::late_members`).
 //!
 //! If a user has asked for snapshots, the file stays in place, even if it is superseded: after a
 //! power cut it is the last saved state. Each start judges it again, and loads it as out of sync.
@@ -32,6 +32,7 @@ use crate::persist::{SnapshotHead, SnapshotReader};
 /// How often unused files are counted again while there are any.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
+const REASON_LATE: &str = "the cluster has started slots without it";
 const REASON_SUPERSEDED: &str = "it is outdated, and the cluster has served since";
 const REASON_UNPROVED: &str =
     "it is outdated, and a former member that may have served since is missing or has no snapshot";
@@ -77,7 +78,9 @@ impl NodeState {
         match self.disk.files.run(SnapshotReader::open).await {
             Ok(None) => {}
             Ok(Some(reader)) if reader.head.node == self.me => {
-                return self.load_own(reader, last_write).await;
+                self.shared.review_snapshot(Some(reader.head.clock));
+                self.load_own(reader, last_write).await;
+                return self.shared.review_snapshot(None);
             }
             Ok(Some(reader)) => {
                 let reason = format!("it belongs to node {}", reader.head.node);
@@ -93,6 +96,9 @@ impl NodeState {
         self.shared.note_snapshot_lag(self.disk.lag());
         if self.disk.was_provisional {
             self.shared.note_snapshot_provisional();
+        }
+        if self.shared.is_snapshot_late() {
+            return self.give_up_late_snapshot().await;
         }
         let began = self.clock.now();
         let outdated = self.as_outdated(head, last_write);
@@ -118,6 +124,9 @@ impl NodeState {
                 log::info!("snapshot is outdated: waiting for the former members' state");
                 fate = self.shared.await_fate(snapshot).await;
             }
+            if self.shared.is_snapshot_late() {
+                return self.give_up_late_snapshot().await;
+            }
             match fate {
                 SnapshotFate::Usable => log::info!("outdated snapshot is used"),
                 _ if fault.is_some() => log::warn!("outdated snapshot is not used"),
@@ -126,12 +135,35 @@ impl NodeState {
             }
             self.shared.settle_outdated(fate);
         }
-        if fault.is_none() && fate == SnapshotFate::Usable {
-            if self.keeps_snapshots() {
-                self.show_snapshot(head);
+        if fate == SnapshotFate::Usable {
+            self.await_use(head, fault.is_none()).await;
+        }
+    }
+
+    /// Waits until this node serves with the loaded copies, or they turn out to be late. The file
+    /// stays until then, so that a crash during the wait for other members loses nothing.
+    async fn await_use(&self, head: SnapshotHead, is_in_place: bool) {
+        if is_in_place && self.keeps_snapshots() {
+            self.show_snapshot(head);
+        }
+        let mut rounds = self.shared.completed_rounds();
+        while self.shared.view().phase != Phase::Active || self.shared.own_held() == 0 {
+            if self.shared.is_snapshot_late() {
+                return self.give_up_late_snapshot().await;
             }
+            if rounds.changed().await.is_err() {
+                return;
+            }
+        }
+        if is_in_place {
             self.retire_snapshot().await;
         }
+    }
+
+    async fn give_up_late_snapshot(&self) {
+        let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
+        self.disk.set_aside_late(REASON_LATE).await;
+        self.shared.settle_outdated(SnapshotFate::Unproved);
     }
 
     async fn skip_superseded(&self, head: SnapshotHead) {
@@ -172,12 +204,6 @@ impl NodeState {
     /// were deleted since it was written, and no user has accepted that by asking for snapshots. It
     /// stays if a `SAVE` or the stop may have written a new snapshot under the same name meanwhile.
     async fn retire_snapshot(&self) {
-        let mut views = self.shared.view_changes();
-        while self.shared.view().phase != Phase::Active {
-            if views.changed().await.is_err() {
-                return;
-            }
-        }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
         if self.stopping.is_open() {
             return;
@@ -189,9 +215,12 @@ impl NodeState {
         }
     }
 
-    /// Recounts the unused files periodically, until an operator has removed them all.
+    /// Recounts the unused files periodically while there are any.
     async fn watch_unused(&self) {
-        while self.disk.unused() > 0 {
+        loop {
+            while self.disk.unused() == 0 {
+                self.disk.counted.notified().await;
+            }
             tokio::time::sleep(RECOUNT_INTERVAL).await;
             if let Err(error) = self.disk.recount().await {
                 return log::warn!(%error, "unused snapshot files cannot be counted");

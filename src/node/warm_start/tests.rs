@@ -320,7 +320,7 @@ async fn an_outdated_snapshot_is_not_used_if_the_other_node_wrote_on_and_crashed
     fleet.ready().await;
     assert_eq!(fleet.keys().await, [0; 0]);
     assert_eq!(fleet.file(0, "snapshot-unused-1"), Some(snapshot));
-    fleet.verdict(0, "not loaded whole").await;
+    fleet.verdict(0, "has set aside").await;
 }
 
 #[tokio::test]
@@ -337,13 +337,13 @@ async fn an_outdated_snapshot_is_used_beside_a_node_that_crashed_at_its_time() {
 
 #[tokio::test]
 async fn without_a_former_member_the_snapshot_is_set_aside_and_can_be_restored() {
-    let short_wait = |config: &mut Config| config.cluster.tombstone_grace = 5 * RING_GRACE;
+    let short_wait = |config: &mut Config| config.cluster.restart_wait = 3 * RING_GRACE;
     let mut fleet = Fleet::with(2, short_wait).await;
     fleet.stop(&[1, 0]).await;
     let snapshot = fleet.file(0, "snapshot").unwrap();
     fleet.skipped += WEEKEND;
     fleet.start(&[0]).await;
-    fleet.verdict(0, "n0 waits for one former member").await;
+    fleet.verdict(0, "waits for n1").await;
     fleet.ready().await;
     assert_eq!(fleet.keys().await, [0; 0]);
     assert_eq!(fleet.file(0, "snapshot-unused-1").as_ref(), Some(&snapshot));
@@ -444,7 +444,7 @@ async fn keys_after(mut fleet: Fleet, spoil: impl FnOnce(&MemoryStorage, &mut Co
     fleet.restart_after(0, &[0]).await;
     assert!(fleet.file(0, "snapshot-unused-1") == spoiled, "the file survives a restart");
     assert!(fleet.node(0).metrics().contains("snapshot_files_unused 1"));
-    fleet.verdict(0, "n0 has a snapshot file that was not loaded whole").await;
+    fleet.verdict(0, "n0 has set aside a snapshot file").await;
     fleet.storages[0].remove("snapshot-unused-1").unwrap();
     fleet.verdict(0, "All well").await;
     keys
@@ -507,22 +507,31 @@ async fn a_snapshot_beyond_the_memory_limit_is_set_aside() {
 }
 
 #[tokio::test]
-async fn a_node_with_three_unused_snapshots_writes_no_fourth() {
+async fn unused_snapshots_are_bounded_and_prevent_no_snapshot() {
     let mut fleet = Fleet::new(1).await;
-    for number in 1..=3 {
+    for number in 1..=4 {
         fleet.stop(&[0]).await;
         assert!(fleet.file(0, "snapshot").is_some());
         fleet.storages[0].write("snapshot", &[number]).unwrap();
         fleet.start(&[0]).await;
         fleet.ready().await;
     }
-    let verdict = fleet.verdict(0, "3 snapshot files").await;
-    assert!(verdict.cost.contains("writes no snapshot"), "{verdict:?}");
-    fleet.stop(&[0]).await;
-    assert_eq!(fleet.file(0, "snapshot"), None);
-    for number in 1..=3 {
-        assert_eq!(fleet.file(0, &format!("snapshot-unused-{number}")), Some(vec![number]));
-    }
+    fleet.verdict(0, "3 snapshot files").await;
+    let files = [1, 2, 3, 4].map(|number| fleet.file(0, &format!("snapshot-unused-{number}")));
+    assert_eq!(files, [Some(vec![1]), Some(vec![2]), Some(vec![4]), None]);
+}
+
+#[tokio::test]
+async fn a_snapshot_stays_in_place_while_its_node_waits() {
+    let mut fleet = Fleet::new(2).await;
+    fleet.stop(&[0, 1]).await;
+    fleet.start(&[0]).await;
+    fleet.outlast_ring_grace(0).await;
+    fleet.verdict(0, "waits for n1").await;
+    assert!(fleet.file(0, "snapshot").is_some());
+    fleet.start(&[1]).await;
+    fleet.ready().await;
+    assert_eq!(fleet.keys().await, all_keys());
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@
 //!
 //! `Join` and the member table end in trailers: one with the level and each member's supported
 //! range and optional ports, one with the cluster id, one for yielding, and one with any host
-//! names.
+//! names. `Join` has a last one with the sender's [`Stake`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -98,13 +98,12 @@ pub struct NameHolder {
     pub last_seen: WallMillis,
 }
 
-/// The knowledge by which a cluster recognises another that its own nodes have formed after losing
-/// their data folders. The node file stores it in the same encoding.
+/// The past of a cluster. The node file stores it in the same encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestry {
-    /// The cluster's founding; `None` if it is unknown, and then the cluster never yields.
+    /// The cluster's founding. Only release 0.5.0 sets it.
     pub founding: Option<Founding>,
-    /// The names of the members that have not left, including absent ones.
+    /// The names of the members that have not left. Only release 0.5.0 sets them.
     pub holders: BTreeMap<NodeName, NameHolder>,
     /// The clusters that members have abandoned, and when.
     pub abandoned: BTreeMap<ClusterId, WallMillis>,
@@ -119,6 +118,19 @@ pub struct Heritage {
     pub facts: ClusterFacts,
     /// The other voters in the sender's node file; empty unless the sender is a starter.
     pub voters: BTreeSet<NodeId>,
+}
+
+/// What the sender of a [`Join`] has to lose. Releases without level 6 omit it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stake {
+    /// Whether its cluster has ever held a key.
+    pub has_held_keys: bool,
+    /// Whether that cluster runs, or the sender has a snapshot of it.
+    pub has_data: bool,
+    /// Whether the sender reaches no other node of its cluster.
+    pub is_alone: bool,
+    /// Whether the `Join` was caused by one of the receiver, which then sends no further one.
+    pub is_answer: bool,
 }
 
 /// A node's request to join the cluster of a seed.
@@ -147,6 +159,8 @@ pub struct Join {
     pub heritage: Trailer<Heritage>,
     /// The sender's host names, if it has any. They are present only if `heritage` is.
     pub names: Trailer<HostNames>,
+    /// The sender's stake. It is present only if `names` is.
+    pub stake: Trailer<Stake>,
 }
 
 /// Everything that one node knows about the membership.
@@ -408,6 +422,7 @@ mod tests {
 
     fn join() -> Join {
         Join {
+            stake: Trailer(None),
             protocol: 1,
             cluster: "c".parse().unwrap(),
             identity: identity(),

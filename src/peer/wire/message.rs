@@ -19,7 +19,7 @@
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests` | primary → replica | `Digests` |
 //! | `Compare` | any → any | `Compared` |
-//! | `Restore` | holder of an old copy → primary | `Restored` |
+//! | `Restore` | release 0.5.0 → primary, which declines | `Restored` |
 //! | `List`, `Fetch` | primary or next primary → any | `Listed`, `Fetched`, `FetchedCompressed` |
 //! | `Member` | any → any | `Member` |
 //! | `Terms` | a node that was fenced or claims slots → any | `Terms` |
@@ -479,7 +479,7 @@ pub struct ReportExtras {
     pub lagging: SlotSet,
     /// The responder's statistics. They end in a trailer, so only trailers may follow.
     pub figures: Figures,
-    /// The responder's voters and gaps. Present only if the trailer of `figures` is.
+    /// The responder's voters and late members. Present only if the trailer of `figures` is.
     pub standing: Trailer<Box<StandingReport>>,
 }
 

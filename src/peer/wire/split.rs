@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Db, NodeId, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{Db, NodeId, Slot, SlotSet, Trailer, WallMillis};
 use serde::{Deserialize, Serialize};
 
 /// The consequence of an exclusion for the excluded member. Each includes the earlier ones.
@@ -16,6 +16,8 @@ pub enum Severity {
     Outvoted,
     /// That majority has taken it off the ring. Its copies are replaced in any case.
     Removed,
+    /// It was forgotten or replaced, and keeps nothing. From level 6.
+    Forgotten,
 }
 
 /// The news that the receiver was excluded.
@@ -112,7 +114,24 @@ pub struct VoterReport {
     pub rivals: BTreeMap<NodeId, Rival>,
 }
 
-/// The period whose writes a slot may lack, in hybrid clocks.
+/// The record that slots have started without the copies of an absent member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumption {
+    /// The hybrid clock at which the last of them started.
+    pub at: u64,
+    /// The clock up to which they have everything that a snapshot has; 0 if one started empty.
+    pub complete_until: u64,
+    /// Whether they started without a majority, so that the end of a split may still fill them.
+    pub is_provisional: bool,
+}
+
+impl From<GapBounds> for Resumption {
+    fn from(GapBounds { complete_until, resumed_at }: GapBounds) -> Self {
+        Self { at: resumed_at, complete_until, is_provisional: false }
+    }
+}
+
+/// A [`Resumption`] in the form of release 0.5.0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GapBounds {
     /// The clock of the snapshot from which the slot started; 0 if it started empty.
@@ -132,7 +151,8 @@ pub enum DataState {
     CompleteSince(WallMillis),
 }
 
-/// The part of a node's answer in a round that concerns absent nodes.
+/// The part of a node's answer in a round that concerns absent nodes. Only release 0.5.0 uses the
+/// fields between the first and the last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandingReport {
     /// The voters.
@@ -145,9 +165,11 @@ pub struct StandingReport {
     pub is_restoring: bool,
     /// The state of the sender's data.
     pub data: DataState,
+    /// The members without whose copies slots have started, until they are back.
+    pub late_members: Trailer<BTreeMap<NodeId, Resumption>>,
 }
 
-/// Records of an old copy, for a slot that was started without them.
+/// Records of an old copy, which release 0.5.0 sends to a slot that was started without them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfferedRecords {
     /// The slot.

@@ -296,6 +296,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             leave_timeout: zero,
             on_stop: StopPolicy::Pause,
             upgrade_grace: zero,
+            restart_wait: zero,
         },
         security: SecurityConfig::default(),
         gossip: GossipConfig {

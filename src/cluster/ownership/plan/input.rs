@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Phase, SlotSet};
 use chickadee_peer::wire::message::SlotReport;
 use chickadee_store::SlotHeader;
 
+use super::memory::postpone_syncs;
 use super::{Plan, PlanInput, plan};
 use crate::fault_injection::Rule;
 use crate::ownership::Ownership;
@@ -29,7 +29,10 @@ impl Ownership {
     ) -> Plan {
         let mut stored = self.context.store.slots_where(SlotHeader::has_entries);
         stored.union_with(&own.kept_slots);
+        let wait = self.roles.restart_wait(view);
+        let must_wait = wait.as_ref().is_some_and(|it| !self.roles.may_resume(view, it, peers));
         let mut plan = plan(&PlanInput {
+            excused: &wait.map(|it| it.missing).unwrap_or_default(),
             view,
             own,
             peers,
@@ -46,13 +49,15 @@ impl Ownership {
         for node in awaited.into_iter().filter(|_| !Rule::MissedWritesAreAwaited.is_broken()) {
             plan.takes.subtract(&own.doubtful.intersection(view.placement.slots_of(node)));
         }
-        let is_undecided =
-            self.roles.warm_restart().is_loading() || self.roles.warm_restart().is_pending();
+        let is_undecided = self.roles.warm_restart().is_loading()
+            || self.roles.warm_restart().is_pending()
+            || self.roles.is_snapshot_late();
         if is_undecided {
             plan.syncs.clear();
             plan.drops = SlotSet::new();
         } else {
-            self.plan_offers(view, peers, &stored, &mut plan);
+            self.keep_until_all_are_heard(view, peers, &stored, &mut plan);
+            postpone_syncs(&self.context.store, view, own, peers, &mut plan);
         }
         if self.roles.declines_custody(view, view.me) {
             for slots in plan.syncs.values_mut() {
@@ -60,44 +65,31 @@ impl Ownership {
             }
             plan.syncs.retain(|_, slots| !slots.is_empty());
         }
-        if is_undecided || self.roles.awaits_voters(view) {
+        if is_undecided || must_wait {
             plan.promotes = SlotSet::new();
         }
         plan
     }
 
-    /// Withholds the syncs and drops of old copies whose keys a primary may lack.
-    fn plan_offers(
+    /// Withholds the syncs and drops of old copies while an active member has not reported. It may
+    /// have started slots without them.
+    fn keep_until_all_are_heard(
         &self,
         view: &View,
         peers: &BTreeMap<NodeId, PeerReport>,
         stored: &SlotSet,
         plan: &mut Plan,
     ) {
-        let mut gaps = self.roles.named_gaps(view);
-        gaps.retain(|_| view.table.level.current >= LEVEL_FIVE);
-        let mut due = self.roles.offers.update(&self.context.store, &gaps);
-        // Any active member may have started a slot without this node's copy.
         let is_unheard = |node: NodeId| {
             view.phase_of(node) == Some(Phase::Active)
                 && !self.links.is_excluded(node)
                 && peers.get(&node).is_none_or(|peer| peer.fresh && peer.sees_more_members)
         };
-        let mut withheld = due.clone();
         if view.peers().any(is_unheard) {
-            withheld.union_with(stored);
-        }
-        plan.drops.subtract(&withheld);
-        plan.syncs.values_mut().for_each(|slots| slots.subtract(&withheld));
-        plan.syncs.retain(|_, slots| !slots.is_empty());
-        // The node is not ready, and keeps its snapshot file, until the keys have arrived.
-        plan.progress.assigned += due.count_outside(view.target.slots_of(view.me));
-        for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh) {
-            let slots = due.intersection(&peer.report.primary);
-            if !slots.is_empty() {
-                due.subtract(&slots);
-                plan.offers.insert(*node, slots);
-            }
+            let withheld = if self.roles.has_unproved_copies() { &SlotSet::full() } else { stored };
+            plan.drops.subtract(withheld);
+            plan.syncs.values_mut().for_each(|slots| slots.subtract(withheld));
+            plan.syncs.retain(|_, slots| !slots.is_empty());
         }
     }
 }

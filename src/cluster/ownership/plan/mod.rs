@@ -4,6 +4,7 @@
 //! only causes a delay of one round, and never the loss of a slot.
 
 mod input;
+mod memory;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,8 @@ pub(crate) struct PlanInput<'a> {
     pub(crate) peers: &'a BTreeMap<NodeId, PeerReport>,
     /// Members that answered neither direct nor indirect pings. Their slots fail over.
     pub(crate) unreachable: &'a BTreeSet<NodeId>,
+    /// Dead members for which no promotion waits, because every slot has a current copy.
+    pub(crate) excused: &'a BTreeSet<NodeId>,
     /// Slots for which this node has requested a handover that is still pending.
     pub(crate) asking: &'a SlotSet,
     /// Slots that are being synced already.
@@ -44,8 +47,6 @@ pub(crate) struct PlanInput<'a> {
 pub(crate) struct Plan {
     /// Slots to sync, by source.
     pub(crate) syncs: BTreeMap<NodeId, SlotSet>,
-    /// Slots whose keys to return before they are synced or dropped, by primary.
-    pub(crate) offers: BTreeMap<NodeId, SlotSet>,
     /// Slots whose handover to request, by current primary.
     pub(crate) handovers: BTreeMap<NodeId, SlotSet>,
     /// Slots that have no primary, and that this node should take.
@@ -62,7 +63,6 @@ impl Plan {
     /// Returns whether nothing needs to move.
     pub(crate) fn is_idle(&self) -> bool {
         self.syncs.is_empty()
-            && self.offers.is_empty()
             && self.handovers.is_empty()
             && self.takes.is_empty()
             && self.promotes.is_empty()
@@ -130,8 +130,9 @@ impl<'a> ReportSummary<'a> {
                 || known.peers.get(&node).is_some_and(|peer| peer.fresh && peer.is_reliable())
         };
         let all_heard = !any_sees_more_members(known.peers) && known.view.peers().all(has_reported);
-        let awaits_paused = known.view.awaits_paused() && !Rule::PausedIsAwaited.is_broken();
-        let awaits_dead = known.view.has_dead_ring_member();
+        let awaits_paused =
+            known.view.awaits_paused(known.excused) && !Rule::PausedIsAwaited.is_broken();
+        let awaits_dead = known.view.dead_ring_members().any(|it| !known.excused.contains(&it));
         Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
     }
 
@@ -189,7 +190,7 @@ impl<'a> ReportSummary<'a> {
         };
         self.is_free(slot)
             && !self.awaits_paused
-            && set.all(|placed| placed.standing != Liveness::Gone)
+            && set.all(|it| it.standing != Liveness::Gone || self.known.excused.contains(&it.node))
             && first() == Some(view.me)
             && !(self.awaits_dead && self.newest_kept(slot).is_some())
             && !self.known.peers.values().any(|peer| peer.report.in_sync.contains(slot))

@@ -81,6 +81,7 @@ impl Fixture {
 
     fn plan(&self) -> Plan {
         plan(&PlanInput {
+            excused: &BTreeSet::new(),
             view: &self.view(),
             own: &self.own,
             peers: &self.words,

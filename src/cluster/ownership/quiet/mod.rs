@@ -139,8 +139,7 @@ impl Ownership {
                 &self.context.view(),
                 &self.roles.own_report(),
                 &self.roles.reports().peers(),
-            )
-            && self.roles.review_gaps(&self.context.view());
+            );
         lock(&self.schedule).end(is_settled);
     }
 

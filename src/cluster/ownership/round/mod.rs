@@ -77,8 +77,6 @@ pub(crate) enum Action {
     Send(ToDrive),
     /// Sync slots from their primary.
     Sync(NodeId, SlotSet),
-    /// Return the keys of old copies to their slots' primary.
-    Offer(NodeId, SlotSet),
     /// Ask a primary to hand over slots.
     AskHandover {
         /// The current primary.
@@ -437,7 +435,6 @@ impl Round {
         for (source, slots) in plan.syncs {
             self.actions.push_back(Action::Sync(source, slots));
         }
-        self.actions.extend(plan.offers.into_iter().map(|(to, slots)| Action::Offer(to, slots)));
         for (of, slots) in start.handovers {
             let both = slots.intersection(&primary);
             self.actions.push_back(Action::AskHandover { of, slots, both });

@@ -100,7 +100,7 @@ impl Simulation {
         };
         let from = node;
         match act {
-            None | Some(Action::Send(_) | Action::Offer(..) | Action::Activate) => {}
+            None | Some(Action::Send(_) | Action::Activate) => {}
             Some(Action::Ask { node: of, about, request, .. }) => {
                 self.in_flight.push(Message::Question { of, from, about, request });
             }
@@ -196,9 +196,7 @@ impl Simulation {
 /// Returns a node's answer to a request.
 fn answer(shared: &ClusterState, from: NodeId, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
-        Request::SlotReport { known, heard, .. } => {
-            shared.ownership.answer_report(NodeId(0), known, heard)
-        }
+        Request::SlotReport { known, heard, .. } => shared.ownership.answer_report(known, heard),
         Request::Terms { slots, claims } => {
             Response::Terms(shared.ownership.describe_copies(NodeId(1), &slots, claims.as_deref()))
         }

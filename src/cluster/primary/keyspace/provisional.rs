@@ -30,12 +30,5 @@ impl SlotKeyspace<'_> {
         if journal.is_open() && !self.is_listed && self.command != Id::Exec {
             journal.count_unlisted(self.slot);
         }
-        let gaps = &self.primary.roles.gaps;
-        if gaps.is_any_open()
-            && !self.command.has(Property::CarriedOver)
-            && self.command != Id::Exec
-        {
-            gaps.note_edit(self.slot);
-        }
     }
 }

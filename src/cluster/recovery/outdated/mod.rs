@@ -25,8 +25,8 @@
 //! | a node that ran on and has none; a former member that stays missing or reports no clock | unproved |
 //! | none of these | used |
 //!
-//! The wait for missing members lasts at least `ring_grace`. The node file keeps their names, so a
-//! restart does not end it.
+//! `roles::restart_wait` has the wait for missing members. A majority does not miss one that had
+//! ceased to serve when the snapshot was taken in an orderly stop.
 //!
 //! The copies of a superseded or unproved snapshot are dropped, and the file is set aside. A node
 //! that keeps its snapshots leaves a superseded file in place, and judges it again at its next
@@ -35,9 +35,8 @@
 //!
 //! # Decision: a snapshot is verified before it is served
 //!
-//! An outdated snapshot needs a report from every former member, since any of them may have served
-//! alone. The price: a cluster that restarts after a long stop without one node waits ten minutes,
-//! and then starts empty.
+//! An outdated snapshot needs a report from every former member that may have outlived it. The
+//! price: a cluster that restarts after a long stop without such a node waits, and starts empty.
 //!
 //! *Rejected:* trusting a file up to its clock, which misses writes that were still queued. A
 //! majority of former members, which can resurrect deleted keys. An unlimited wait, since an empty
@@ -50,12 +49,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chickadee_base::hlc;
-use chickadee_base::types::level::LEVEL_FIVE;
-use chickadee_base::types::{NodeId, Slot, WallMillis};
+use chickadee_base::types::{NodeId, Quorum, Slot, WallMillis};
 use chickadee_peer::wire::message::SlotReport;
 
 use super::Recovery;
-use crate::limits::{FORMER_MEMBERS_WAIT_MAX, TOMBSTONE_AGE_MIN};
+use crate::limits::TOMBSTONE_AGE_MIN;
 use crate::roles::reports::PeerReport;
 use crate::roles::warm_restart::{LOADING, UNKNOWN_CLOCK};
 
@@ -144,24 +142,32 @@ impl Recovery {
     pub(crate) fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
         let view = self.context.view();
         let facts = &view.table.facts;
-        let wait = facts.tombstone_grace.min(FORMER_MEMBERS_WAIT_MAX).max(facts.ring_grace);
+        if self.roles.is_snapshot_late() {
+            return Some(SnapshotFate::Unproved);
+        }
+        let present: BTreeSet<NodeId> = view.peers().collect();
+        let peers = self.roles.reports().peers();
+        let mut former = self.roles.former_voters();
+        if self.roles.quorum() == Quorum::Majority && self.roles.has_outlived_absent(&view) {
+            former.retain(|node| present.contains(node));
+        }
+        let have_all_reported = view.dead_ring_members().next().is_none()
+            && present.iter().all(|node| peers.get(node).is_some_and(|peer| peer.fresh));
+        let has_waited = self
+            .roles
+            .warm_restart()
+            .has_run_for(self.roles.restart_wait_limit(), self.context.clock.now());
         let evidence = Evidence {
             taken_at: hlc::wall_of(snapshot.clock),
             now: self.context.clock.wall(),
             tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
-            former: &self.roles.former_voters(),
-            present: &view.peers().collect(),
-            peers: &self.roles.reports().peers(),
-            is_overdue: self.roles.warm_restart().has_run_for(wait, self.context.clock.now()),
+            former: &former,
+            present: &present,
+            peers: &peers,
+            is_overdue: self.roles.restart_wait(&view).is_none()
+                && (have_all_reported || has_waited),
         };
-        // Slots that have started without this node decide by themselves which keys may return.
-        let is_awaited = self.context.level() >= LEVEL_FIVE
-            && self
-                .roles
-                .named_gaps(&view)
-                .iter()
-                .any(|(_, gap)| gap.complete_until < snapshot.clock);
-        if is_awaited { Some(SnapshotFate::Usable) } else { evidence.fate() }
+        evidence.fate()
     }
 
     /// Waits until an outdated snapshot can be judged.

@@ -1,5 +1,6 @@
 //! Prepares the sync of copies that must contribute nothing: the stale copies of an outvoted node,
-//! whose extra writes were never acknowledged, and the copies of an outdated snapshot.
+//! whose extra writes were never acknowledged, and those of a snapshot that is outdated, or without
+//! which the cluster has continued.
 //!
 //! A sync only merges, so the target first removes what the source does not have. The rest is what
 //! an interrupted sync could have left, and need not travel again.
@@ -23,7 +24,7 @@ impl Recovery {
         if header.copy.is_stale() {
             self.roles.is_outvoted()
         } else {
-            self.roles.warm_restart().is_outdated() && !header.copy.is_in_sync()
+            self.roles.warm_restart().is_void() && !header.copy.is_in_sync()
         }
     }
 }
@@ -40,7 +41,10 @@ impl CopyTransfer {
         if self.context.level() < LEVEL_FIVE {
             return Ok(pruned);
         }
-        let void = store.slots_where(|it| it.has_entries() && self.recovery.is_void(it));
+        let has_versions = |it: &SlotHeader| {
+            it.has_entries() || !it.copy.is_stale() && it.floors().next().is_some()
+        };
+        let void = store.slots_where(|it| has_versions(it) && self.recovery.is_void(it));
         for batch in batches(store, &void.intersection(slots)) {
             let comparisons = match self.compare_for_sync(source, &batch).await {
                 // The remaining copies are dropped unless their digests prove them equal.
@@ -48,7 +52,10 @@ impl CopyTransfer {
                 result => result?,
             };
             for comparison in comparisons {
-                let Some(differing) = self.begin_pruning(&comparison) else { continue };
+                let Some(differing) = self.begin_pruning(&comparison) else {
+                    self.drop_kept_copy(comparison.slot);
+                    continue;
+                };
                 let mut from = (!differing.is_empty()).then_some(0);
                 while let Some(hash) = from {
                     from = self.prune_step(comparison.slot, hash, &differing);
@@ -60,6 +67,15 @@ impl CopyTransfer {
             }
         }
         Ok(pruned)
+    }
+
+    /// Drops a copy from a snapshot. Even with equal values, its floors could hide later writes.
+    fn drop_kept_copy(&self, slot: Slot) {
+        let mut shard = self.context.store.lock(slot);
+        let copy = &shard.header(slot).copy;
+        if !copy.is_in_sync() && !copy.is_stale() {
+            self.roles.drop_copy(&mut shard, slot);
+        }
     }
 
     /// Returns the hashes to remove from a copy; `None` if the source's copy cannot replace it.

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{BodyRef, Db, Key, Slot, SlotSet};
+use chickadee_base::types::{BodyRef, Db, Key, Slot, SlotSet, Term};
 use chickadee_peer::wire::message::CopyDescription;
 use chickadee_peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite};
 use chickadee_store::{Shard, Store};
@@ -49,6 +49,8 @@ pub(crate) struct ProvisionalWrites {
 struct Journal {
     /// The clock at which this node noticed the split, or at which the majority excluded it.
     noticed_clock: Option<u64>,
+    /// The clock from which the winners may have written without this node.
+    winners_began: Option<u64>,
     /// The state before the split, in the slots of which this node had a copy.
     bases: BTreeMap<Slot, SplitBase>,
     slots: BTreeMap<Slot, SlotJournal>,
@@ -162,6 +164,44 @@ impl ProvisionalWrites {
         }
     }
 
+    pub(super) fn note_winners_began(&self, clock: u64) {
+        let began = &mut lock(&self.journal).winners_began;
+        *began = Some(began.map_or(clock, |known| known.min(clock)));
+    }
+
+    /// Returns the clock after which a write of the winners is one of the split.
+    pub(crate) fn winners_began(&self) -> u64 {
+        let journal = lock(&self.journal);
+        journal.winners_began.min(journal.noticed_clock).unwrap_or(0)
+    }
+
+    /// Returns the slots with writes that only a merge can keep. Those that started from a snapshot
+    /// are left out, because their old values could replace current ones.
+    pub(crate) fn slots_to_merge(&self, store: &Store) -> SlotSet {
+        let mut slots = SlotSet::new();
+        store.each_header(|slot, header| {
+            let journal = lock(&self.journal);
+            if journal.slots.get(&slot).is_some_and(|it| it.other_writes > 0)
+                && (journal.bases.contains_key(&slot) || header.newest_term() == Term::HOLLOW)
+            {
+                slots.insert(slot);
+            }
+        });
+        slots
+    }
+
+    /// Queues the listed writes of those of `slots` that started empty, before a merge brings older
+    /// values with higher versions.
+    pub(crate) fn protect(&self, store: &Store, slots: &SlotSet) {
+        let mut started_empty = slots.clone();
+        started_empty.subtract(&lock(&self.journal).bases.keys().copied().collect());
+        let protected = self.take(store, &started_empty, CarryPurpose::Protect);
+        lock(&self.outbox).extend(protected.writes);
+        for (slot, writes) in protected.other_writes {
+            self.update(slot, |journal| journal.other_writes = writes);
+        }
+    }
+
     /// Records that the split of the last closed journal had not ended.
     pub(crate) fn resume_last_split(&self) {
         let last_split = lock(&self.journal).last_split;
@@ -254,7 +294,9 @@ impl ProvisionalWrites {
     /// others.
     pub(crate) fn forfeit(&self, context: &NodeContext, slots: &SlotSet) {
         self.send(context, self.take(&context.store, slots, CarryPurpose::Repeat));
-        lock(&self.journal).noticed_clock.take_if(|_| !self.is_open());
+        let journal = &mut *lock(&self.journal);
+        journal.noticed_clock.take_if(|_| !self.is_open());
+        journal.winners_began = None;
     }
 
     fn send(&self, context: &NodeContext, SavedJournal { writes, other_writes, .. }: SavedJournal) {
@@ -265,10 +307,7 @@ impl ProvisionalWrites {
     /// Ends the journal, because this node has a majority again.
     pub(super) fn close(&self, context: &NodeContext) {
         if self.is_open.swap(false, Ordering::AcqRel) {
-            let mut started_empty = SlotSet::full();
-            started_empty.subtract(&lock(&self.journal).bases.keys().copied().collect());
-            let protected = self.take(&context.store, &started_empty, CarryPurpose::Protect);
-            lock(&self.outbox).extend(protected.writes);
+            self.protect(&context.store, &SlotSet::full());
             let journal = &mut *lock(&self.journal);
             *journal = Journal { last_split: journal.noticed_clock, ..Journal::default() };
             self.revision.fetch_add(1, Ordering::Release);

@@ -12,18 +12,17 @@
 //! without a majority before it syncs that slot. The file `provisional-snapshot` marks such a
 //! snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{Slot, SlotSet, Trailer};
-use chickadee_peer::wire::split::CarriedWrite;
+use chickadee_base::types::{NodeId, Slot, SlotSet, Trailer};
+use chickadee_peer::wire::split::{CarriedWrite, GapBounds};
 use chickadee_store::Store;
 use serde::{Deserialize, Serialize};
 
 use super::{CarryPurpose, PendingCarry, ProvisionalWrites};
 use crate::context::NodeContext;
-use crate::roles::gaps::Gap;
 
 /// Provisional writes that no longer depend on the store. This is a stored format.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -31,8 +30,18 @@ pub struct SavedJournal {
     pub(super) writes: Vec<PendingCarry>,
     /// The number of writes that cannot be carried over.
     pub(super) other_writes: BTreeMap<Slot, u64>,
-    /// The slots that await the keys of absent voters. Older releases skip them.
-    pub(crate) gaps: Trailer<Vec<Gap>>,
+    /// The late members in a file of release 0.5.0.
+    pub(crate) gaps: Trailer<Vec<StoredGap>>,
+}
+
+/// Slots that release 0.5.0 has started without the voters in `absent`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredGap {
+    slots: SlotSet,
+    pub(crate) bounds: GapBounds,
+    pub(crate) absent: BTreeSet<NodeId>,
+    damaged: usize,
+    is_outlived: bool,
 }
 
 impl SavedJournal {
@@ -92,6 +101,8 @@ impl ProvisionalWrites {
         saved.writes.retain(|it| {
             it.purpose != CarryPurpose::Invalidate || matches!(it.write, CarriedWrite::Key(_))
         });
+        // The node file takes over the late members, so the file must be written again.
+        self.revision.fetch_add(saved.gaps.0.take().is_some().into(), Ordering::Release);
         *lock(&self.inherited) = saved;
     }
 

@@ -14,9 +14,10 @@
 //!
 //! With `cluster.minority = "refuse"`, a waiting node does not become provisional.
 //!
-//! `voters` holds the set that is counted. `roles::quorum` feeds the machine and carries out its
-//! effects.
+//! `voters` holds the set that is counted, and `contest` decides between two majorities.
+//! `roles::quorum` feeds the machine and carries out its effects.
 
+pub(crate) mod contest;
 #[cfg(test)]
 mod tests;
 pub(crate) mod voters;
@@ -26,7 +27,9 @@ use std::time::Duration;
 
 use chickadee_base::config::MinorityPolicy;
 use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum};
+use chickadee_peer::limits::REUNION_WAIT;
 use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity, VoterReport};
+use contest::{OwnSide, Ruling};
 use voters::{Attendance, Census, Tally, Voters};
 
 use crate::fault_injection::Rule;
@@ -60,9 +63,11 @@ pub(crate) enum DefeatKind {
     Outvoted,
     /// A majority has taken it off the ring.
     Removed,
-    /// New or restarted nodes have made its side a majority, and the original one has served too.
+    /// Its side is a majority too, and the other one has prevailed.
     Rival,
-    /// Its whole cluster has formed in ignorance of an existing one.
+    /// A majority has forgotten or replaced it.
+    Forgotten,
+    /// It has abandoned its cluster for another.
     Ignorant,
 }
 
@@ -91,6 +96,8 @@ pub(crate) struct NoticeContext {
     pub(crate) is_fenced: bool,
     /// Whether this node has a copy in sync. One that has just started has nothing to give up.
     pub(crate) has_copies: bool,
+    /// `None` below level 6.
+    pub(crate) own_side: Option<OwnSide>,
 }
 
 /// What this node has learned from exclusion notices.
@@ -102,6 +109,17 @@ struct Exclusions {
     is_pending: bool,
     /// Whether a majority made the last one, and so has all acknowledged writes.
     is_by_majority: bool,
+    /// When the last notice of a majority was accepted.
+    accepted_at: Option<Instant>,
+}
+
+/// The nodes without which no count takes effect for a few seconds, while a split ends.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Reunion {
+    /// All voters. Otherwise the first sides to meet would defeat the remaining ones.
+    WithAll,
+    /// One of the winners. Otherwise this node would find no copy to yield to.
+    WithOneOf(BTreeSet<NodeId>),
 }
 
 /// The standing of one node.
@@ -117,8 +135,6 @@ pub(crate) struct Standing {
     /// The count in effect, and the time at which this node last gained or lost the majority.
     tally: Tally,
     since: Option<Instant>,
-    /// When this node began to expect the voters of an earlier run.
-    expected_since: Instant,
     /// The start of the last round that found a majority. Earlier exclusions are obsolete.
     confirmed_at: Option<Instant>,
     /// The voters that counted in that round.
@@ -129,27 +145,29 @@ pub(crate) struct Standing {
     rivals: BTreeMap<NodeId, Rival>,
     has_journal: bool,
     exclusions: Exclusions,
+    /// The reunion in progress, and its start.
+    reunion: Option<(Reunion, Instant)>,
     effects: VecDeque<StandingEffect>,
 }
 
 impl Standing {
     /// Creates the standing of a node with the voters and the revision of its node file.
-    pub(crate) fn new(me: NodeId, stored: &BTreeSet<NodeId>, revision: u64, now: Instant) -> Self {
+    pub(crate) fn new(me: NodeId, stored: &BTreeSet<NodeId>, revision: u64) -> Self {
         let mut standing = Self {
             state: StandingState::Serving,
             voters: Voters::new(me, revision),
             tally: Tally::default(),
             since: None,
-            expected_since: now,
             confirmed_at: None,
             mandate: BTreeSet::new(),
             side: BTreeSet::new(),
             rivals: BTreeMap::new(),
             has_journal: false,
             exclusions: Exclusions::default(),
+            reunion: None,
             effects: VecDeque::new(),
         };
-        standing.expect_voters(stored, now);
+        standing.expect_voters(stored);
         standing
     }
 
@@ -165,8 +183,9 @@ impl Standing {
         &self.tally
     }
 
-    pub(crate) const fn expected_since(&self) -> Instant {
-        self.expected_since
+    /// Returns the other members on this node's side.
+    pub(crate) const fn side(&self) -> &BTreeSet<NodeId> {
+        &self.side
     }
 
     pub(crate) const fn has_had_majority(&self) -> bool {
@@ -207,30 +226,34 @@ impl Standing {
     }
 
     /// Adds the voters of an earlier run of the cluster.
-    pub(crate) fn expect_voters(&mut self, voters: &BTreeSet<NodeId>, now: Instant) {
+    pub(crate) fn expect_voters(&mut self, voters: &BTreeSet<NodeId>) {
         self.voters.add_stored(voters);
         self.mandate = self.voters.counted().collect();
-        self.expected_since = now;
     }
 
     /// Gives up the voters that are not in the member table. Returns whether any did count.
-    pub(crate) fn give_up_unseen(&mut self, census: &Census) -> bool {
+    pub(crate) fn give_up_unseen(&mut self, census: &Census, rival: Rival) -> bool {
         let unseen = self.voters.discount(|node| !census.members.contains_key(&node));
-        self.rivals.extend(unseen.iter().map(|node| (*node, Rival::GivenUp)));
+        self.rivals.extend(unseen.iter().map(|node| (*node, rival)));
         !unseen.is_empty()
     }
 
-    /// Forgets the voters and yields, because this node's cluster has formed in ignorance.
-    pub(crate) fn start_over(&mut self, me: NodeId, now: Instant) {
+    /// Forgets the voters and yields, because this node has abandoned its cluster.
+    pub(crate) fn start_over(&mut self, me: NodeId) {
         let defeat = Defeat { kind: DefeatKind::Ignorant, companions: BTreeSet::new() };
         let count = self.exclusions.count + 1;
         *self = Self {
             state: StandingState::Yielding(defeat),
             has_journal: self.has_journal,
-            exclusions: Exclusions { count, is_pending: true, is_by_majority: true },
+            exclusions: Exclusions {
+                count,
+                is_pending: true,
+                is_by_majority: true,
+                accepted_at: None,
+            },
             effects: [StandingEffect::FenceExcluded, StandingEffect::Concede(BTreeSet::new())]
                 .into(),
-            ..Self::new(me, &BTreeSet::new(), 0, now)
+            ..Self::new(me, &BTreeSet::new(), 0)
         };
     }
 
@@ -250,7 +273,7 @@ impl Standing {
             && census.policy == MinorityPolicy::Serve
             && self.age(now) >= ABSENCE_MAX
         {
-            self.give_up_unseen(census);
+            self.give_up_unseen(census, Rival::GivenUp);
         }
         let mut tally = self.voters.count(census, attendance)?;
         if tally.quorum == Quorum::Lost && Rule::MinorityWaits.is_broken() {
@@ -260,7 +283,35 @@ impl Standing {
         let is_premature = tally.quorum != Quorum::Lost
             && (self.tally.quorum != tally.quorum || self.exclusions.is_pending)
             && !attendance.alive_elsewhere.is_empty();
-        (!is_premature).then_some(tally)
+        let awaits_reunion = self.awaits_reunion(census, attendance, &tally, now);
+        (!is_premature && !awaits_reunion).then_some(tally)
+    }
+
+    /// Records that this node, which serves without a majority, has met another side.
+    pub(crate) fn begin_reunion(&mut self, now: Instant) {
+        if !matches!(self.state, StandingState::Yielding(_)) {
+            self.reunion.get_or_insert((Reunion::WithAll, now));
+        }
+    }
+
+    fn awaits_reunion(
+        &mut self,
+        census: &Census,
+        attendance: &Attendance,
+        tally: &Tally,
+        now: Instant,
+    ) -> bool {
+        let is_off_ring = |node| census.members.get(node).is_some_and(|it| !it.is_placed);
+        self.reunion.take_if(|(reunion, since)| {
+            now.saturating_since(*since) >= REUNION_WAIT
+                || match reunion {
+                    Reunion::WithAll => !tally.silent.iter().any(is_off_ring),
+                    Reunion::WithOneOf(winners) => {
+                        winners.iter().any(|node| attendance.present.contains_key(node))
+                    }
+                }
+        });
+        self.reunion.is_some() && tally.quorum != Quorum::Lost
     }
 
     /// Puts the count of the round that began at `began` into effect.
@@ -350,15 +401,17 @@ impl Standing {
         context: NoticeContext,
         now: Instant,
     ) -> bool {
-        let rival = notice.by.iter().filter_map(|node| self.rivals.get(node).copied()).max();
-        let rival = rival.filter(|_| notice.severity > Severity::Bypassed);
-        let has_rival = rival == Some(Rival::Outnumbered) && self.age(now) < ABSENCE_MAX;
-        if rival.is_some() && !has_rival {
-            self.rivals.clear();
-            self.effects.push_back(StandingEffect::ReportMerge(notice.duration));
-        }
-        if !has_rival && self.is_obsolete(notice, context, now) {
+        let is_obsolete = self.is_obsolete(notice, context, now);
+        let defeat = match self.rule_on(notice, context, is_obsolete, now) {
+            Some(Ruling::Rebut | Ruling::Defer) => return false,
+            Some(Ruling::Yield(kind)) => Some(kind),
+            None => self.yields_to_rival(notice, now).then_some(DefeatKind::Rival),
+        };
+        if defeat.is_none() && is_obsolete {
             return false;
+        }
+        if notice.severity > Severity::Bypassed && context.own_side.is_some() {
+            self.exclusions.accepted_at = Some(now);
         }
         if !context.has_copies {
             return true;
@@ -373,15 +426,33 @@ impl Standing {
             self.effects.push_back(StandingEffect::FenceExcluded);
         }
         let kind = match notice.severity {
-            _ if has_rival => Some(DefeatKind::Rival),
+            Severity::Forgotten => Some(DefeatKind::Forgotten),
+            _ if defeat.is_some() => defeat,
             Severity::Bypassed => None,
             Severity::Outvoted => self.has_journal.then_some(DefeatKind::Outvoted),
             Severity::Removed => Some(DefeatKind::Removed),
         };
         if let Some(kind) = kind.filter(|_| !Rule::MajorityWins.is_broken()) {
-            self.concede(kind, &notice.by);
+            if !matches!(self.state, StandingState::Yielding(_)) {
+                let awaits_winner = kind > DefeatKind::Outvoted && context.own_side.is_some();
+                self.reunion = awaits_winner.then(|| (Reunion::WithOneOf(notice.by.clone()), now));
+            }
+            self.concede(kind, &notice.by, defeat.is_some());
         }
         true
+    }
+
+    /// Returns whether the notice is that of a rival that prevails. With one that was given up, the
+    /// sides merge instead.
+    fn yields_to_rival(&mut self, notice: &ExclusionNotice, now: Instant) -> bool {
+        let rival = notice.by.iter().filter_map(|node| self.rivals.get(node).copied()).max();
+        let rival = rival.filter(|_| notice.severity > Severity::Bypassed);
+        let yields = rival == Some(Rival::Outnumbered) && self.age(now) < ABSENCE_MAX;
+        if rival.is_some() && !yields {
+            self.rivals.clear();
+            self.effects.push_back(StandingEffect::ReportMerge(notice.duration));
+        }
+        yields
     }
 
     /// Returns the answer to an obsolete notice, if this node has had a majority all along. It
@@ -389,9 +460,13 @@ impl Standing {
     pub(crate) fn rebuttal(
         &self,
         notice: &ExclusionNotice,
+        context: NoticeContext,
         now: Instant,
     ) -> Option<ExclusionNotice> {
-        let has_served = self.state == StandingState::Serving && self.age(now) > notice.duration;
+        let has_served = match self.rule_on(notice, context, true, now) {
+            Some(ruling) => ruling == Ruling::Rebut,
+            None => self.state == StandingState::Serving && self.age(now) > notice.duration,
+        };
         (has_served && notice.severity > Severity::Bypassed).then(|| ExclusionNotice {
             age: notice.duration.saturating_add(ABSENCE_MAX),
             duration: notice.duration,
@@ -418,13 +493,13 @@ impl Standing {
         is_from_outside || now.saturating_since(confirmed_at) < notice.age
     }
 
-    fn concede(&mut self, kind: DefeatKind, winners: &BTreeSet<NodeId>) {
+    fn concede(&mut self, kind: DefeatKind, winners: &BTreeSet<NodeId>, is_majority: bool) {
         if let StandingState::Yielding(defeat) = &mut self.state {
             defeat.kind = defeat.kind.max(kind);
             return;
         }
         // A node that was merely stalled has not been on any side.
-        let had_side = self.state != StandingState::Serving || kind == DefeatKind::Rival;
+        let had_side = self.state != StandingState::Serving || is_majority;
         let companions: BTreeSet<NodeId> =
             self.side.difference(winners).copied().filter(|_| had_side).collect();
         self.effects.push_back(StandingEffect::Concede(companions.clone()));

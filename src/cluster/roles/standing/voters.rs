@@ -127,7 +127,7 @@ impl Voters {
         self.nodes.keys().copied().filter(|node| *node != self.me)
     }
 
-    pub(super) fn counted(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn counted(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|(_, voter)| **voter == Voter::Counted).map(|(node, _)| *node)
     }
 

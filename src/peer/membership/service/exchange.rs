@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{ClusterFacts, Instant, MemberState, NodeId};
+use chickadee_base::types::{ClusterFacts, Instant, NodeId};
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX, PUSH_PULL_FANOUT};
 use crate::membership::service::peer_calls::{CALL_BUDGET, Outcome, PING_BUDGET, Target};
@@ -61,9 +61,6 @@ impl MembershipTask {
         }
         let theirs = state.ancestry.0.unwrap_or_default();
         let has_new_id = self.lineage.merge(state.id.0);
-        if has_new_id {
-            self.ancestry.founding = theirs.founding;
-        }
         if self.ancestry.note_abandoned(&theirs.abandoned) || has_new_id {
             self.changed = true;
             self.push_pull_with_some();
@@ -217,9 +214,12 @@ impl MembershipTask {
             }
         }
         if self.rounds.dead_retry <= now {
-            self.rounds.dead_retry = now + DEAD_RETRY_INTERVAL;
-            if let Some(node) = self.shuffled(|member| member.state == MemberState::Dead).first() {
-                self.push_pull(*node);
+            let is_reunion = now < self.rounds.reunion_until;
+            self.rounds.dead_retry =
+                now + if is_reunion { CALL_BUDGET } else { DEAD_RETRY_INTERVAL };
+            let count = if is_reunion { PUSH_PULL_FANOUT } else { 1 };
+            for node in self.shuffled(Member::may_be_cut_off).into_iter().take(count) {
+                self.push_pull(node);
             }
         }
         if self.rounds.seed_retry <= now {

@@ -15,6 +15,10 @@
 //! 4. A node that the operator tells to form it: `serve --form` once all seeds were asked or after
 //!    ten seconds, or `chickadee form` at once.
 //!
+//! A starter with a snapshot goes before one with only a node file, and that before an empty one:
+//! rules 2 and 3 choose among the starters of the highest [`Rank`]. A starter with a snapshot that
+//! reaches too few seeds forms the cluster after `cluster.restart_wait`.
+//!
 //! A node that is cut off sees no difference from a cluster that has not started. So rules 2 and 3
 //! need a majority in two cases, with the node itself counted:
 //!
@@ -39,8 +43,11 @@
 //! stores its first peer there before it shares any slot, unless that write fails or takes over ten
 //! seconds.
 //!
-//! If a node that has never had a peer forms the cluster while nodes of a stopped one ask it, it
-//! inherits their id, cluster facts and voters. So it waits for their snapshots.
+//! The node that forms the cluster again enters them into its table as *placeholders*: dead members
+//! of generation 0. So all nodes have the stored ring from the start.
+//!
+//! If a node that has never had a peer is made to form the cluster while nodes of a stopped one ask
+//! it, it inherits their id, cluster facts and voters.
 //!
 //! # Decision: a refused node never forms its own cluster
 //!
@@ -119,8 +126,30 @@ pub(super) enum Decision {
     Wait(String),
 }
 
+/// What a starter has kept of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Empty,
+    Members,
+    Snapshot,
+}
+
+impl Rank {
+    pub(super) const fn new(has_snapshot: bool, former_members: usize) -> Self {
+        match former_members {
+            _ if has_snapshot => Self::Snapshot,
+            0 => Self::Empty,
+            _ => Self::Members,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Starter {
+    /// `None` until it has asked this node, and for an older release.
+    rank: Option<Rank>,
+    /// The former member whose name it has.
+    replaces: Option<NodeId>,
     first: bool,
     last_seen: Instant,
 }
@@ -162,6 +191,8 @@ pub(super) struct ClusterSearch {
     last_known: BTreeSet<NodeId>,
     /// Whether more than half of the last known members are needed to form a cluster.
     needs_majority: bool,
+    /// `cluster.restart_wait`, if this node has a snapshot.
+    snapshot_wait: Option<Duration>,
     roster: Option<Roster>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
@@ -183,6 +214,7 @@ impl ClusterSearch {
             seeds,
             last_known,
             needs_majority: false,
+            snapshot_wait: None,
             roster,
             starters,
             rejections,
@@ -199,8 +231,35 @@ impl ClusterSearch {
         Self { needs_majority, ..self }
     }
 
+    pub(super) fn with_snapshot(self, snapshot_wait: Option<Duration>) -> Self {
+        Self { snapshot_wait, ..self }
+    }
+
+    pub(super) fn rank(&self) -> Rank {
+        Rank::new(self.snapshot_wait.is_some(), self.last_known.len())
+    }
+
+    /// Returns the rest of `cluster.restart_wait`, if this node forms the cluster after it.
+    pub(super) fn wait_left(&self, now: Instant) -> Option<Duration> {
+        let wait = self.snapshot_wait.filter(|_| self.missing_majority().is_none())?;
+        Some(wait.saturating_sub(self.waited(now)))
+    }
+
+    /// Returns whether a former member, or a node that replaces it, is a starter.
+    pub(super) fn has_found(&self, member: NodeId) -> bool {
+        self.starters.contains_key(&member)
+            || self.starters.values().any(|it| it.replaces == Some(member))
+    }
+
+    /// Returns whether this node has looked in vain for the other nodes of its cluster.
+    pub(super) fn is_alone(&self, now: Instant) -> bool {
+        self.waited(now) >= FORM_DELAY
+            && self.refused_by(now).is_none()
+            && self.last_known_starters() == 0
+    }
+
     fn last_known_starters(&self) -> usize {
-        self.starters.keys().filter(|node| self.last_known.contains(node)).count()
+        self.last_known.iter().filter(|node| self.has_found(**node)).count()
     }
 
     /// Describes the majority that this node needs and lacks. Without it, this node may be cut off
@@ -259,7 +318,17 @@ impl ClusterSearch {
         if self.starters.len() >= STARTERS_MAX && !self.starters.contains_key(&node) {
             return;
         }
-        self.starters.insert(node, Starter { first, last_seen: now });
+        let (rank, replaces) =
+            self.starters.get(&node).map(|it| (it.rank, it.replaces)).unwrap_or_default();
+        self.starters.insert(node, Starter { rank, replaces, first, last_seen: now });
+    }
+
+    /// Records what a known starter has kept, and the former member whose name it has.
+    pub(super) fn note_past(&mut self, node: NodeId, rank: Option<Rank>, replaces: Option<NodeId>) {
+        if let Some(starter) = self.starters.get_mut(&node) {
+            starter.rank = rank;
+            starter.replaces = replaces;
+        }
     }
 
     /// Records that the node at `at` answered without admitting this node.
@@ -348,6 +417,13 @@ impl ClusterSearch {
         if !blocking.is_empty() {
             return Decision::Wait(format!("not admitted by {}", blocking.join(", ")));
         }
+        let may_defer = !self.form_when_asked || self.rank() == Rank::Empty;
+        let superior = self.starters.iter().find(|(_, it)| it.rank > Some(self.rank()));
+        if let Some((node, _)) = superior.filter(|_| may_defer) {
+            return Decision::Wait(format!(
+                "waiting for node {node}, which has kept more of the cluster"
+            ));
+        }
         let asked = self.seeds.iter().all(|(_, state)| *state != SeedState::Unasked);
         if self.form_when_asked && (asked || self.waited(now) >= RESOLVE_DELAY) {
             return Decision::Form;
@@ -358,7 +434,15 @@ impl ClusterSearch {
         if let Some(missing) = self.missing_majority() {
             return Decision::Wait(format!("{missing}: {}", self.summary()));
         }
-        let other_first = self.starters.iter().find(|(_, starter)| starter.first);
+        self.choose_former(now)
+    }
+
+    /// Decides which of the starters of this node's rank forms the cluster.
+    fn choose_former(&self, now: Instant) -> Decision {
+        let equals = || {
+            self.starters.iter().filter(|(_, it)| it.rank.is_none_or(|rank| rank == self.rank()))
+        };
+        let other_first = equals().find(|(_, starter)| starter.first);
         if self.is_first() {
             return match other_first {
                 Some((node, _)) if *node < self.me => Decision::Wait(format!(
@@ -375,14 +459,18 @@ impl ClusterSearch {
             .iter()
             .filter(|(_, state)| matches!(state, SeedState::Myself | SeedState::Starter))
             .count();
-        if reached.saturating_mul(2) <= self.seeds.len() && !self.has_last_known_majority() {
+        let may_form = reached.saturating_mul(2) > self.seeds.len()
+            || self.has_last_known_majority()
+            || self.starters.values().any(|starter| starter.first)
+            || self.wait_left(now) == Some(Duration::ZERO);
+        if !may_form {
             return Decision::Wait(format!(
                 "{reached} of {} seeds reached, more than half are needed: {}",
                 self.seeds.len(),
                 self.summary()
             ));
         }
-        match self.starters.keys().next().filter(|lowest| **lowest < self.me) {
+        match equals().map(|(node, _)| node).next().filter(|lowest| **lowest < self.me) {
             Some(lowest) => Decision::Wait(format!("node {lowest} will form the cluster")),
             None => Decision::Form,
         }

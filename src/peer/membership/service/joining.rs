@@ -15,7 +15,7 @@ use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
 use crate::membership::service::admission::{admit, same_cluster};
 use crate::membership::service::facts::founding;
-use crate::membership::service::forming::{ClusterSearch, Decision, RefuserKind, SeedState};
+use crate::membership::service::forming::{ClusterSearch, Decision, Rank, RefuserKind, SeedState};
 use crate::membership::service::lineage::StoppedCluster;
 use crate::membership::service::peer_calls::{JoinRoute, Outcome, PING_BUDGET, SeedReport, Target};
 use crate::membership::service::task::MembershipTask;
@@ -23,7 +23,7 @@ use crate::membership::service::upgrade::levels_of_join;
 use crate::membership::swim::Member;
 use crate::wire::hello::is_answer_of_older_release;
 use crate::wire::member::{
-    Affiliation, Founding, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState,
+    Affiliation, Join, JoinRefusal, MemberAnswer, MemberRequest, MembershipState, Stake,
 };
 use crate::{CallError, Caller};
 
@@ -46,7 +46,6 @@ impl MembershipTask {
     pub(super) fn search_for_cluster(&mut self, now: Instant) {
         if self.rounds.search <= now {
             self.rounds.search = now + SEARCH_INTERVAL;
-            self.refresh_ancestry(now);
             self.ask_seeds();
         }
         self.expire_mismatch(now);
@@ -56,9 +55,14 @@ impl MembershipTask {
         }
         match decision {
             Some(Decision::Form) => {
+                let is_overdue = self.forming.as_ref().is_some_and(|it| {
+                    it.is_alone(now) && it.wait_left(now) == Some(Duration::ZERO)
+                });
                 self.form(now, self.forming.as_ref().is_some_and(ClusterSearch::is_forced));
+                self.ids.send_modify(|ids| ids.has_waited = is_overdue);
             }
-            Some(Decision::Wait(why)) => {
+            Some(Decision::Wait(mut why)) => {
+                why.extend(self.describe_missing(now));
                 if why != self.waiting_for {
                     self.waiting_for = why;
                     self.changed = true;
@@ -67,6 +71,20 @@ impl MembershipTask {
             }
             None => {}
         }
+    }
+
+    /// Names the members of the stored ring that this starter has not found, and the time left.
+    fn describe_missing(&self, now: Instant) -> Option<String> {
+        let search = self.forming.as_ref()?;
+        let missing =
+            self.stored_ring.iter().filter(|it| !it.removed && !search.has_found(it.identity.node));
+        let mut names: Vec<_> =
+            missing.filter_map(|it| Some(it.meta.as_ref()?.name.to_string())).collect();
+        names.sort_unstable();
+        let left = search.wait_left(now).filter(|left| !left.is_zero());
+        let left = left.map(|it| format!(" for up to {} min", it.as_millis().div_ceil(60_000)));
+        (!names.is_empty())
+            .then(|| format!("; waiting{} for {}", left.unwrap_or_default(), names.join(", ")))
     }
 
     /// Logs which nodes this node waits for, once its seeds had time to answer.
@@ -82,7 +100,7 @@ impl MembershipTask {
         }
     }
 
-    pub(super) fn join_request(&self, affiliation: Affiliation) -> Bytes {
+    pub(super) fn join_request(&self, affiliation: Affiliation, is_answer: bool) -> Bytes {
         let join = Join {
             protocol: self.level.join_level(),
             cluster: self.facts.name.clone(),
@@ -94,7 +112,8 @@ impl MembershipTask {
             levels: Trailer(Some(self.levels())),
             affiliation: Trailer(Some(affiliation)),
             heritage: Trailer(Some(self.heritage())),
-            names: Trailer(self.metas.names().0.get(&self.own.node).cloned()),
+            names: Trailer(Some(self.metas.names().of(self.own.node).clone())),
+            stake: Trailer(Some(Stake { is_answer, ..self.stake(self.now()) })),
         };
         (self.client.codec.encode)(MemberRequest::Join(Box::new(join)))
     }
@@ -106,7 +125,8 @@ impl MembershipTask {
         if let Some(seed) = route.seed.and_then(|seed| self.seeds.get_mut(seed)) {
             seed.asking = true;
         }
-        let request = self.join_request(self.lineage.affiliation(route.seed_rank.is_some()));
+        let affiliation = self.lineage.affiliation(route.seed_rank.is_some());
+        let request = self.join_request(affiliation, route.seed.is_none());
         // A seed's name may resolve to several addresses. If this node is a member, it skips those
         // of steady members. As a starter, it asks them all.
         let steady = if self.is_formed() { self.steady_addresses() } else { Arc::default() };
@@ -155,6 +175,7 @@ impl MembershipTask {
         let Some(index) = route.seed else { return };
         if let Some(seed) = self.seeds.get_mut(index) {
             seed.asking = false;
+            seed.is_myself = myself && others == Some(0);
         }
         if let Some(forming) = &mut self.forming {
             forming.note_seed(index, state);
@@ -268,7 +289,6 @@ impl MembershipTask {
         let phase = if stays_on_ring { Phase::Returning } else { Phase::Joining };
         let members = cluster.records.len();
         self.facts = cluster.facts.clone();
-        self.ancestry.founding = cluster.ancestry.0.as_ref().and_then(|it| it.founding.clone());
         self.core.set_ring_grace(now, self.facts.ring_grace);
         let announced = cluster.records.first().map(|record| record.identity.clone());
         self.merge(now, cluster);
@@ -306,6 +326,7 @@ impl MembershipTask {
             return Err(FormError::Refused(by));
         }
         self.form(now, true);
+        self.ids.send_modify(|ids| ids.has_given_up = true);
         Ok(())
     }
 
@@ -318,8 +339,6 @@ impl MembershipTask {
         }
         self.facts = founding(&self.facts, self.own.node);
         if self.lineage.is_new_and_alone() {
-            let founder = self.own.name.clone();
-            self.ancestry.founding = Some(Founding { founder, at: self.wall_at(now) });
             // A node that has started over would derive the id of its first cluster again.
             while self.ancestry.has_abandoned(Some(ClusterId::derive(&self.facts))) {
                 self.facts.revision += 1;
@@ -330,19 +349,34 @@ impl MembershipTask {
         self.core.set_ring_grace(now, self.facts.ring_grace);
         // Become active at once, because there is no node to sync from.
         self.core.set_phase(now, Phase::Active);
+        self.resume_ring(now);
         log::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
+    }
+
+    /// Enters the placeholders of the former members.
+    fn resume_ring(&mut self, now: Instant) {
+        let mut records = std::mem::take(&mut self.stored_ring);
+        for meta in records.iter_mut().filter_map(|record| record.meta.take()) {
+            self.metas.merge(meta, &HostNames::NONE);
+        }
+        self.core.apply_records(now, &records);
+        for node in records.iter().map(|it| it.identity.node) {
+            // Such a member has joined another cluster.
+            if !self.last_known.contains(&node) {
+                self.core.forget(now, node);
+            }
+        }
     }
 
     /// Takes over the past of a stopped cluster, which this node forms without stored members.
     fn inherit(&mut self, stopped: StoppedCluster) {
         let StoppedCluster { mut voters, heritage, .. } = stopped;
         voters.remove(&self.own.node);
-        if let Some(mut heritage) = heritage {
+        if let Some(heritage) = heritage {
             if let Some(predecessor) = heritage.ancestry.holders.get(&self.own.name) {
                 voters.remove(&predecessor.node);
             }
-            heritage.ancestry.note_abandoned(&self.ancestry.abandoned);
-            self.ancestry = heritage.ancestry;
+            self.ancestry.note_abandoned(&heritage.ancestry.abandoned);
             if heritage.facts.supersedes(&self.facts) {
                 self.facts = heritage.facts;
             }
@@ -445,8 +479,20 @@ impl MembershipTask {
         self.lineage.note_starter(now, join);
         let is_new = join.identity.phase == Phase::Joining
             && join.affiliation.0.is_some_and(|it| it.id.is_none());
-        if is_new && self.lineage.id().is_some() {
+        let voters = join.heritage.0.as_ref().map_or(0, |it| it.voters.len());
+        let rank = join.stake.0.map(|stake| Rank::new(stake.has_data, voters));
+        let mut stored = self.stored_ring.iter().filter_map(|record| record.meta.as_ref());
+        let replaces = stored.find(|meta| meta.name == join.meta.name).map(|meta| meta.node);
+        let Some(search) = &mut self.forming else { return };
+        search.note_past(join.identity.node, rank, replaces);
+        let is_unequal = rank != Some(search.rank());
+        if is_new
+            && self.lineage.id().is_some()
+            && join.affiliation.0.is_some_and(|it| it.is_to_seed)
+        {
             self.ask_back(join);
+        } else if is_unequal {
+            self.answer_with_stake(join);
         }
     }
 

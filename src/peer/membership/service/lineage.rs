@@ -21,10 +21,8 @@
 //!
 //! When two clusters merge, the lower id wins. Members whose ids differ adopt the lower one too.
 //!
-//! A node that formed a new cluster within 75 seconds and is still alone yields to any cluster, if
-//! a configured seed of either side led to the other. Two such nodes merge. A cluster that replaced
-//! members have formed yields by the rule of `ancestry`, whatever its size or age. Any other
-//! clusters stay apart, and report it.
+//! Two new nodes that are alone merge too. [`precedence`](super::precedence) says when a cluster
+//! gives itself up for another. Any other clusters stay apart, and report it.
 //!
 //! Before a node sends its table, its key ring or `Renew` to a dead member's address, it checks
 //! which node answers there. A member stops asking an address from its node file once another
@@ -47,7 +45,8 @@ use chickadee_base::types::{ClusterFacts, ClusterId, Instant, NodeId};
 
 use crate::limits::{MEMBERS_MAX, STARTERS_MAX};
 use crate::membership::service::forming::{NEW_CLUSTER_PERIOD, STARTER_TIMEOUT};
-use crate::wire::member::{Affiliation, Attachment, Heritage, Join};
+use crate::membership::service::precedence::Party;
+use crate::wire::member::{Affiliation, Attachment, Heritage, Join, Stake};
 
 /// The time for which a contact is kept. A member asks its seeds three times within it.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(45);
@@ -93,8 +92,44 @@ pub(super) struct Contact {
     pub(super) seed_rank: Option<usize>,
     /// Whether it has just formed its cluster, and has this node as a configured seed.
     is_fellow_founder: bool,
+    /// Whether a configured seed of the foreign node has led it here.
+    pub(super) has_this_as_seed: bool,
+    /// The contents of its last `Join`.
+    claim: Option<ForeignClaim>,
     since: Instant,
     until: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ForeignClaim {
+    stake: Stake,
+    is_running: bool,
+    at: Instant,
+}
+
+/// The stake of a cluster that does not describe itself, because it runs an older release.
+pub(super) const UNKNOWN_STAKE: Stake =
+    Stake { has_held_keys: true, has_data: true, is_alone: false, is_answer: false };
+
+impl Contact {
+    /// Describes the foreign cluster; `None` without a recent description.
+    pub(super) fn party(&self, now: Instant) -> Option<Party> {
+        let is_recent = |at| now.saturating_since(at) < STARTER_TIMEOUT;
+        let (stake, is_running) = match self.claim {
+            Some(claim) if is_recent(claim.at) => (claim.stake, claim.is_running),
+            // A node of this release would have described itself by its second refusal.
+            None if self.until > self.since + CONTACT_TIMEOUT + STARTER_TIMEOUT => {
+                (UNKNOWN_STAKE, true)
+            }
+            Some(_) | None => return None,
+        };
+        Some(Party {
+            id: self.with.cluster,
+            stake,
+            is_running,
+            has_other_as_seed: self.has_this_as_seed,
+        })
+    }
 }
 
 /// The cluster that this node belongs to, and its contacts with other clusters.
@@ -142,6 +177,11 @@ impl Lineage {
     /// Returns whether this node has yielded to a cluster that it can only join, not form again.
     pub(super) fn awaits_admission(&self, now: Instant) -> bool {
         self.stopped.is_none() && self.started_over.is_some_and(|at| now < at + START_OVER_TIMEOUT)
+    }
+
+    /// Returns whether this node has just formed a new cluster.
+    pub(super) const fn is_new(&self) -> bool {
+        self.new_until.is_some()
     }
 
     /// Returns whether this node has just formed a new cluster, and is its only member.
@@ -210,12 +250,13 @@ impl Lineage {
     }
 
     /// Returns whether this node takes the id of the sender of a `Join`. Both are then new and
-    /// alone, because this node starts over for any other sender.
+    /// alone.
     fn adopts_id_of(&self, theirs: Affiliation) -> bool {
         self.attachment == Attachment::Unattached
             && self.choice.is_none()
             && theirs.is_to_seed
             && theirs.id.is_some()
+            && theirs.attachment == Attachment::Unattached
     }
 
     /// Records that this node has admitted another one.
@@ -268,15 +309,45 @@ impl Lineage {
             && theirs.attachment == Attachment::Founder
             && theirs.is_to_seed;
         let Some(contact) = self.contact(now, with) else { return false };
-        let was_fellow = std::mem::replace(&mut contact.is_fellow_founder, is_fellow);
-        is_fellow && !was_fellow
+        let is_news = is_fellow && !contact.is_fellow_founder;
+        contact.is_fellow_founder |= is_fellow;
+        is_news
+    }
+
+    /// Records the stake of a foreign node, if this node has a contact with it.
+    pub(super) fn note_stake(&mut self, now: Instant, join: &Join, stake: Stake) {
+        let contact = self.contacts.get_mut(&join.meta.peer);
+        if let Some(contact) = contact.filter(|it| it.with.node == join.identity.node) {
+            contact.has_this_as_seed |= join.affiliation.0.is_some_and(|it| it.is_to_seed);
+            contact.claim = Some(ForeignClaim { stake, is_running: join.formed, at: now });
+        }
+    }
+
+    pub(super) fn contacts(&self) -> impl Iterator<Item = &Contact> {
+        self.contacts.values()
+    }
+
+    /// Records that a member has joined another cluster, so that it does not lead this node there.
+    pub(super) fn note_defection(&mut self, node: NodeId) {
+        for contact in self.contacts.values_mut().filter(|it| it.with.node == node) {
+            contact.with.is_known = false;
+            self.choice.take_if(|id| *id == contact.with.cluster);
+        }
     }
 
     /// Renews or creates the contact with a node; `None` if there are too many.
     fn contact(&mut self, now: Instant, with: ForeignNode) -> Option<&mut Contact> {
         let earlier = self.contacts.remove(&with.peer).filter(|contact| contact.with == with);
         let until = now + CONTACT_TIMEOUT;
-        let new = Contact { with, seed_rank: None, is_fellow_founder: false, since: now, until };
+        let new = Contact {
+            with,
+            seed_rank: None,
+            is_fellow_founder: false,
+            has_this_as_seed: false,
+            claim: None,
+            since: now,
+            until,
+        };
         let contact = Contact { until, ..earlier.unwrap_or(new) };
         (self.contacts.len() < STARTERS_MAX)
             .then(|| self.contacts.entry(with.peer).or_insert(contact))

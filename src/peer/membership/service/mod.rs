@@ -28,7 +28,7 @@
 //! - `facts`, `key_ring`: the cluster-wide settings, and the gossip keys.
 //! - `level`, `upgrade`: the rules of the cluster level, and their use in the task.
 //! - `lineage`, `strangers`: the rules of the cluster id, and their use in the task.
-//! - `ancestry`, `yielding`: when a cluster yields to another, and how its nodes start over.
+//! - `precedence`, `yielding`, `ancestry`: when a cluster joins another, and how it does so.
 
 mod admission;
 mod ancestry;
@@ -41,6 +41,7 @@ mod key_ring;
 mod level;
 mod lineage;
 mod peer_calls;
+mod precedence;
 mod push_pull;
 mod quarantine;
 #[cfg(any(test, feature = "testing"))]
@@ -52,6 +53,7 @@ mod tests;
 mod upgrade;
 mod yielding;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -65,7 +67,7 @@ use chickadee_base::runtime::rng::Randomness;
 use chickadee_base::runtime::tasks::{BoxFuture, TaskGroup};
 use chickadee_base::types::{
     ClusterFacts, ClusterId, Generation, HostNameTable, HostNames, Identity, LevelReport,
-    MemberState, NodeId, NodeMeta, OptionalPorts, Phase, Quorum, WallMillis,
+    MemberRecord, MemberState, NodeId, NodeMeta, OptionalPorts, Phase, Quorum, WallMillis,
 };
 pub use facts::{FactsChange, FactsError};
 pub use key_ring::{KeyChange, KeyChangeOutcome, KeysError, VersionedKeys};
@@ -154,6 +156,10 @@ pub struct MembersOptions {
     pub seeds: Vec<String>,
     /// The last known members and their peer addresses.
     pub last_known: Vec<(NodeId, SocketAddr)>,
+    /// The placeholders of the last known members, with which this node resumes their ring.
+    pub stored_ring: Vec<MemberRecord>,
+    /// `cluster.restart_wait`, if this node has a snapshot with keys of its cluster.
+    pub snapshot_wait: Option<Duration>,
     /// Whether the last known members count as seeds.
     pub asks_last_known: bool,
     /// Whether this node forms a cluster only with more than half of the last known members.
@@ -172,6 +178,8 @@ pub struct MembersOptions {
 
 /// The dependencies of the membership service.
 pub struct MembersParts {
+    /// Returns whether this node's cluster has ever held a key, or may have.
+    pub has_held_keys: Box<dyn Fn() -> bool + Send + Sync>,
     /// The node's clock.
     pub clock: SharedClock,
     /// The node's randomness.
@@ -290,6 +298,8 @@ enum Command {
     Serve(Caller, MemberRequest, oneshot::Sender<MemberAnswer>),
     SetPhase(Phase),
     SetQuorum(Quorum),
+    SetAwaited(BTreeSet<NodeId>),
+    EndWait,
     SetFacts(FactsChange, oneshot::Sender<Result<ClusterFacts, FactsError>>),
     Upgrade(oneshot::Sender<Result<u16, UpgradeError>>),
     Keys(oneshot::Sender<VersionedKeys>),
@@ -395,6 +405,16 @@ impl Members {
         self.send(Command::SetQuorum(quorum)).await;
     }
 
+    /// Sets the dead members that stay on the ring beyond `ring_grace`, as all placeholders do.
+    pub async fn set_awaited(&self, members: BTreeSet<NodeId>) {
+        self.send(Command::SetAwaited(members)).await;
+    }
+
+    /// Takes the awaited members and the placeholders off the ring.
+    pub async fn end_wait(&self) {
+        self.send(Command::EndWait).await;
+    }
+
     /// Changes the cluster facts, and returns the new ones.
     pub async fn set_facts(&self, change: FactsChange) -> Result<ClusterFacts, FactsError> {
         self.ask(|answer| Command::SetFacts(change, answer))
@@ -439,7 +459,7 @@ impl Members {
         self.ask(Command::Leave).await;
     }
 
-    /// Forms a cluster now.
+    /// Forms a cluster now, which waits for no absent member.
     pub async fn form(&self) -> Result<(), FormError> {
         self.ask(Command::Form).await.unwrap_or(Err(FormError::Stopping))
     }

@@ -82,7 +82,7 @@ pub(super) fn state_of(
         facts: facts.clone(),
         levels: Trailer(Some(levels)),
         id: Trailer(id),
-        ancestry: Trailer(id.map(|_| ancestry.shared())),
+        ancestry: Trailer(id.map(|_| ancestry.clone())),
         names: Trailer((id.is_some() && !metas.names.0.is_empty()).then(|| metas.names.clone())),
     }
 }

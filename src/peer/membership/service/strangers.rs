@@ -31,6 +31,10 @@ pub struct ClusterIds {
     pub inherited_voters: BTreeSet<NodeId>,
     /// Whether this node has formed its cluster on the operator's command.
     pub is_forced: bool,
+    /// Whether it has done so on `chickadee form`, which gives up the absent members.
+    pub has_given_up: bool,
+    /// Whether it has done so after waiting for them in vain.
+    pub has_waited: bool,
     /// The ancestry, for the node file.
     pub ancestry: Arc<Ancestry>,
 }
@@ -80,7 +84,9 @@ impl MembershipTask {
         let node = join.identity.node;
         let is_known = self.knows(node);
         // A starter admits nobody, so a node without an id need not choose it.
-        if self.lineage.admits(theirs, is_known) || (!self.is_formed() && theirs.id.is_none()) {
+        let is_admitted =
+            self.lineage.admits(theirs, is_known) || (!self.is_formed() && theirs.id.is_none());
+        if is_admitted && !self.is_estranged(join) {
             return None;
         }
         if let Some(cluster) = theirs.id.filter(|_| theirs.attachment != Attachment::Unattached) {
@@ -88,6 +94,9 @@ impl MembershipTask {
             if self.lineage.note_caller(now, caller, theirs) {
                 self.ask_seeds();
             }
+        }
+        if theirs.id.is_some() {
+            self.exchange_stakes(now, join);
         }
         Some(JoinRefusal::OtherClusterId { id })
     }
@@ -114,8 +123,6 @@ impl MembershipTask {
         if self.ancestry.has_abandoned(Some(cluster)) {
             return None;
         }
-        // While a stranger is near, keep the evidence fresh that the members run beside it.
-        self.refresh_ancestry(now);
         let responder = ForeignNode { node, peer, cluster, is_known: self.knows(node) };
         self.lineage.note_responder(now, responder, route.seed_rank);
         if !self.lineage.strangers().any(|stranger| stranger == responder) {
@@ -140,8 +147,13 @@ impl MembershipTask {
         // Entering a cluster would raise the level of a folder whose own cluster may still run.
         let must_wait = self.level.is_retired()
             && self.forming.as_ref().is_some_and(|search| search.may_meet_older_cluster(now));
-        if is_staying
-            && !must_wait
+        let may_move = is_staying && !must_wait;
+        if may_move {
+            self.yield_to_stranger(now);
+        }
+        // Only `precedence` can make a node give up keys.
+        if may_move
+            && !(self.lineage.is_new_and_alone() && (self.parts.has_held_keys)())
             && let Some(choice) = self.lineage.choose(now, have_seeds_answered)
         {
             let contacts: Vec<Contact> = self.lineage.contacts_with(choice).copied().collect();
@@ -178,7 +190,7 @@ impl MembershipTask {
         };
         log::info!(%id, %peer, "merge with another cluster requested");
         let affiliation = Affiliation { choice: Some(id), ..self.lineage.affiliation(true) };
-        let request = self.join_request(affiliation);
+        let request = self.join_request(affiliation, true);
         let asking = self.client.clone().ask_seed(peer.to_string(), request, Arc::default());
         self.spawn(async move { Outcome::Merge { report: asking.await, reply } });
     }

@@ -12,12 +12,12 @@ use chickadee_base::log;
 use chickadee_base::runtime::clock::sleep_until;
 use chickadee_base::runtime::tasks::{Executor, Latch};
 use chickadee_base::types::{
-    ClusterFacts, Generation, HostNameTable, Instant, MemberState, NodeId, NodeMeta, Phase,
-    WallMillis,
+    ClusterFacts, Generation, HostNameTable, Instant, MemberRecord, MemberState, NodeId, NodeMeta,
+    Phase, WallMillis,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::limits::{DATAGRAM_BATCH, GOSSIP_DATAGRAM_MAX, MEMBER_CALLS_MAX};
+use crate::limits::{DATAGRAM_BATCH, GOSSIP_DATAGRAM_MAX, MEMBER_CALLS_MAX, REUNION_WAIT};
 use crate::membership::service::exchange::FETCH_FIRST;
 use crate::membership::service::forming::ClusterSearch;
 use crate::membership::service::level::LevelState;
@@ -78,6 +78,14 @@ pub(super) struct Seed {
     pub(super) asking: bool,
     /// Whether it is the address of a former member at which a stranger has answered.
     pub(super) is_reused: bool,
+    /// Whether this node's address is its only one.
+    pub(super) is_myself: bool,
+}
+
+impl Seed {
+    pub(super) const fn new(address: String) -> Self {
+        Self { address, asking: false, is_reused: false, is_myself: false }
+    }
 }
 
 /// The time at which each kind of periodic work is next due.
@@ -85,6 +93,8 @@ pub(super) struct Rounds {
     pub(super) search: Instant,
     pub(super) push_pull: Instant,
     pub(super) dead_retry: Instant,
+    /// The time until which dead members are tried more often, because a split is ending.
+    pub(super) reunion_until: Instant,
     pub(super) seed_retry: Instant,
     pub(super) seed_watch: Option<Instant>,
     pub(super) fetch: Option<Instant>,
@@ -99,6 +109,7 @@ impl Rounds {
             |span: Duration| span + Duration::from_millis(parts.randomness.below(millis(span)));
         Self {
             search: now,
+            reunion_until: now,
             push_pull: now + jitter(PUSH_PULL_INTERVAL / 2),
             dead_retry: now + jitter(DEAD_RETRY_INTERVAL / 2),
             seed_retry: now + jitter(SEED_RETRY_INTERVAL / 2),
@@ -136,6 +147,8 @@ pub(super) struct MembershipTask {
     names: watch::Sender<HostNameTable>,
     /// The other members of the cluster that this node was in before its start.
     pub(super) last_known: BTreeSet<NodeId>,
+    /// Their placeholders, until this node is in a cluster.
+    pub(super) stored_ring: Vec<MemberRecord>,
     /// Whether those know it by another name. Only its own seeds then lead it to them.
     pub(super) is_renamed: bool,
     pub(super) former: FormerMembers,
@@ -185,7 +198,7 @@ fn all_seeds(options: &MembersOptions) -> Vec<Seed> {
             addresses.push(known);
         }
     }
-    addresses.into_iter().map(|address| Seed { address, asking: false, is_reused: false }).collect()
+    addresses.into_iter().map(Seed::new).collect()
 }
 
 fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> ClusterSearch {
@@ -193,6 +206,7 @@ fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> Clu
     ClusterSearch::new(options.identity.node, addresses, options.form, now)
         .with_last_known(options.last_known.iter().map(|(node, _)| *node))
         .needing_majority(options.needs_majority)
+        .with_snapshot(options.snapshot_wait)
 }
 
 fn member_client(options: &MembersOptions, parts: &MembersParts) -> MemberClient {
@@ -254,10 +268,11 @@ impl MembershipTask {
             facts: options.facts,
             level,
             lineage: Lineage::new(options.id),
-            ancestry: options.ancestry,
+            ancestry: Ancestry { abandoned: options.ancestry.abandoned, ..Ancestry::default() },
             ids,
             names,
             last_known: nodes.clone(),
+            stored_ring: options.stored_ring,
             is_renamed: !options.asks_last_known,
             former: FormerMembers { nodes, until: now },
             mismatch: None,
@@ -423,8 +438,19 @@ impl MembershipTask {
             }
             // This was decided in the abandoned cluster.
             Command::SetPhase(Phase::Active) if self.lineage.is_starting_over() => {}
-            Command::SetPhase(phase) => self.core.set_phase(now, phase),
+            Command::SetPhase(phase) => {
+                self.core.set_phase(now, phase);
+                // Nodes that stop together miss each other's gossip, which names their old phases.
+                if self.is_stopping() {
+                    self.push_pull_with_some();
+                }
+            }
             Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),
+            Command::SetAwaited(members) => self.core.set_awaited(now, members),
+            Command::EndWait => {
+                self.core.end_wait();
+                self.push_pull_with_some();
+            }
             Command::SetFacts(change, answer) => {
                 let _caller_may_have_gone = answer.send(self.set_facts(now, change));
             }
@@ -580,7 +606,15 @@ impl MembershipTask {
         let phase = member.identity.phase;
         let generation = member.identity.generation.0;
         let incarnation = member.incarnation;
-        if before != Some(state) {
+        if before == Some(MemberState::Dead)
+            && !member.is_gone()
+            && phase == Phase::Active
+            && !self.core.has_majority()
+        {
+            self.rounds.dead_retry = self.now();
+            self.rounds.reunion_until = self.now() + REUNION_WAIT;
+        }
+        if before != Some(state) && !member.identity.is_placeholder() {
             let node = self.name(node);
             // A member that paused for a restart is expected back, so its death causes no warning.
             if state == MemberState::Dead && phase != Phase::Paused {
@@ -608,7 +642,7 @@ impl MembershipTask {
         let me = self.own.node;
         self.metas.keep_only(|node| node == me || self.core.member(node).is_some());
         self.level.keep_only(|node| node == me || self.core.member(node).is_some());
-        self.refresh_ancestry(self.now());
+        self.publish_ancestry();
         let own = MemberInfo {
             identity: self.core.identity().clone(),
             state: if self.has_left { MemberState::Left } else { MemberState::Alive },

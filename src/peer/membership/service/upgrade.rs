@@ -215,5 +215,9 @@ impl MembershipTask {
 /// Returns the other members that have not left. Paused and dead members may return.
 fn identities(core: &Membership) -> Vec<&Identity> {
     let staying = core.members().filter(|member| member.state != MemberState::Left);
-    staying.map(|member| &member.identity).collect()
+    // A placeholder has no known release, and blocks an upgrade only while it is awaited.
+    staying
+        .filter(|it| !(it.removed && it.identity.is_placeholder()))
+        .map(|member| &member.identity)
+        .collect()
 }

@@ -1,10 +1,10 @@
-//! Abandoning a cluster for another. [`ancestry`](super::ancestry) and [`lineage`](super::lineage)
-//! decide when.
+//! Abandoning a cluster for another. [`precedence`](super::precedence) decides when.
 //!
-//! A node yields by *starting over*: it drops its data, forgets its members, id, facts, level and
-//! key ring, and looks for a cluster as a new node does. So nothing of the abandoned cluster enters
-//! the other. The abandoned id travels with every join and state, and a node that finds its own id
-//! there starts over too. Until then its joins, states, keys and gossip are ignored.
+//! A node yields by *starting over*: it sets its data aside, forgets its members, id, facts, level
+//! and key ring, and looks for a cluster as a new node does. So nothing of the abandoned cluster
+//! enters the other. The abandoned id travels with every join and state. A node that finds its own
+//! id there starts over too, unless its cluster has held keys. Until then its joins are refused,
+//! and its states, keys and gossip are ignored.
 //!
 //! If the other cluster has vanished, the nodes may form a new one after 20 seconds.
 
@@ -13,98 +13,163 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_FIVE;
+use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, Identity, Instant, MemberState, NodeId, Phase, Trailer, WallMillis,
+    ClusterFacts, ClusterId, Instant, MemberState, NodeId, Phase, Trailer,
 };
 
 use crate::limits::PUSH_PULL_FANOUT;
-use crate::membership::service::ancestry::surely_running_at;
-use crate::membership::service::forming::{ClusterSearch, STARTER_TIMEOUT};
-use crate::membership::service::lineage::Lineage;
+use crate::membership::service::forming::{ClusterSearch, Rank};
+use crate::membership::service::lineage::{Contact, Lineage, UNKNOWN_STAKE};
 use crate::membership::service::peer_calls::JoinRoute;
+use crate::membership::service::precedence::Party;
 use crate::membership::service::task::{MembershipTask, Seed};
-use crate::wire::member::{
-    Ancestry, Heritage, Join, Levels, MemberRequest, MembershipState, NameHolder,
-};
-
-/// The age up to which a cluster yields to a node that is in no running cluster.
-const STARTER_CREDIBLE_MILLIS: u64 = 24 * 60 * 60 * 1_000;
+use crate::membership::swim::Member;
+use crate::wire::member::{Heritage, Join, Levels, MemberRequest, MembershipState, Stake};
 
 impl MembershipTask {
     pub(super) fn is_stopping(&self) -> bool {
         matches!(self.core.identity().phase, Phase::Paused | Phase::Leaving)
     }
 
-    /// Updates the ancestry from the member table, and publishes it.
-    pub(super) fn refresh_ancestry(&mut self, now: Instant) {
-        let holder = |identity: &Identity, alive_at: Option<Instant>| {
-            let started = WallMillis(identity.generation.0);
-            let seen = alive_at.map(|at| surely_running_at(self.wall_at(at)));
-            let last_seen = started.max(seen.unwrap_or_default());
-            let holder = NameHolder { node: identity.node, is_live: seen.is_some(), last_seen };
-            Some((self.metas.get(identity.node)?.name.clone(), holder))
-        };
-        let others = self.core.members().filter_map(|member| {
-            let alive_at = if member.state == MemberState::Alive { now } else { member.since };
-            holder(&member.identity, (!member.is_gone()).then_some(alive_at))
-        });
-        let members: Vec<_> = others.chain(holder(self.core.identity(), Some(now))).collect();
-        // A starter misses its former members only after it has looked for them in vain.
-        let has_searched = self.forming.as_ref().is_none_or(|search| {
-            search.waited(now) >= STARTER_TIMEOUT && search.refused_by(now).is_none()
-        });
-        self.ancestry.note_members(members.into_iter(), |node| {
-            let is_missed = has_searched && node != self.own.node;
-            let presumed = is_missed.then_some(MemberState::Dead);
-            self.core.member(node).map(|it| it.state).or(presumed)
-        });
+    pub(super) fn publish_ancestry(&mut self) {
         self.core.set_closed(!self.ancestry.abandoned.is_empty());
         self.ids.send_modify(|ids| ids.ancestry = Arc::new(self.ancestry.clone()));
     }
 
     /// Returns the past of this node's cluster, for a `Join`.
     pub(super) fn heritage(&self) -> Heritage {
-        let mut ancestry = self.ancestry.clone();
-        // A member of an older release would not start over, and would bring its data along.
-        if self.levels().supports.iter().any(|it| it.levels.newest < LEVEL_FIVE) {
-            ancestry.founding = None;
-        }
+        let ancestry = self.ancestry.clone();
         let voters = if self.is_formed() { BTreeSet::new() } else { self.last_known.clone() };
         Heritage { ancestry, facts: self.facts.clone(), voters }
     }
 
-    /// Starts over if this node must yield to the sender of `join`, and tells the sender if that
-    /// must yield. Returns whether either is so: the sender must then not be admitted.
+    fn has_fellows(&self) -> bool {
+        if self.is_formed() {
+            self.core.members().any(|member| member.state != MemberState::Left)
+        } else {
+            !self.last_known.is_empty()
+        }
+    }
+
+    pub(super) fn stake(&self, now: Instant) -> Stake {
+        let has_held_keys = (self.parts.has_held_keys)();
+        let (has_data, is_alone) = match &self.forming {
+            Some(search) => (search.rank() == Rank::Snapshot, search.is_alone(now)),
+            None => (has_held_keys, self.core.members().all(Member::is_gone)),
+        };
+        // Absent members of an older release would drop their keys to follow this node.
+        let is_free = self.level.current() >= LEVEL_SIX || !self.has_fellows();
+        Stake { has_held_keys, has_data, is_alone: is_alone && is_free, is_answer: false }
+    }
+
+    /// Returns whether the cluster of the sender of `join` has a node that has abandoned this one.
+    fn is_abandoned_by(&self, join: &Join) -> bool {
+        join.heritage.0.as_ref().is_some_and(|it| it.ancestry.has_abandoned(self.lineage.id()))
+    }
+
+    /// Returns whether a node has abandoned one of the two clusters for the other.
+    pub(super) fn is_estranged(&self, join: &Join) -> bool {
+        self.is_abandoned_by(join)
+            || self.ancestry.has_abandoned(join.affiliation.0.and_then(|it| it.id))
+    }
+
+    /// Records the stake of a refused stranger, and tells it this node's.
+    pub(super) fn exchange_stakes(&mut self, now: Instant, join: &Join) {
+        let mut stake = join.stake.0.unwrap_or(UNKNOWN_STAKE);
+        // Such a cluster never joins this one, however little it has to lose.
+        if self.is_abandoned_by(join) {
+            stake = UNKNOWN_STAKE;
+        }
+        self.lineage.note_stake(now, join, stake);
+        self.answer_with_stake(join);
+    }
+
+    /// Sends a `Join` to the sender of `join`, unless that was such an answer itself.
+    pub(super) fn answer_with_stake(&mut self, join: &Join) {
+        if join.stake.0.is_some_and(|it| !it.is_answer) {
+            self.send_join(JoinRoute { seed: None, seed_rank: None }, join.meta.peer.to_string());
+        }
+    }
+
+    /// Returns whether the configured seeds lead to the cluster of a contact. One reused address must
+    /// not take a node from its members, so that needs most seeds, or seeds on both sides.
+    fn seeds_lead_to(&self, contact: &Contact) -> bool {
+        let contacts = || self.lineage.contacts_with(contact.with.cluster);
+        let leading = contacts()
+            .filter(|it| it.seed_rank.is_some_and(|rank| rank < self.configured_seeds))
+            .count();
+        let seeds =
+            self.seeds.iter().take(self.configured_seeds).filter(|it| !it.is_myself).count();
+        let is_bound = self.has_fellows() && (self.parts.has_held_keys)();
+        leading > 0
+            && (!is_bound || leading * 2 > seeds || contacts().any(|it| it.has_this_as_seed))
+    }
+
+    /// Starts over if another cluster has precedence.
+    pub(super) fn yield_to_stranger(&mut self, now: Instant) {
+        let Some(id) = self.lineage.id() else { return };
+        let is_stranger = |it: &&Contact| {
+            !it.with.is_known && !self.ancestry.has_abandoned(Some(it.with.cluster))
+        };
+        let guide = self.lineage.contacts().filter(is_stranger).find(|contact| {
+            contact.party(now).is_some_and(|other| {
+                let own = Party {
+                    id,
+                    stake: self.stake(now),
+                    is_running: self.is_formed(),
+                    has_other_as_seed: self.seeds_lead_to(contact),
+                };
+                own.joins(other, self.lineage.is_new())
+            })
+        });
+        if let Some(peer) = guide.map(|contact| contact.with.peer) {
+            self.start_over(now, Some(peer));
+        }
+    }
+
+    /// Handles the news that `node` is in a cluster for which this one was abandoned. Returns whether
+    /// this node follows it.
+    fn handle_abandonment(&mut self, now: Instant, node: NodeId, at: Option<SocketAddr>) -> bool {
+        let follows = !(self.parts.has_held_keys)();
+        if follows {
+            self.start_over(now, at);
+        } else {
+            self.last_known.remove(&node);
+            self.core.declare_dead(now, node);
+            self.core.forget(now, node);
+            self.lineage.note_defection(node);
+        }
+        follows
+    }
+
+    /// Starts over if this node's cluster is empty, and is abandoned or has only just formed. Tells
+    /// the sender of `join` if that must start over. Returns whether either is so.
     pub(super) fn settle_yielding(&mut self, now: Instant, join: &Join) -> bool {
         let Some(theirs) = join.affiliation.0 else { return false };
-        let own_id = self.lineage.id();
         let is_related = join.cluster == self.facts.name && join.identity.node != self.own.node;
-        if !is_related || theirs.id == own_id {
+        if !is_related || theirs.id == self.lineage.id() {
             return false;
         }
-        self.refresh_ancestry(now);
-        let ours = self.heritage().ancestry;
-        let unknown = Ancestry::default();
-        let other = join.heritage.0.as_ref().map_or(&unknown, |it| &it.ancestry);
-        let is_abandoned = ours.has_abandoned(theirs.id);
-        let may_yield = theirs.is_to_seed && self.level.own().speak(join.protocol);
-        // A disk that was left over long ago must not end the cluster that has been rebuilt since.
-        let age = ours.founding.as_ref().map(|it| self.parts.clock.wall().saturating_since(it.at));
-        let is_credible = join.formed || age.is_none_or(|age| age < STARTER_CREDIBLE_MILLIS);
-        let is_found = is_credible
+        if self.is_abandoned_by(join) {
+            return self.handle_abandonment(now, join.identity.node, Some(join.meta.peer));
+        }
+        if self.ancestry.has_abandoned(theirs.id) {
+            let must_follow = join.stake.0.is_none_or(|it| !it.has_held_keys);
+            if must_follow {
+                self.ask_back(join);
+            }
+            return must_follow;
+        }
+        let is_found = theirs.is_to_seed
             && theirs.id.is_some()
-            && !is_abandoned
-            && (self.lineage.is_found_alone(theirs) || ours.yields_to(other, &self.own.name));
-        if other.has_abandoned(own_id) || (may_yield && is_found) {
+            && self.level.own().speak(join.protocol)
+            && self.lineage.is_found_alone(theirs)
+            && (join.stake.0.is_none_or(|it| it.has_data) || !(self.parts.has_held_keys)());
+        if is_found {
             self.start_over(now, Some(join.meta.peer));
-            return true;
         }
-        let has_found = may_yield && own_id.is_some() && other.yields_to(&ours, &join.meta.name);
-        if is_abandoned || has_found {
-            self.ask_back(join);
-        }
-        is_abandoned || has_found
+        is_found
     }
 
     /// Sends a `Join` to the sender of `join`, as to a configured seed.
@@ -113,7 +178,7 @@ impl MembershipTask {
         self.send_join(route, join.meta.peer.to_string());
     }
 
-    /// Starts over if `state` says that this node's cluster is abandoned. Returns whether `state`
+    /// Handles a `state` that says that this node's cluster is abandoned. Returns whether `state`
     /// may be merged: neither side's cluster is abandoned.
     pub(super) fn screen_state(
         &mut self,
@@ -122,7 +187,7 @@ impl MembershipTask {
         state: &MembershipState,
     ) -> bool {
         if state.ancestry.0.as_ref().is_some_and(|it| it.has_abandoned(self.lineage.id())) {
-            self.start_over(now, self.metas.get(from).map(|meta| meta.peer));
+            self.handle_abandonment(now, from, self.metas.get(from).map(|meta| meta.peer));
             return false;
         }
         !self.ancestry.has_abandoned(state.id.0)
@@ -140,7 +205,7 @@ impl MembershipTask {
             facts: ClusterFacts { revision: 0, ..self.facts.clone() },
             levels: Trailer(Some(Levels::default())),
             id: Trailer(Some(ClusterId(u64::MAX))),
-            ancestry: Trailer(Some(self.ancestry.shared())),
+            ancestry: Trailer(Some(self.ancestry.clone())),
             names: Trailer(None),
         })
     }
@@ -153,8 +218,7 @@ impl MembershipTask {
         }
         let id = self.lineage.id().unwrap_or_else(|| ClusterId::derive(&self.facts));
         let peer = guide.map(|address| address.to_string());
-        log::warn!(%id, peer, "cluster abandoned for an earlier one: this node drops its data");
-        self.ancestry = Ancestry { founding: None, ..self.ancestry.shared() };
+        log::warn!(%id, peer, "cluster abandoned for another: this node sets any keys aside");
         self.ancestry.note_abandoned(&[(id, self.wall_at(now))].into());
         let members = self.shuffled(|member| !member.is_gone());
         self.reset_keys();
@@ -167,6 +231,7 @@ impl MembershipTask {
         self.level.start_over();
         self.facts.revision = 0;
         self.last_known.clear();
+        self.stored_ring.clear();
         self.former.nodes.clear();
         self.restart_search(now, peer);
         self.changed = true;
@@ -175,6 +240,8 @@ impl MembershipTask {
             ids.start_overs += 1;
             ids.inherited_voters.clear();
             ids.is_forced = false;
+            ids.has_given_up = false;
+            ids.has_waited = false;
         });
     }
 
@@ -184,7 +251,7 @@ impl MembershipTask {
         let own = self.seeds.is_empty().then(|| self.own.peer.to_string());
         for address in own.into_iter().chain(guide) {
             if self.seeds.iter().all(|seed| seed.address != address) {
-                self.seeds.push(Seed { address, asking: false, is_reused: false });
+                self.seeds.push(Seed::new(address));
             }
         }
         let addresses = self.seeds.iter().map(|seed| seed.address.clone()).collect();

@@ -1,10 +1,11 @@
 //! The methods by which a caller controls [`Membership`] and reads its state.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chickadee_base::metrics::level;
 use chickadee_base::types::{
-    Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase,
+    Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Quorum,
 };
 use foca::{Header, Message, State};
 
@@ -85,6 +86,17 @@ impl Membership {
         // A joining node receives records that all others already have, and must not gossip them
         // again.
         let news = self.table.iter().next().is_some();
+        // Gossip could turn a dead placeholder into a suspect.
+        let is_silent = |it: &mut foca::Member<Identity>| {
+            it.id().is_placeholder() && it.id().phase != Phase::Leaving
+        };
+        let placeholders: Vec<_> = updates.extract_if(.., is_silent).collect();
+        if !placeholders.is_empty() {
+            self.back.with(Backchannel::changed);
+            self.drive(now, |swim, outbox| {
+                swim.apply_many(placeholders.into_iter(), false, outbox)
+            });
+        }
         if !updates.is_empty() {
             self.back.with(Backchannel::changed);
             self.drive(now, |swim, outbox| {
@@ -290,6 +302,29 @@ impl Membership {
     pub fn set_ring_grace(&mut self, now: Instant, ring_grace: Duration) {
         self.ring_grace = ring_grace;
         self.schedule_removals(now);
+    }
+
+    /// Sets the dead members that stay on the ring beyond `ring_grace`.
+    pub(crate) fn set_awaited(&mut self, now: Instant, awaited: BTreeSet<NodeId>) {
+        self.awaited = awaited;
+        self.schedule_removals(now);
+    }
+
+    /// Takes the awaited members and the placeholders off the ring.
+    pub(crate) fn end_wait(&mut self) {
+        let awaited = std::mem::take(&mut self.awaited);
+        let dead = self.table.iter().filter(|it| it.state == MemberState::Dead && !it.removed);
+        let absent: Vec<_> = dead
+            .map(|it| it.identity.clone())
+            .filter(|it| it.is_placeholder() || awaited.contains(&it.node))
+            .collect();
+        for identity in absent {
+            self.remove_and_announce(identity.node, identity.generation);
+        }
+    }
+
+    pub(crate) fn has_majority(&self) -> bool {
+        self.quorum == Quorum::Majority
     }
 
     /// Arms the removal of each dead member on the ring, for `earliest` or later.

@@ -2,7 +2,7 @@
 //! packets and timers, and its outputs are packets and events. To *seal* a packet is to encrypt it,
 //! and to *open* it is to decrypt it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -193,6 +193,8 @@ pub struct Membership {
     pub(super) life: Life,
     pub(super) ring_grace: Duration,
     pub(super) quorum: Quorum,
+    /// The dead members that stay on the ring beyond `ring_grace`, as all placeholders do.
+    pub(super) awaited: BTreeSet<NodeId>,
     /// The time at which this node last regained a majority.
     pub(super) majority_regained: Option<Instant>,
     pub(super) started: Instant,
@@ -260,6 +262,7 @@ impl Membership {
             life: Life::Member,
             ring_grace: options.ring_grace,
             quorum: Quorum::Majority,
+            awaited: BTreeSet::new(),
             majority_regained: None,
             started: now,
             first_generation,
@@ -597,6 +600,11 @@ impl Membership {
         if !same || member.removed || self.quorum == Quorum::Lost {
             return;
         }
+        // A node that is saving its snapshot must store the ring of that snapshot.
+        let is_pausing = self.swim.identity().phase == Phase::Paused;
+        if is_pausing || member.identity.is_placeholder() || self.awaited.contains(&node) {
+            return;
+        }
         let since = if late > STALL_THRESHOLD { now } else { member.since };
         let due = since + self.grace_of(node);
         if now < due {
@@ -665,7 +673,7 @@ impl Membership {
         let mut lost: Vec<Identity> = self
             .table
             .iter()
-            .filter(|member| member.state == MemberState::Dead)
+            .filter(|member| member.may_be_cut_off())
             .map(|member| member.identity.clone())
             .collect();
         for _ in 0..ANNOUNCE_FANOUT {

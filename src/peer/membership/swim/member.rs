@@ -22,6 +22,12 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns whether it has died at a known address, where it may still run. The address of a
+    /// placeholder is asked only as a seed, with the check of the cluster id.
+    pub(crate) fn may_be_cut_off(&self) -> bool {
+        self.state == MemberState::Dead && !self.identity.is_placeholder()
+    }
+
     /// Returns whether it is alive, and has announced no restart.
     pub(crate) fn is_steady(&self) -> bool {
         self.state == MemberState::Alive && self.identity.phase != Phase::Paused

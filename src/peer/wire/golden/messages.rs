@@ -197,8 +197,14 @@ fn the_standing_follows_the_released_bytes_of_a_report() {
         rivals: ids().zip([Rival::Outnumbered, Rival::GivenUp]).collect(),
     };
     let data = DataState::CompleteSince(WallMillis(9));
-    let report =
-        StandingReport { voters, gaps: Vec::new(), has_gaps: true, is_restoring: false, data };
+    let report = StandingReport {
+        voters,
+        gaps: Vec::new(),
+        has_gaps: true,
+        is_restoring: false,
+        data,
+        late_members: Trailer(None),
+    };
     let mut extras = report_extras();
     extras.figures.more.0.get_or_insert_default();
     let released = Response::Unchanged(extras.clone()).encode();

@@ -112,7 +112,7 @@ pub(super) struct Fleet {
 
 impl Fleet {
     pub(super) fn new(size: u128, policy: MinorityPolicy) -> Self {
-        let host = |id| Host::start(id, Standing::new(id, &BTreeSet::new(), 0, Instant::default()));
+        let host = |id| Host::start(id, Standing::new(id, &BTreeSet::new(), 0));
         let mut fleet = Self {
             hosts: (1..=size).map(|index| host(NodeId(index * 100))).collect(),
             policy,
@@ -154,7 +154,6 @@ impl Fleet {
 
     pub(super) fn inject(&mut self, fault: Fault) {
         self.faults += 1;
-        let now = self.now();
         match fault {
             Fault::Crash(host) => self.hosts[host].is_running = false,
             Fault::Stop(host) => {
@@ -165,7 +164,7 @@ impl Fleet {
             Fault::Start(host) => {
                 let last = &self.hosts[host];
                 let revision = last.standing.voters().revision();
-                let standing = Standing::new(last.id, &last.stored_members(), revision, now);
+                let standing = Standing::new(last.id, &last.stored_members(), revision);
                 let generation = Generation(last.generation.0 + 1);
                 self.hosts[host] = Host { generation, ..Host::start(last.id, standing) };
             }
@@ -176,7 +175,7 @@ impl Fleet {
                     MemberStatus { phase: Phase::Leaving, state, is_placed: false },
                 );
                 let id = NodeId(self.hosts[host].id.0 - 1);
-                self.hosts[host] = Host::start(id, Standing::new(id, &BTreeSet::new(), 0, now));
+                self.hosts[host] = Host::start(id, Standing::new(id, &BTreeSet::new(), 0));
             }
             Fault::Split(split) => {
                 self.split = split;
@@ -235,6 +234,7 @@ impl Fleet {
         let Some(Exclusion { severity, at, by }) = from.exclusions.remove(&to.id) else { return };
         let age = now.saturating_since(at);
         let context = NoticeContext {
+            own_side: None,
             sender: from.id,
             is_fenced: to.is_fenced,
             has_copies: to.standing.since.is_some(),

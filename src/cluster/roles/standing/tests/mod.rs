@@ -38,7 +38,7 @@ impl Subject {
             is_fenced: false,
             wall: WallMillis(0),
         };
-        let standing = Standing::new(NodeId(me), &ids(stored), 0, now);
+        let standing = Standing::new(NodeId(me), &ids(stored), 0);
         Self { standing, census, peers: None, generation: Generation(1), now }
     }
 
@@ -85,7 +85,12 @@ impl Subject {
         let age = Duration::from_millis(1_500);
         let notice =
             ExclusionNotice { age, duration: age, severity: Severity::Removed, by: ids(by) };
-        let context = NoticeContext { sender: NodeId(by[0]), is_fenced: false, has_copies: true };
+        let context = NoticeContext {
+            own_side: None,
+            sender: NodeId(by[0]),
+            is_fenced: false,
+            has_copies: true,
+        };
         self.standing.handle_exclusion(&notice, context, self.now);
         matches!(self.standing.state(), StandingState::Yielding(_))
     }
@@ -203,4 +208,56 @@ fn a_minority_that_has_grown_yields_unless_the_others_were_forgotten() {
         let mut effects = std::iter::from_fn(|| node.standing.poll_effect());
         assert_eq!(effects.any(|it| matches!(it, StandingEffect::ReportMerge(_))), forgets);
     }
+}
+
+impl Subject {
+    /// Delivers the notice of a second majority that has been apart for a minute. Returns the defeat,
+    /// and whether this node sends a rebuttal.
+    fn contests(
+        &mut self,
+        by: &[u128],
+        severity: Severity,
+        own: OwnSide,
+    ) -> (Option<DefeatKind>, bool) {
+        let duration = Duration::from_mins(1);
+        let notice = ExclusionNotice { age: duration, duration, severity, by: ids(by) };
+        let context = NoticeContext {
+            sender: NodeId(by[0]),
+            is_fenced: false,
+            has_copies: true,
+            own_side: Some(own),
+        };
+        self.standing.handle_exclusion(&notice, context, self.now);
+        let defeat = match self.standing.state() {
+            StandingState::Yielding(defeat) => Some(defeat.kind),
+            _ => None,
+        };
+        (defeat, self.standing.rebuttal(&notice, context, self.now).is_some())
+    }
+}
+
+#[test]
+fn the_original_majority_prevails_only_if_it_has_served_all_along() {
+    for (severity, seconds, has_written, defeat) in [
+        (Severity::Removed, 70, true, None),
+        (Severity::Removed, 70, false, Some(DefeatKind::Rival)),
+        (Severity::Removed, 2, true, Some(DefeatKind::Rival)),
+        (Severity::Forgotten, 70, true, Some(DefeatKind::Forgotten)),
+    ] {
+        let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+        assert_eq!(node.round(&[1], &[2]), Some(Quorum::Majority));
+        let own = OwnSide {
+            severity: Some(Severity::Outvoted),
+            duration: Duration::from_secs(seconds),
+            has_written,
+        };
+        assert_eq!(node.contests(&[2, 3, 4], severity, own), (defeat, defeat.is_none()));
+    }
+}
+
+#[test]
+fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
+    let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+    let own = OwnSide { severity: None, duration: Duration::ZERO, has_written: false };
+    assert_eq!(node.contests(&[7, 8], Severity::Removed, own), (None, true));
 }

@@ -128,6 +128,7 @@ const CODEC: MemberCodec = MemberCodec {
 };
 
 struct Node {
+    has_keys: Arc<AtomicBool>,
     id: NodeId,
     members: Members,
     tasks: TaskGroup,
@@ -152,6 +153,8 @@ struct Setup {
     facts: Option<ClusterFacts>,
     last_known: Vec<(NodeId, SocketAddr)>,
     needs_majority: bool,
+    /// Whether the node has a snapshot with keys.
+    has_keys: bool,
 }
 
 impl Setup {
@@ -172,6 +175,7 @@ impl Setup {
             facts: None,
             last_known: Vec::new(),
             needs_majority: false,
+            has_keys: false,
         }
     }
 }
@@ -259,6 +263,8 @@ impl World {
             upgrade_grace: UPGRADE_GRACE,
             seeds: setup.seeds,
             last_known: setup.last_known,
+            stored_ring: Vec::new(),
+            snapshot_wait: setup.has_keys.then_some(Duration::from_mins(10)),
             asks_last_known: true,
             needs_majority: setup.needs_majority,
             form: setup.form,
@@ -269,7 +275,10 @@ impl World {
         let tasks = TaskGroup::new();
         let (members, service) = Members::prepare(options);
         front.members.set(members.clone()).unwrap();
+        let has_keys = Arc::new(AtomicBool::new(setup.has_keys));
+        let keys = Arc::clone(&has_keys);
         let parts = MembersParts {
+            has_held_keys: Box::new(move || keys.load(Ordering::Relaxed)),
             vitals: Vitals::new(Arc::clone(&self.clock), &[]),
             clock: Arc::clone(&self.clock),
             randomness: self.randomness.clone(),
@@ -280,7 +289,7 @@ impl World {
             tasks: tasks.clone(),
         };
         service.start(&chickadee_base::runtime::tasks::Executor::Caller, parts);
-        Node { id, members, tasks, gossip }
+        Node { has_keys, id, members, tasks, gossip }
     }
 
     fn crash(&self, node: &Node) {
@@ -484,6 +493,7 @@ async fn a_starter_refuses_a_copy_of_itself() {
         affiliation: Trailer(None),
         heritage: Trailer(None),
         names: Trailer(None),
+        stake: Trailer(None),
     };
     let caller = Caller { node: node.id, generation: own.identity.generation };
     let ask =
@@ -517,6 +527,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
         affiliation: Trailer(None),
         heritage: Trailer(None),
         names: Trailer(None),
+        stake: Trailer(None),
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };
     let answer = nodes[0].members.serve(caller, MemberRequest::Join(Box::new(join.clone()))).await;

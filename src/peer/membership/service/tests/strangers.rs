@@ -12,6 +12,12 @@ fn id(node: &Node) -> Option<ClusterId> {
     node.members.ids().own
 }
 
+fn write_keys(nodes: &[Node]) {
+    for node in nodes {
+        node.has_keys.store(true, Ordering::Relaxed);
+    }
+}
+
 impl World {
     pub(super) async fn until_one(&self, nodes: &[Node]) {
         let agrees = |node: &Node| id(node).is_some() && id(node) == id(&nodes[0]);
@@ -26,6 +32,7 @@ impl World {
         Setup {
             name: table.get(node.id).unwrap().name(),
             cluster_id: id(node),
+            has_keys: node.has_keys.load(Ordering::Relaxed),
             ancestry: (*node.members.ids().ancestry).clone(),
             facts: Some(table.facts.clone()),
             level: table.level.current,
@@ -61,19 +68,24 @@ impl World {
         self.set_split(&nodes[..2], &nodes[2..], true);
         tokio::time::sleep(LONG).await;
         assert_apart(&nodes[..2], &nodes[2..]);
+        write_keys(&nodes[2..]);
         nodes
     }
 
     /// Starts two clusters. The last node of the second has the address of the first seed of the
     /// first, which has just crashed.
     async fn with_reused_address(&self) -> ([Node; 2], [Node; 3]) {
-        let [gone, a, b] = self.three().await;
+        let ours = self.three().await;
+        write_keys(&ours);
+        let [gone, a, b] = ours;
         let others = [4, 5].map(|node| self.start(Setup::new(node, &OTHER_SEEDS[..2])));
         self.until_one(&others).await;
+        write_keys(&others);
         self.crash(&gone);
         self.peers.pass_address(gone.id, NodeId(6));
         let [c, d] = others;
         let others = [c, d, self.start(Setup::new(6, &OTHER_SEEDS[..2]))];
+        write_keys(&others);
         self.until_one(&others).await;
         ([a, b], others)
     }
@@ -117,6 +129,7 @@ async fn a_new_node_joins_only_the_cluster_of_most_of_its_seeds() {
     let world = World::new();
     let ([a, b], others) = world.with_reused_address().await;
     let ours = [a, b, world.start(Setup::new(7, &SEEDS))];
+    write_keys(&ours);
     tokio::time::sleep(LONG).await;
     assert_apart(&ours, &others);
 }
@@ -145,6 +158,7 @@ async fn groups_that_start_together_merge_unless_they_are_established() {
         world.set_split(left, right, true);
         tokio::time::sleep(split).await;
         assert_apart(left, right);
+        write_keys(&nodes);
         world.set_split(left, right, false);
         if split == LONG {
             tokio::time::sleep(LONG).await;
@@ -257,7 +271,7 @@ async fn replaced_seeds_are_found_before_they_form_a_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_of_replaced_members_yields_with_its_facts_and_keys() {
+async fn an_empty_cluster_yields_with_its_facts_and_gossip_keys() {
     for restarted in [0..0, 0..2, 2..3, 0..3] {
         let world = World::new();
         let mut nodes = world.with_second_cluster().await;
@@ -325,24 +339,45 @@ async fn a_replacement_at_a_new_address_yields_through_its_own_seeds_and_takes_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_with_the_same_node_names_does_not_yield_to_a_wrong_seed() {
-    let world = World::new();
-    let [a, b, c] = world.three().await;
-    let others = [(4, "n1"), (5, "n2")].map(|(node, name)| {
-        world.start(Setup { name: name.to_owned(), ..Setup::new(node, &OTHER_SEEDS[..2]) })
-    });
-    world.until_one(&others).await;
-    let ours = [world.start(world.stop(&c, &OTHER_SEEDS[..2]))];
-    tokio::time::sleep(LONG * 2).await;
-    world.crash(&a);
-    world.crash(&b);
-    tokio::time::sleep(LONG).await;
-    assert_apart(&ours, &others);
-    assert_eq!(others.each_ref().map(start_overs), [0; 2]);
+async fn a_single_old_node_joins_the_rebuilt_cluster_of_its_seeds() {
+    for is_restarted in [false, true] {
+        let world = World::new();
+        let mut nodes = world.with_second_cluster().await;
+        write_keys(&nodes);
+        let rebuilt = id(&nodes[0]);
+        if is_restarted {
+            nodes[2] = world.start(world.stop(&nodes[2], &SEEDS));
+        }
+        world.set_split(&nodes[..2], &nodes[2..], false);
+        world.until_one(&nodes).await;
+        assert_eq!(nodes.each_ref().map(start_overs), [0, 0, 1]);
+        assert_eq!(id(&nodes[2]), rebuilt);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_first_seed_inherits_the_voters_and_facts_of_its_stopped_cluster() {
+async fn members_with_keys_do_not_follow_one_that_has_joined_another_cluster() {
+    let world = World::new();
+    let nodes = world.three().await;
+    let others = [4, 5].map(|node| world.start(Setup::new(node, &OTHER_SEEDS[..2])));
+    world.until_one(&others).await;
+    write_keys(&nodes);
+    write_keys(&others);
+    let ([a, b, c], [fourth, fifth]) = (nodes, others);
+    let ours = [a, b];
+    let others = [fourth, fifth, world.start(world.stop(&c, &OTHER_SEEDS[..2]))];
+    world.set_split(&ours, &others, true);
+    world.until_one(&others).await;
+    world.set_split(&ours, &others, false);
+    tokio::time::sleep(LONG).await;
+    assert!(converged(&ours) && converged(&others));
+    assert_ne!(id(&ours[0]), id(&others[0]));
+    assert_eq!(ours.each_ref().map(start_overs), [0; 2]);
+    assert_eq!(state(&others[2], &ours[0]), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_first_seed_leaves_the_forming_to_a_former_member() {
     for seeds in [&SEEDS[..], &[]] {
         let world = World::new();
         let [a, b, c] = world.three().await;
@@ -352,7 +387,7 @@ async fn an_empty_first_seed_inherits_the_voters_and_facts_of_its_stopped_cluste
         let nodes = [world.replace(&a, seeds), world.start(folder)];
         world.until_one(&nodes).await;
         assert_eq!((id(&nodes[0]), nodes[0].members.table().facts.clone()), before);
-        assert_eq!(nodes[0].members.ids().inherited_voters, [b.id, c.id].into());
+        assert_eq!(nodes.each_ref().map(phase), [Phase::Joining, Phase::Active]);
     }
 }
 
