@@ -529,7 +529,10 @@ async fn the_numbers_of_level_four_stay() {
         FigureId::LOG_BLOCKED,
     ];
     golden.check_postcard("figures", &figures);
-    golden.check_enum("Severity", &[Severity::Bypassed, Severity::Outvoted, Severity::Removed]);
+    golden.check_enum(
+        "Severity",
+        &[Severity::Bypassed, Severity::Outvoted, Severity::Removed, Severity::Forgotten],
+    );
     let shared = only_node();
     let facts = ClusterFacts { revision: 300, origin: 301, ..shared.view().table.facts.clone() };
     golden.check_postcard("cluster-id", &ClusterId::derive(&facts));

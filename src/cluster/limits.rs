@@ -297,6 +297,9 @@ pub(crate) const TOMBSTONE_SETTLED: Duration = Duration::from_secs(10);
 /// The minimum time for which the tombstone of a ledger or a watched key is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
+/// The time within which the nodes that look for a cluster join it, once it is formed.
+pub const JOIN_DELAY: Duration = Duration::from_secs(2);
+
 /// How long a stopping node waits for others that are stopping too to drop their roles. Their
 /// snapshots then have the same writes.
 pub const RESIGN_WAIT: Duration = Duration::from_secs(5);

@@ -141,8 +141,8 @@ impl Bootstrap {
         placeholders.collect()
     }
 
-    /// Returns the cluster id. A node that has always been alone stores none. It needs one if it has
-    /// data, because it would otherwise enter the cluster of its seeds as a new node.
+    /// Returns the cluster id. A node that has always been alone stores none. It needs one if it
+    /// has data, because it would otherwise enter the cluster of its seeds as a new node.
     fn cluster_id(&self) -> Option<ClusterId> {
         let is_single = self.file.members.is_empty() && !self.is_on_hold && self.has_data();
         self.owner

@@ -11,9 +11,10 @@
 //!
 //! # Decision: the current data comes first
 //!
-//! There are at most [`UNUSED_SNAPSHOTS_MAX`] unused files. A further one replaces the last, because
-//! the oldest are the likeliest to hold the only copy. A snapshot that fits on the disk only without
-//! such files removes them. The price: data that the operator has left there can be lost.
+//! There are at most [`UNUSED_SNAPSHOTS_MAX`] unused files. A further one replaces the last,
+//! because the oldest are the likeliest to hold the only copy. A snapshot that fits on the disk
+//! only without such files removes them. The price: data that the operator has left there can be
+//! lost.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -110,8 +111,8 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Returns the number of *unused* files: snapshots that were set aside, and that no operator has
-    /// removed yet. A snapshot that could not be renamed counts too.
+    /// Returns the number of *unused* files: snapshots that were set aside, and that no operator
+    /// has removed yet. A snapshot that could not be renamed counts too.
     pub(super) fn unused(&self) -> usize {
         self.unused.load(Ordering::Relaxed)
     }
@@ -172,7 +173,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Sets the snapshot file aside, if there is one, because it may hold the only copy of some data.
+    /// Sets the snapshot file aside, if there is one, because it may hold the only copy of some
+    /// data.
     pub(super) async fn set_aside_unused(&self, reason: &str) {
         let rename = |storage: &dyn Storage| {
             if !storage.contains(NAME)? {

@@ -108,12 +108,8 @@ fn apply_forming(inner: &NodeState, last: &ClusterIds, ids: &ClusterIds) {
     if ids.inherited_voters != last.inherited_voters {
         inner.shared.expect_voters(&ids.inherited_voters);
     }
-    let gives_up = ids.has_given_up || inner.config.cluster.minority == MinorityPolicy::Refuse;
-    if ids.is_forced && !last.is_forced && gives_up {
+    if ids.is_forced && !last.is_forced && inner.config.cluster.minority == MinorityPolicy::Refuse {
         inner.shared.give_up_former_members();
-    }
-    if ids.has_given_up || ids.has_waited {
-        inner.shared.end_restart_wait();
     }
 }
 

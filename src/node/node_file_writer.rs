@@ -21,7 +21,7 @@ use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable};
 use chickadee_peer::wire::split::Resumption;
 
 use crate::persist::node_file::History;
-use crate::persist::stored_ring::{StoredRing, placeholder_of};
+use crate::persist::stored_ring::{StoredRing, placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 
 /// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
@@ -165,8 +165,13 @@ impl NodeFileWriter {
                 .filter(|it| it.identity.node != table.me && stays(it.identity.node))
         };
         ring.members.retain(|it| table.get(it.identity.node).is_none() && stays(it.identity.node));
-        ring.members.extend(others().map(placeholder_of));
-        ring.has_paused_member = others().any(|it| it.identity.phase == Phase::Paused);
+        ring.members.extend(others().map(|member| {
+            // A member that is still leaving has its data, and so its place.
+            let is_placed = !member.removed && member.identity.phase != Phase::Joining;
+            placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed)
+        }));
+        ring.has_paused_member &= others().any(|it| it.is_placed() && it.identity.is_placeholder());
+        ring.has_paused_member |= others().any(|it| it.identity.phase == Phase::Paused);
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);

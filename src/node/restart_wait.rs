@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::types::NodeId;
+use chickadee_cluster::limits::JOIN_DELAY;
 use chickadee_peer::membership::service::MemberInfo;
 
 use super::NodeState;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// The delay of the first log line. Nodes that start together have joined by then.
-const LOG_DELAY: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 impl NodeState {
@@ -40,15 +39,19 @@ impl NodeState {
         let mut held = BTreeSet::new();
         let mut log_at = self.clock.now();
         while !self.shared.is_wait_over() {
-            let (missing, left) = self
-                .shared
-                .review_restart_wait()
-                .map(|it| (it.missing, it.left))
-                .unwrap_or_default();
+            let wait = self.shared.review_restart_wait();
+            // The nodes that were looking for the cluster too must not be given up.
+            if let Some(wait) = wait.as_ref().filter(|it| it.waited >= JOIN_DELAY) {
+                for node in &wait.retired {
+                    self.members.forget(*node).await;
+                }
+                self.apply_end_of_search();
+            }
+            let (missing, left) = wait.map(|it| (it.missing, it.left)).unwrap_or_default();
             let now = self.clock.now();
             if missing != held {
                 held = missing;
-                log_at = now + LOG_DELAY;
+                log_at = now + JOIN_DELAY;
                 self.members.set_awaited(held.clone()).await;
             } else if !held.is_empty() && log_at <= now {
                 log_at = now + LOG_INTERVAL;
@@ -61,6 +64,16 @@ impl NodeState {
             log::warn!(missing = self.names_of(&held), "the wait for absent members ended");
         }
         held
+    }
+
+    /// Ends the wait if it has passed, or the operator has ended it, before the cluster was formed.
+    fn apply_end_of_search(&self) {
+        let ids = self.members.ids();
+        if ids.has_given_up {
+            self.give_up_absent_members();
+        } else if ids.has_waited {
+            self.shared.end_restart_wait();
+        }
     }
 
     fn names_of(&self, nodes: &BTreeSet<NodeId>) -> String {

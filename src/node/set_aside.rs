@@ -30,12 +30,11 @@ impl NodeState {
 
     async fn set_aside_copies(&self) -> Result<(), StorageError> {
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
-        let taken_at = self.clock.wall();
         // The data of a node that was suspended is older than its file.
         let mut clock = 0;
         self.shared.store().each_header(|_, header| clock = clock.max(header.newest_clock()));
-        let head =
-            SnapshotHead { node: self.me, taken_at, clock: clock.min(hlc::reading_at(taken_at)) };
+        let taken_at = hlc::wall_of(clock).min(self.clock.wall());
+        let head = SnapshotHead { node: self.me, taken_at, clock };
         let begin = self.disk.files.run(move |storage| {
             let name = next_unused_name(storage)?;
             SnapshotWriter::begin_named(storage, &name, head)

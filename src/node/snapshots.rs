@@ -180,8 +180,8 @@ impl NodeState {
         if is_final && lag.is_some() {
             self.node_file.remember_stop(self.shared.stopped_members());
         }
-        // The snapshot needs its ring. And a release that does not support the level in the node file
-        // refuses to start, and so never reads the snapshot.
+        // The snapshot needs its ring. And a release that does not support the level in the node
+        // file refuses to start, and so never reads the snapshot.
         self.update_node_file().await;
         let began = self.clock.now();
         let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };

@@ -86,7 +86,8 @@ impl<'a> Pass<'a> {
 }
 
 impl Store {
-    fn try_lock_shard(&self, index: usize) -> Option<ShardGuard<'_>> {
+    /// Locks a shard, unless another thread holds it.
+    pub fn try_lock_shard(&self, index: usize) -> Option<ShardGuard<'_>> {
         match self.shards[index].try_lock() {
             Ok(shard) => Some(ShardGuard(shard)),
             Err(TryLockError::Poisoned(poisoned)) => Some(ShardGuard(poisoned.into_inner())),

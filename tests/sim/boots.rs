@@ -290,3 +290,74 @@ fn an_empty_node_replaces_a_member_of_a_full_cluster_without_evictions() {
         inventory.check(&mut stage, 2, "in the end");
     });
 }
+
+/// The last node lacks the memory for the others' slots, and stops minutes after the first.
+#[test]
+fn large_nodes_that_stop_one_by_one_resume_after_a_long_outage() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| {
+            small_cache(config);
+            config.cluster.tombstone_grace = WAIT * 2;
+        });
+        let inventory = Inventory::fill(&mut stage, 80);
+        stage.stop(0);
+        stage.stop_slowly(1, Duration::from_secs(9));
+        stage.run_for(WAIT * 2);
+        stage.await_stop(1);
+        stage.stop(2);
+        stage.run_for(WAIT * 4);
+        boot_slowly(&mut stage, inventory, 3);
+    });
+}
+
+#[test]
+fn form_gives_up_no_host_that_is_looking_for_the_cluster() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        let mut inventory = fill_and_stop(&mut stage, 40);
+        (1..3).for_each(|node| stage.restart(node));
+        stage.run_for(Duration::from_millis(2_100));
+        stage.form(1);
+        stage.await_roles(&[1, 2]);
+        inventory.check(&mut stage, 1, "in the end");
+    });
+}
+
+#[test]
+fn the_node_that_has_formed_the_cluster_is_awaited_after_a_crash() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| {
+            small_cache(config);
+            config.cluster.replicas = 1;
+        });
+        stage.expect(0, "SET idle# old", "OK");
+        assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
+        (0..3).for_each(|node| stage.crash(node));
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_for(BOOT_GAP);
+        stage.crash(0);
+        stage.run_for(BOOT_GAP);
+        stage.restart(2);
+        stage.run_for(BOOT_GAP);
+        stage.restart(0);
+        stage.settle();
+        stage.expect(1, "GET idle#", "old");
+    });
+}
+
+#[test]
+fn a_snapshot_that_the_cluster_has_outlived_revives_nothing_after_a_power_cut() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        stage.expect(0, "SET session# old", "OK");
+        stage.stop_together(&[0, 1, 2]);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_for(BOOT_GAP);
+        stage.expect(0, "DEL session#", "1");
+        (0..2).for_each(|node| stage.crash(node));
+        (0..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(2, "GET session#", "nil");
+        stage.expect_verdict("n2 has set aside");
+    });
+}

@@ -193,8 +193,8 @@ impl Ownership {
         provisional.count_dropped(&self.context, conflicts);
     }
 
-    /// Returns the slots with provisional writes that no claim will merge, because an equal side has
-    /// kept its primaries.
+    /// Returns the slots with provisional writes that no claim will merge, because an equal side
+    /// has kept its primaries.
     pub(super) fn slots_to_merge_by_repair(&self, others: OtherCopies<'_>) -> SlotSet {
         let mut taken = SlotSet::new();
         if self.roles.provisional.is_open() {

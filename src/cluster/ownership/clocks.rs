@@ -333,8 +333,9 @@ impl Ownership {
 
 impl Clocks {
     /// Returns whether all members that are not gone or paused have answered in this round, or
-    /// `ring_grace` has passed. While a restarted cluster misses members, the clocks of at least two
-    /// nodes must also agree: the first node may have a wrong clock, and cannot detect that alone.
+    /// `ring_grace` has passed. While a restarted cluster misses members, the clocks of at least
+    /// two nodes must also agree: the first node may have a wrong clock, and cannot detect that
+    /// alone.
     fn has_all_samples(&self, roles: &Roles, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
         let is_complete = roles.restart_wait(view).is_none();

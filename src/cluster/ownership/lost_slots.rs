@@ -110,8 +110,8 @@ impl Ownership {
         damage
     }
 
-    /// Records that `slots` have started without the absent members. `is_restored` says whether they
-    /// all have the contents of this node's snapshot.
+    /// Records that `slots` have started without the absent members. `is_restored` says whether
+    /// they all have the contents of this node's snapshot.
     pub(super) fn record_late_members(&self, view: &View, slots: &StartedSlots, is_restored: bool) {
         let mut absent = self.roles.unseen_voters(view);
         absent.extend(self.roles.restart_wait(view).into_iter().flat_map(|wait| wait.missing));

@@ -76,7 +76,8 @@ impl Recovery {
         // A copy whose keys were all removed must win over an older snapshot of another node.
         let is_empty = !header.has_entries() && floors.is_empty() && header.forgotten == 0;
         let is_kept = self.roles.warm_restart().until() != 0 && header.copy.as_of() != 0;
-        // Peers must know that an empty slot was empty. Without a majority it may only have started so.
+        // Peers must know that an empty slot was empty. Without a majority it may only have started
+        // so.
         let lists_empty =
             self.context.view.load().table.members.len() > 1 && !self.roles.has_provisional_data();
         if is_empty && !lists_empty && (header.copy.is_in_sync() || !is_kept)

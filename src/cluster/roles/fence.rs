@@ -81,6 +81,8 @@ pub(crate) struct Fence {
     last_tick: AtomicU64,
     /// The number of stalls that lasted `client.op_timeout` or longer.
     stalls: AtomicU64,
+    /// The end of the last such stall, like `last_tick`; 0 if there was none.
+    last_stall: AtomicU64,
     /// Notified of each such stall.
     stalled: Notify,
     /// Held by the first thread that detects a late tick, while it fences the node.
@@ -113,6 +115,11 @@ impl Fence {
     /// Creates the state of an unfenced node whose first tick is `now`.
     pub(crate) fn new(now: Instant) -> Self {
         Self { last_tick: AtomicU64::new(millis(now)), ..Self::default() }
+    }
+
+    /// Returns whether a long stall has ended within this last period.
+    pub(super) fn has_stalled_within(&self, period: Duration, now: Instant) -> bool {
+        self.last_stall.load(Ordering::SeqCst) > millis(now).saturating_sub(span(period))
     }
 
     /// Returns the number of fences so far.
@@ -204,6 +211,7 @@ impl Roles {
         self.fence_off(FenceReason::Late);
         if late >= span(self.context.options.op_timeout) && !Rule::StaleCommands.is_broken() {
             self.fence.stalls.fetch_add(1, Ordering::SeqCst);
+            self.fence.last_stall.store(now, Ordering::SeqCst);
             self.fence.stalled.notify_one();
         }
         // The tick must be stored after fencing: a thread that sees the new tick must also see the

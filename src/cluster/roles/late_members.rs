@@ -100,7 +100,8 @@ impl Roles {
 
     pub(crate) fn standing_report(&self, voters: VoterReport) -> StandingReport {
         let late_members = Trailer(Some(self.late_members()).filter(|it| !it.is_empty()));
-        // With partial data, a node of release 0.5.0 expects no keys, and keeps its report of a loss.
+        // With partial data, a node of release 0.5.0 expects no keys, and keeps its report of a
+        // loss.
         let data = DataState::Partial;
         StandingReport {
             voters,
@@ -170,7 +171,14 @@ impl Roles {
         let state = &mut *lock(&self.late);
         // A node that has been down may have stored a record from before this snapshot.
         let missed = || state.own.values().filter(|it| is_served || it.at > clock);
-        if missed().next().is_some() {
+        // Only a user who keeps snapshots accepts that a crash brings deleted keys back.
+        let would_roll_back = !is_served
+            && self.warm_restart.file_lag() != SnapshotLag::Behind
+            && state
+                .own
+                .iter()
+                .any(|(node, it)| it.at > clock && self.reports.has_restarted_empty(*node));
+        if is_served && missed().next().is_some() {
             self.warm_restart.note_lag(SnapshotLag::Behind);
         }
         if missed().next().is_some() || self.context.view().phase == Phase::Joining {
@@ -182,7 +190,7 @@ impl Roles {
                 .cover_all_among(&SlotSet::new(), |node| state.members.contains_key(&node));
         let is_late = missed().any(|it| it.complete_until < clock)
             || is_served && is_final && has_served_apart;
-        state.is_snapshot_late |= is_late;
+        state.is_snapshot_late |= is_late || would_roll_back;
         state.is_snapshot_late
     }
 }

@@ -182,7 +182,10 @@ impl Roles {
     /// Stops counting the unseen voters. Returns whether there were any.
     pub(crate) fn give_up_unseen_voters(&self) -> bool {
         let census = self.census(&self.context.view());
-        let had_any = lock(&self.standing.machine).give_up_unseen(&census, Rival::Outnumbered);
+        // Below level 6, a rival would prevail even if it had only just started.
+        let rival =
+            if self.context.level() >= LEVEL_SIX { Rival::Outnumbered } else { Rival::GivenUp };
+        let had_any = lock(&self.standing.machine).give_up_unseen(&census, rival);
         self.request_round();
         had_any
     }
@@ -282,8 +285,10 @@ impl Roles {
         let own: Vec<_> =
             links.flat_map(|link| link.health.exclusion.since_last_report(now)).collect();
         let duration = own.iter().map(|it| it.duration).max().unwrap_or_default();
-        let split = self.clock_before(duration.saturating_add(EXCLUSION_DELAY));
+        let split =
+            self.clock_before(duration.max(notice.duration).saturating_add(EXCLUSION_DELAY));
         let own_side = OwnSide {
+            was_suspended: self.fence.has_stalled_within(notice.duration, now),
             severity: own.iter().map(|it| it.severity).max(),
             duration,
             has_written: self.newest_write() > split
@@ -357,7 +362,13 @@ impl Roles {
                     for link in self.links.links().values() {
                         link.drop_queues();
                         if let Some(notice) = notice.filter(|_| companions.contains(&link.node)) {
-                            link.health.exclusion.merge(notice.clone(), clock.now());
+                            let mut notice = notice.clone();
+                            // The rest of a minority yields anyway, and may not have been
+                            // forgotten.
+                            if self.provisional.is_open() {
+                                notice.severity = notice.severity.min(Severity::Removed);
+                            }
+                            link.health.exclusion.merge(notice, clock.now());
                         } else if notice.is_some_and(|it| {
                             it.severity > Severity::Outvoted && it.by.contains(&link.node)
                         }) {

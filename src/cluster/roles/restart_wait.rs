@@ -28,10 +28,8 @@ use chickadee_peer::membership::service::MemberInfo;
 use super::Roles;
 use super::reports::PeerReport;
 use super::warm_restart::SnapshotLag;
+use crate::limits::JOIN_DELAY;
 use crate::view::View;
-
-/// The time within which the nodes that have started together join their cluster.
-const JOIN_DELAY: Duration = Duration::from_secs(2);
 
 /// What a node knows at its start about the restart of its cluster.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +50,10 @@ pub struct RestartWait {
     pub missing: BTreeSet<NodeId>,
     /// The time until the cluster continues without them.
     pub left: Duration,
-    waited: Duration,
+    /// The time since the wait began.
+    pub waited: Duration,
+    /// The missing members that had left the cluster, and that only an outdated node file has.
+    pub retired: BTreeSet<NodeId>,
     /// Whether it lasts `cluster.restart_wait`.
     pub(super) is_for_snapshots: bool,
 }
@@ -71,6 +72,7 @@ struct WaitState {
     /// Whether the whole cluster restarts, rather than this node alone.
     is_cluster_restart: bool,
     began: Option<Instant>,
+    missing: BTreeSet<NodeId>,
 }
 
 impl Roles {
@@ -91,6 +93,8 @@ impl Roles {
         let now = self.context.clock.now();
         let mut missing = &self.unseen_voters(view) & &self.counted_voters();
         let reported = self.reported_deadline(view);
+        let is_served = self.has_resumed(view);
+        let (voters, revision) = self.voters();
         let dead = || view.table.members.iter().filter(|it| it.is_gone() && it.is_placed());
         let state = &mut *lock(&self.wait.state);
         state.is_cluster_restart |=
@@ -98,9 +102,13 @@ impl Roles {
         // A node that restarts quickly joins those that are still saving, and sees them stop.
         let is_awaited = |it: &&MemberInfo| {
             it.identity.is_placeholder()
-                || state.is_cluster_restart && it.identity.phase != Phase::Active
+                || state.is_cluster_restart
+                    && (it.identity.phase != Phase::Active
+                        || !is_served
+                        || state.missing.contains(&it.identity.node))
         };
         missing.extend(dead().filter(is_awaited).map(|it| it.identity.node));
+        state.missing.clone_from(&missing);
         if missing.is_empty() {
             state.began = None;
             return None;
@@ -116,12 +124,26 @@ impl Roles {
             state.options.wait.min(view.table.facts.ring_grace)
         };
         let deadline = reported.into_iter().fold(began + limit, Instant::min);
+        let has_shrunk = revision > 0 && !voters.is_empty() && !is_served;
+        let placeholders = dead()
+            .filter(|it| it.identity.is_placeholder() && has_shrunk)
+            .map(|it| it.identity.node);
         Some(RestartWait {
+            retired: placeholders.filter(|node| !voters.contains(node)).collect(),
             missing,
             left: deadline.saturating_since(now),
             waited: now.saturating_since(began),
             is_for_snapshots,
         })
+    }
+
+    /// Returns whether a node that is not stopping has a copy in sync.
+    fn has_resumed(&self, view: &View) -> bool {
+        let has_copies = |it: &MemberInfo| {
+            it.identity.phase != Phase::Paused
+                && !self.reports.last_in_sync(it.identity.node).is_empty()
+        };
+        !self.own_report().in_sync.is_empty() || view.others().any(has_copies)
     }
 
     fn reported_deadline(&self, view: &View) -> Option<Instant> {
@@ -151,7 +173,7 @@ impl Roles {
             return None;
         };
         let is_served =
-            !own.in_sync.is_empty() || view.peers().any(|node| self.reports.has_copies(node));
+            self.has_resumed(&view) || view.peers().any(|node| self.reports.has_copies(node));
         self.wait
             .is_outage
             .store(!is_served && wait.waited >= self.context.options.op_timeout, Ordering::Relaxed);
@@ -258,7 +280,7 @@ impl Roles {
             .table
             .members
             .iter()
-            .filter(|it| it.state == MemberState::Dead || it.identity.phase == Phase::Paused);
+            .filter(|it| it.is_gone() || it.identity.phase == Phase::Paused);
         stopped.extend(members.map(|it| it.identity.node));
         &stopped - &self.serving_peers(view)
     }

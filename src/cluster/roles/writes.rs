@@ -15,7 +15,9 @@ impl Roles {
     pub(super) fn newest_write(&self) -> u64 {
         let store = &self.context.store;
         let newest = |index| store.lock_shard(index).clock_mut().newest_write();
-        (0..store.shards()).map(newest).max().unwrap_or(0)
+        let newest = (0..store.shards()).map(newest).max().unwrap_or(0);
+        self.has_held_keys.fetch_or(newest > 0, Ordering::Relaxed);
+        newest
     }
 
     /// Returns whether a peer has seen a write after `clock`, or does not tell.
@@ -27,13 +29,17 @@ impl Roles {
         self.has_held_keys.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether this node's cluster has ever held a key.
+    /// Returns whether this node's cluster has ever held a key. The gossip thread calls it, so it
+    /// skips a shard that a command holds.
     pub(crate) fn has_held_keys(&self) -> bool {
         if self.has_held_keys.load(Ordering::Relaxed) {
             return true;
         }
         let has_held = |node| self.figures.figure(node, FigureId::HAS_HELD_KEYS).is_some();
-        let has_held_keys = self.newest_write() > 0 || self.context.view().peers().any(has_held);
+        let store = &self.context.store;
+        let mut shards = (0..store.shards()).filter_map(|index| store.try_lock_shard(index));
+        let has_held_keys = shards.any(|mut shard| shard.clock_mut().newest_write() > 0)
+            || self.context.view().peers().any(has_held);
         self.has_held_keys.fetch_or(has_held_keys, Ordering::Relaxed);
         has_held_keys
     }

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use chickadee_base::types::{
     Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
 };
-use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::member::Ancestry;
 use chickadee_peer::wire::split::Resumption;
 use serde::{Deserialize, Serialize};
@@ -26,7 +25,12 @@ pub(crate) struct StoredRing {
     pub late_members: BTreeMap<NodeId, Resumption>,
 }
 
-fn placeholder(identity: &Identity, meta: Option<NodeMeta>, is_placed: bool) -> MemberRecord {
+/// Returns the record that stands for a member until it appears.
+pub(crate) fn placeholder(
+    identity: &Identity,
+    meta: Option<NodeMeta>,
+    is_placed: bool,
+) -> MemberRecord {
     let generation = Generation(0);
     MemberRecord {
         identity: Identity { generation, revision: 0, phase: Phase::Active, ..*identity },
@@ -37,14 +41,8 @@ fn placeholder(identity: &Identity, meta: Option<NodeMeta>, is_placed: bool) -> 
     }
 }
 
-/// Returns the placeholder of a member. One that is still leaving has its data, and so its place.
-pub(crate) fn placeholder_of(member: &MemberInfo) -> MemberRecord {
-    let is_placed = !member.removed && member.identity.phase != Phase::Joining;
-    placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed)
-}
-
-/// Returns the placeholder of a member of which an older node file has only the address, and perhaps
-/// the name. It gets this node's weight until it appears.
+/// Returns the placeholder of a member of which an older node file has only the address, and
+/// perhaps the name. It gets this node's weight until it appears.
 pub(crate) fn guessed_placeholder(
     node: NodeId,
     peer: SocketAddr,

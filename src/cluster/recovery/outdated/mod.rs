@@ -15,7 +15,10 @@
 //! a minute) plus `snapshot.interval`. Within that tolerance, a later snapshot reflects all
 //! deletions, and no slot has moved. After a `SAVE`, the time from the snapshot to the end of this
 //! node's own run replaces a shorter `snapshot.interval`, so each slot returns to its newest saved
-//! copy. The first matching row decides:
+//! copy. If all members are back, a node whose snapshot lists all its slots never ran on: each slot
+//! takes its newest copy. Large nodes that stop one by one need that.
+//!
+//! The first matching row decides:
 //!
 //! | the reports show | the snapshot is |
 //! |---|---|
@@ -94,6 +97,8 @@ struct Evidence<'a> {
     /// The other members that are not gone now.
     present: &'a BTreeSet<NodeId>,
     peers: &'a BTreeMap<NodeId, PeerReport>,
+    /// The reported clocks of the snapshots that supersede only the slots that they list.
+    complete: BTreeSet<u64>,
     /// Whether the wait for missing members is over.
     is_overdue: bool,
 }
@@ -127,7 +132,10 @@ impl Evidence<'_> {
     /// snapshot's time is in the future, the clock was set back since. A run that ended at or
     /// before the current time then counts as later than the snapshot, although its time is lower.
     fn ran_later(&self, report: &SlotReport) -> bool {
-        if report.kept <= UNKNOWN_CLOCK || report.kept == LOADING {
+        if report.kept <= UNKNOWN_CLOCK
+            || report.kept == LOADING
+            || self.complete.contains(&report.kept)
+        {
             return false;
         }
         let ended_at = hlc::wall_of(report.kept);
@@ -157,15 +165,23 @@ impl Recovery {
             .roles
             .warm_restart()
             .has_run_for(self.roles.restart_wait_limit(), self.context.clock.now());
+        let is_waiting = self.roles.restart_wait(&view).is_some();
+        let are_all_back =
+            !is_waiting && view.table.members.iter().all(|it| !it.is_gone() && it.is_placed());
+        let is_complete = |(node, PeerReport { report, .. }): &(&NodeId, &PeerReport)| {
+            let mut listed = report.kept_slots.clone();
+            listed.union_with(&report.in_sync);
+            are_all_back && view.placement.slots_of(**node).count_outside(&listed) == 0
+        };
         let evidence = Evidence {
+            complete: peers.iter().filter(is_complete).map(|(_, peer)| peer.report.kept).collect(),
             taken_at: hlc::wall_of(snapshot.clock),
             now: self.context.clock.wall(),
             tolerance: facts.ring_grace.max(TOMBSTONE_AGE_MIN) + snapshot.interval,
             former: &former,
             present: &present,
             peers: &peers,
-            is_overdue: self.roles.restart_wait(&view).is_none()
-                && (have_all_reported || has_waited),
+            is_overdue: !is_waiting && (have_all_reported || has_waited),
         };
         evidence.fate()
     }

@@ -37,6 +37,7 @@ fn fate_at(now: WallMillis, reports: &[SlotReport], is_overdue: bool) -> Option<
     };
     let peers: BTreeMap<_, _> = (1..).map(NodeId).zip(reports.iter().map(peer)).collect();
     let evidence = Evidence {
+        complete: BTreeSet::new(),
         taken_at: at(0),
         now,
         tolerance: Duration::from_mins(1),

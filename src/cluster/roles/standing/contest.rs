@@ -5,7 +5,7 @@
 //!
 //! - it was forgotten,
 //! - it has accepted no write since the split, or
-//! - it has noticed the split long after the challenger, because it was suspended or switched off.
+//! - it has noticed the split long after the challenger, because it was suspended.
 //!
 //! Only the original side knows all that. So it either yields or sends a rebuttal, and a challenger
 //! that has taken it off the ring waits for that answer. This needs cluster level 6.
@@ -29,6 +29,8 @@ pub(crate) struct OwnSide {
     pub(crate) duration: Duration,
     /// Whether it has accepted a write since then.
     pub(crate) has_written: bool,
+    /// Whether this node has resumed from a long stall during the split.
+    pub(crate) was_suspended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +72,8 @@ impl Standing {
         match rival {
             Some(_) if self.side.contains(&context.sender) => None,
             Some(_) if has_forgotten => Some(Ruling::Defer),
+            // The rivals have been away for so long that they are no members any more.
+            Some(_) if own.severity.is_none() && is_obsolete => Some(Ruling::Rebut),
             Some(Rival::Outnumbered) if own.severity >= Some(Severity::Removed) => {
                 Some(Ruling::Defer)
             }
@@ -78,8 +82,12 @@ impl Standing {
             None if !is_obsolete => None,
             None => {
                 let was_member = own.severity.is_some() || !notice.by.is_disjoint(&self.mandate);
-                let is_challenger = was_member && !is_known && !notice.by.is_subset(&self.mandate);
-                let was_away = notice.duration > own.duration.saturating_add(NOTICED_WITHIN);
+                let is_challenger = was_member
+                    && !is_known
+                    && !has_forgotten
+                    && !notice.by.is_subset(&self.mandate);
+                let was_away = own.was_suspended
+                    && notice.duration > own.duration.saturating_add(NOTICED_WITHIN);
                 let is_idle = notice.severity == Severity::Removed && !own.has_written;
                 Some(if is_challenger && (was_away || is_idle) {
                     Ruling::Yield(DefeatKind::Rival)

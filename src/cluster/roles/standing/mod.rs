@@ -116,8 +116,9 @@ struct Exclusions {
 /// The nodes without which no count takes effect for a few seconds, while a split ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Reunion {
-    /// All voters. Otherwise the first sides to meet would defeat the remaining ones.
-    WithAll,
+    /// All voters. Otherwise the first sides to meet would defeat the remaining ones. Each further
+    /// side restarts the wait, at most once for each voter.
+    WithAll { meetings: usize },
     /// One of the winners. Otherwise this node would find no copy to yield to.
     WithOneOf(BTreeSet<NodeId>),
 }
@@ -289,8 +290,12 @@ impl Standing {
 
     /// Records that this node, which serves without a majority, has met another side.
     pub(crate) fn begin_reunion(&mut self, now: Instant) {
-        if !matches!(self.state, StandingState::Yielding(_)) {
-            self.reunion.get_or_insert((Reunion::WithAll, now));
+        let meetings = match self.reunion {
+            Some((Reunion::WithAll { meetings }, _)) => meetings + 1,
+            _ => 1,
+        };
+        if meetings <= self.tally.voters && !matches!(self.state, StandingState::Yielding(_)) {
+            self.reunion = Some((Reunion::WithAll { meetings }, now));
         }
     }
 
@@ -305,7 +310,7 @@ impl Standing {
         self.reunion.take_if(|(reunion, since)| {
             now.saturating_since(*since) >= REUNION_WAIT
                 || match reunion {
-                    Reunion::WithAll => !tally.silent.iter().any(is_off_ring),
+                    Reunion::WithAll { .. } => !tally.silent.iter().any(is_off_ring),
                     Reunion::WithOneOf(winners) => {
                         winners.iter().any(|node| attendance.present.contains_key(node))
                     }

@@ -245,6 +245,11 @@ impl ClusterSearch {
         Some(wait.saturating_sub(self.waited(now)))
     }
 
+    /// Returns whether `cluster.restart_wait` has just ended.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        self.snapshot_wait.is_some_and(|wait| (wait..wait + FORM_DELAY).contains(&self.waited(now)))
+    }
+
     /// Returns whether a former member, or a node that replaces it, is a starter.
     pub(super) fn has_found(&self, member: NodeId) -> bool {
         self.starters.contains_key(&member)

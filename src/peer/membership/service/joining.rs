@@ -55,9 +55,7 @@ impl MembershipTask {
         }
         match decision {
             Some(Decision::Form) => {
-                let is_overdue = self.forming.as_ref().is_some_and(|it| {
-                    it.is_alone(now) && it.wait_left(now) == Some(Duration::ZERO)
-                });
+                let is_overdue = self.forming.as_ref().is_some_and(|it| it.is_overdue(now));
                 self.form(now, self.forming.as_ref().is_some_and(ClusterSearch::is_forced));
                 self.ids.send_modify(|ids| ids.has_waited = is_overdue);
             }

@@ -425,6 +425,14 @@ impl MembershipTask {
         }
     }
 
+    fn announce_phase(&mut self, now: Instant, phase: Phase) {
+        self.core.set_phase(now, phase);
+        // Nodes that stop together miss each other's gossip, which names their old phases.
+        if self.is_stopping() {
+            self.push_pull_with_some();
+        }
+    }
+
     pub(super) fn handle_command(&mut self, command: Command) {
         let now = self.now();
         match command {
@@ -438,13 +446,7 @@ impl MembershipTask {
             }
             // This was decided in the abandoned cluster.
             Command::SetPhase(Phase::Active) if self.lineage.is_starting_over() => {}
-            Command::SetPhase(phase) => {
-                self.core.set_phase(now, phase);
-                // Nodes that stop together miss each other's gossip, which names their old phases.
-                if self.is_stopping() {
-                    self.push_pull_with_some();
-                }
-            }
+            Command::SetPhase(phase) => self.announce_phase(now, phase),
             Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),
             Command::SetAwaited(members) => self.core.set_awaited(now, members),
             Command::EndWait => {

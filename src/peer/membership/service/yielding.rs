@@ -92,8 +92,8 @@ impl MembershipTask {
         }
     }
 
-    /// Returns whether the configured seeds lead to the cluster of a contact. One reused address must
-    /// not take a node from its members, so that needs most seeds, or seeds on both sides.
+    /// Returns whether the configured seeds lead to the cluster of a contact. One reused address
+    /// must not take a node from its members, so that needs most seeds, or seeds on both sides.
     fn seeds_lead_to(&self, contact: &Contact) -> bool {
         let contacts = || self.lineage.contacts_with(contact.with.cluster);
         let leading = contacts()
@@ -128,8 +128,8 @@ impl MembershipTask {
         }
     }
 
-    /// Handles the news that `node` is in a cluster for which this one was abandoned. Returns whether
-    /// this node follows it.
+    /// Handles the news that `node` is in a cluster for which this one was abandoned. Returns
+    /// whether this node follows it.
     fn handle_abandonment(&mut self, now: Instant, node: NodeId, at: Option<SocketAddr>) -> bool {
         let follows = !(self.parts.has_held_keys)();
         if follows {

@@ -605,13 +605,21 @@ impl Membership {
         if is_pausing || member.identity.is_placeholder() || self.awaited.contains(&node) {
             return;
         }
-        let since = if late > STALL_THRESHOLD { now } else { member.since };
+        let since = if late > STALL_THRESHOLD { now } else { self.grace_began(member, now) };
         let due = since + self.grace_of(node);
         if now < due {
             self.timers.arm(due, TimerAction::Remove(node, generation));
         } else {
             self.remove_and_announce(node, generation);
         }
+    }
+
+    /// Returns the start of a dead member's grace period. Members that stop one after the other
+    /// share that of the last, because the whole cluster may be stopping.
+    fn grace_began(&self, member: &Member, now: Instant) -> Instant {
+        let is_paused = |it: &&Member| it.identity.phase == Phase::Paused && !it.removed;
+        let stopped = self.table.iter().filter(|it| is_paused(it) && is_paused(&member));
+        stopped.map(|it| if it.is_gone() { it.since } else { now }).fold(member.since, Instant::max)
     }
 
     /// Removes a dead member from the ring at once, and gossips the removal.

@@ -211,8 +211,8 @@ fn a_minority_that_has_grown_yields_unless_the_others_were_forgotten() {
 }
 
 impl Subject {
-    /// Delivers the notice of a second majority that has been apart for a minute. Returns the defeat,
-    /// and whether this node sends a rebuttal.
+    /// Delivers the notice of a second majority that has been apart for a minute. Returns the
+    /// defeat, and whether this node sends a rebuttal.
     fn contests(
         &mut self,
         by: &[u128],
@@ -242,11 +242,14 @@ fn the_original_majority_prevails_only_if_it_has_served_all_along() {
         (Severity::Removed, 70, true, None),
         (Severity::Removed, 70, false, Some(DefeatKind::Rival)),
         (Severity::Removed, 2, true, Some(DefeatKind::Rival)),
+        // This node has restarted, and was not suspended.
+        (Severity::Removed, 10, true, None),
         (Severity::Forgotten, 70, true, Some(DefeatKind::Forgotten)),
     ] {
         let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
         assert_eq!(node.round(&[1], &[2]), Some(Quorum::Majority));
         let own = OwnSide {
+            was_suspended: seconds == 2,
             severity: Some(Severity::Outvoted),
             duration: Duration::from_secs(seconds),
             has_written,
@@ -258,6 +261,11 @@ fn the_original_majority_prevails_only_if_it_has_served_all_along() {
 #[test]
 fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
     let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
-    let own = OwnSide { severity: None, duration: Duration::ZERO, has_written: false };
+    let own = OwnSide {
+        was_suspended: false,
+        severity: None,
+        duration: Duration::ZERO,
+        has_written: false,
+    };
     assert_eq!(node.contests(&[7, 8], Severity::Removed, own), (None, true));
 }
