@@ -291,7 +291,7 @@ fn an_empty_node_replaces_a_member_of_a_full_cluster_without_evictions() {
     });
 }
 
-/// The last node lacks the memory for the others' slots, and stops minutes after the first.
+/// The last node lacks the memory for the others' slots, and stops long after the first.
 #[test]
 fn large_nodes_that_stop_one_by_one_resume_after_a_long_outage() {
     check(|seed| {
@@ -300,10 +300,10 @@ fn large_nodes_that_stop_one_by_one_resume_after_a_long_outage() {
             config.cluster.tombstone_grace = WAIT * 2;
         });
         let inventory = Inventory::fill(&mut stage, 80);
-        stage.stop(0);
-        stage.stop_slowly(1, Duration::from_secs(9));
-        stage.run_for(WAIT * 2);
-        stage.await_stop(1);
+        for node in 0..2 {
+            stage.stop_slowly(node, Duration::from_secs(4));
+            stage.await_stop(node);
+        }
         stage.stop(2);
         stage.run_for(WAIT * 4);
         boot_slowly(&mut stage, inventory, 3);

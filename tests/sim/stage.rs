@@ -279,7 +279,9 @@ impl Stage {
 
     /// Waits for the end of [`Self::stop_slowly`].
     pub(crate) fn await_stop(&mut self, node: usize) {
-        self.run_until("the node stops", |stage| !stage.running.borrow().contains_key(&node));
+        self.run_within(TIMEOUT * 3, "the node stops", |stage| {
+            !stage.running.borrow().contains_key(&node)
+        });
         self.disks.borrow()[&node].set_stall(Duration::ZERO);
         self.crash(node);
     }

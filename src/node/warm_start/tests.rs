@@ -227,9 +227,11 @@ impl Fleet {
             command(self.node(1), &[b"DEL", key.to_string().as_bytes()]).await;
         }
         // Tombstones stay for an hour while a voter is missing.
+        let restart_wait = std::mem::replace(&mut self.config.cluster.restart_wait, RING_GRACE);
         for _ in 0..2 {
             self.restart_after(35 * MINUTE, &[1]).await;
         }
+        self.config.cluster.restart_wait = restart_wait;
         let has_forgotten =
             |node: &Node| node.cluster().store().totals(node.inner.clock.wall()).tombstones == 0;
         until("no tombstone is left", || self.nodes.iter().flatten().all(has_forgotten)).await;

@@ -263,7 +263,7 @@ impl ClusterSearch {
             && self.last_known_starters() == 0
     }
 
-    fn last_known_starters(&self) -> usize {
+    pub(super) fn last_known_starters(&self) -> usize {
         self.last_known.iter().filter(|node| self.has_found(**node)).count()
     }
 

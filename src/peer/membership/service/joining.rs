@@ -15,7 +15,9 @@ use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
 use crate::membership::service::admission::{admit, same_cluster};
 use crate::membership::service::facts::founding;
-use crate::membership::service::forming::{ClusterSearch, Decision, Rank, RefuserKind, SeedState};
+use crate::membership::service::forming::{
+    ClusterSearch, Decision, Rank, RefuserKind, STARTER_TIMEOUT, SeedState,
+};
 use crate::membership::service::lineage::StoppedCluster;
 use crate::membership::service::peer_calls::{JoinRoute, Outcome, PING_BUDGET, SeedReport, Target};
 use crate::membership::service::task::MembershipTask;
@@ -211,6 +213,10 @@ impl MembershipTask {
                     None => return SeedState::Failed(refusal.to_string()),
                 }
             }
+            MemberAnswer::Refused(refusal) if self.must_give_up_level(route, &refusal) => {
+                self.start_over(now, Some(at));
+                return SeedState::Failed(refusal.to_string());
+            }
             MemberAnswer::Refused(refusal) => {
                 self.parts.metrics.joins_failed.increment(1);
                 if self.throttles.refused.try_log(now).is_some() {
@@ -342,6 +348,8 @@ impl MembershipTask {
                 self.facts.revision += 1;
             }
         }
+        let has_fellows = self.forming.as_ref().is_some_and(|it| it.last_known_starters() > 0);
+        self.fellows_due = has_fellows.then(|| now + STARTER_TIMEOUT);
         self.level.form(now);
         self.enter_cluster(now);
         self.core.set_ring_grace(now, self.facts.ring_grace);

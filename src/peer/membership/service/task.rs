@@ -149,6 +149,9 @@ pub(super) struct MembershipTask {
     pub(super) last_known: BTreeSet<NodeId>,
     /// Their placeholders, until this node is in a cluster.
     pub(super) stored_ring: Vec<MemberRecord>,
+    /// The time by which the former members that were looking for the cluster have joined this
+    /// node.
+    pub(super) fellows_due: Option<Instant>,
     /// Whether those know it by another name. Only its own seeds then lead it to them.
     pub(super) is_renamed: bool,
     pub(super) former: FormerMembers,
@@ -273,6 +276,7 @@ impl MembershipTask {
             names,
             last_known: nodes.clone(),
             stored_ring: options.stored_ring,
+            fellows_due: None,
             is_renamed: !options.asks_last_known,
             former: FormerMembers { nodes, until: now },
             mismatch: None,

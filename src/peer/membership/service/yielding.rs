@@ -25,7 +25,9 @@ use crate::membership::service::peer_calls::JoinRoute;
 use crate::membership::service::precedence::Party;
 use crate::membership::service::task::{MembershipTask, Seed};
 use crate::membership::swim::Member;
-use crate::wire::member::{Heritage, Join, Levels, MemberRequest, MembershipState, Stake};
+use crate::wire::member::{
+    Heritage, Join, JoinRefusal, Levels, MemberRequest, MembershipState, Stake,
+};
 
 impl MembershipTask {
     pub(super) fn is_stopping(&self) -> bool {
@@ -56,6 +58,7 @@ impl MembershipTask {
         let has_held_keys = (self.parts.has_held_keys)();
         let (has_data, is_alone) = match &self.forming {
             Some(search) => (search.rank() == Rank::Snapshot, search.is_alone(now)),
+            None if self.fellows_due.is_some_and(|due| now < due) => (has_held_keys, false),
             None => (has_held_keys, self.core.members().all(Member::is_gone)),
         };
         // Absent members of an older release would drop their keys to follow this node.
@@ -104,6 +107,17 @@ impl MembershipTask {
         let is_bound = self.has_fellows() && (self.parts.has_held_keys)();
         leading > 0
             && (!is_bound || leading * 2 > seeds || contacts().any(|it| it.has_this_as_seed))
+    }
+
+    /// Returns whether only its own level keeps this single, empty node from the cluster of a seed.
+    pub(super) fn must_give_up_level(&self, route: JoinRoute, refusal: &JoinRefusal) -> bool {
+        let JoinRefusal::ReleaseTooOld { level, newest, .. } = *refusal else { return false };
+        level == self.level.current()
+            && self.level.own().speak(newest)
+            && route.seed_rank.is_some_and(|rank| rank < self.configured_seeds)
+            && self.facts.revision > 0
+            && !self.has_fellows()
+            && !(self.parts.has_held_keys)()
     }
 
     /// Starts over if another cluster has precedence.
