@@ -230,6 +230,10 @@ impl Scenario {
         let waited = stage.elapsed().saturating_sub(began);
         let must_wait = self.end == WaitEnd::Timeout && !disks.is_empty();
         assert!((waited > WAIT) == must_wait, "the ring settled {waited:?} after the first boot");
+        // A single node that has only just founded a cluster gives way to any host with data.
+        if disks.is_empty() && self.early.len() == 1 {
+            stage.run_for(WAIT * 2);
+        }
     }
 
     fn check_report(&self, stage: &mut Stage, inventory: &Inventory) {
