@@ -585,11 +585,13 @@ impl ClusterState {
     }
 
     /// Returns the steps that this node has made in loading, syncing and stopping.
+    #[doc(hidden)]
     pub fn steps(&self) -> &ProgressSteps {
         &self.recovery.steps
     }
 
     /// Returns a number that changes while any member makes such steps.
+    #[doc(hidden)]
     pub fn cluster_steps(&self) -> u64 {
         self.recovery.cluster_steps()
     }

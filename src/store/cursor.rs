@@ -85,6 +85,7 @@ impl Shard {
     /// early once the keys and values exceed `max_bytes`. A ledger is still the first entry.
     ///
     /// A whole part that fits needs no key to be hashed or sorted.
+    #[doc(hidden)]
     pub fn scan_part(
         &self,
         slot: Slot,

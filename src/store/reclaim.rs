@@ -87,6 +87,7 @@ impl<'a> Pass<'a> {
 
 impl Store {
     /// Locks a shard, unless another thread holds it.
+    #[doc(hidden)]
     pub fn try_lock_shard(&self, index: usize) -> Option<ShardGuard<'_>> {
         match self.shards[index].try_lock() {
             Ok(shard) => Some(ShardGuard(shard)),

@@ -160,6 +160,7 @@ pub struct Join {
     /// The sender's host names, if it has any. They are present only if `heritage` is.
     pub names: Trailer<HostNames>,
     /// The sender's stake. It is present only if `names` is.
+    #[doc(hidden)]
     pub stake: Trailer<Stake>,
 }
 
