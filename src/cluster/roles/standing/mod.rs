@@ -469,7 +469,8 @@ impl Standing {
         now: Instant,
     ) -> Option<ExclusionNotice> {
         let has_served = match self.rule_on(notice, context, true, now) {
-            Some(ruling) => ruling == Ruling::Rebut,
+            // Hosts that boot together count each other as a majority, but have served nothing.
+            Some(ruling) => ruling == Ruling::Rebut && context.has_copies,
             None => self.state == StandingState::Serving && self.age(now) > notice.duration,
         };
         (has_served && notice.severity > Severity::Bypassed).then(|| ExclusionNotice {

@@ -269,3 +269,22 @@ fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
     };
     assert_eq!(node.contests(&[7, 8], Severity::Removed, own), (None, true));
 }
+
+#[test]
+fn hosts_that_boot_together_do_not_rebut_the_node_that_has_served() {
+    let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+    assert_eq!(node.round(&[1], &[2]), Some(Quorum::Majority));
+    let duration = Duration::from_mins(1);
+    let notice =
+        ExclusionNotice { age: duration, duration, severity: Severity::Outvoted, by: ids(&[2]) };
+    let own_side = Some(OwnSide {
+        was_suspended: false,
+        severity: None,
+        duration: Duration::ZERO,
+        has_written: false,
+    });
+    for has_copies in [false, true] {
+        let context = NoticeContext { sender: NodeId(2), is_fenced: false, has_copies, own_side };
+        assert_eq!(node.standing.rebuttal(&notice, context, node.now).is_some(), has_copies);
+    }
+}
