@@ -58,9 +58,7 @@ use super::freshness::stamp;
 use super::in_flight::InFlight;
 use super::liveness::{PeerTimer, SIGN_HOLDS, URGENT};
 use super::stream::ReadError;
-use crate::limits::{
-    BUSY_WAIT_MAX, CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, REQUEST_STALE,
-};
+use crate::limits::{CALL_PAYLOAD_MAX, LANE_FLUSH_MAX, LANE_IN_FLIGHT_MAX, REQUEST_STALE};
 use crate::wire::frame::{FrameHeader, HEADER_LEN, encode_frame};
 use crate::wire::hello::Purpose;
 use crate::{Answer, AnswerPlaces, AnswerSource, Call, CallClass, CallError};
@@ -420,8 +418,10 @@ impl Lane {
             self.lock().fail_in_flight();
         } else {
             // Deferred answers still arrive on the replaced connection.
+            let calls: Vec<u64> = self.lock().in_flight.ids().collect();
+            let lane = Arc::clone(self);
             self.context.tasks.spawn("replaced lane", async move {
-                let _lost_or_done = tokio::time::timeout(BUSY_WAIT_MAX, receiving).await;
+                lane.drain_replaced(&connection, &calls, receiving).await;
                 registered.connection().close(close::DONE, b"");
                 drop(send);
             });

@@ -14,10 +14,11 @@ use chickadee_base::types::NodeId;
 use tokio::time::timeout;
 
 use super::Lane;
+use crate::CallError;
 use crate::quic::driver::{Connection, SendStream};
 use crate::quic::endpoint::OutgoingConnection;
 use crate::quic::freshness::stamp;
-use crate::quic::liveness::{SIGN_HOLDS, answers_echoes};
+use crate::quic::liveness::{BUSY_WAIT_MAX, SIGN_HOLDS, answers_echoes};
 use crate::quic::stream::ReadError;
 use crate::wire::frame::FrameHeader;
 use crate::wire::hello::Purpose;
@@ -87,6 +88,41 @@ impl Lane {
             () = failure => None,
             direct = direct => Some(direct),
         }
+    }
+
+    /// Receives the deferred answers to `calls` on a connection that has been replaced, and fails
+    /// the calls if it breaks. The lane's own check would see signs of life on the successor.
+    pub(super) async fn drain_replaced(
+        &self,
+        replaced: &Connection,
+        calls: &[u64],
+        receiving: impl Future<Output = ReadError>,
+    ) {
+        let is_overdue = || {
+            let now = self.context.clock.now();
+            let state = self.lock();
+            calls.iter().filter_map(|id| state.in_flight.deadline(*id)).any(|at| at <= now)
+        };
+        let silence = async {
+            while !is_overdue()
+                || answers_echoes(replaced, 1).await
+                || self.context.was_busy(self.node, SIGN_HOLDS)
+            {
+                tokio::time::sleep(SIGN_HOLDS).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = timeout(BUSY_WAIT_MAX, receiving) => {}
+            () = silence => {}
+        }
+        let mut state = self.lock();
+        for id in calls {
+            if let Some(waiter) = state.in_flight.remove(*id) {
+                state.answers.fill(waiter, Err(CallError::Lost));
+            }
+        }
+        state.note_capacity();
     }
 
     /// Sends an empty request, and returns whether it was answered. The peer has then started all

@@ -124,7 +124,7 @@ async fn a_broken_link_is_relayed_until_it_works_again() {
     let start =
         |node| run_on_thread(options_with_relay(node, &known), Arc::new(ScriptedServer::default()));
     let (_peer, peer_address) = start(PEER);
-    let (_relay, relay_address) = start(RELAY);
+    let (relay, relay_address) = start(RELAY);
     known.set(PEER, peer_address);
     let black_hole = Net::Os.bind_udp(LOOPBACK, 1 << 16).unwrap();
     let addresses = Arc::new(Addresses::default());
@@ -143,6 +143,7 @@ async fn a_broken_link_is_relayed_until_it_works_again() {
     bulk.outgoing.send(read_at(0, "bulk".into())).await.unwrap();
     assert_eq!(bulk.incoming.recv().await.unwrap().unwrap(), "bulk");
 
+    let unanswered = peers.call(PEER, "never".into(), BUDGET);
     // An answer is deferred at all times, so the move back finds one in flight.
     addresses.set(PEER, peer_address);
     let calling = async {
@@ -152,4 +153,8 @@ async fn a_broken_link_is_relayed_until_it_works_again() {
     };
     tokio::time::timeout(LONG_BUDGET, calling).await.expect("the lane returns to the direct link");
     assert_eq!(call("direct".into()).await.unwrap(), "direct");
+
+    drop(relay);
+    let ended = tokio::time::timeout(LONG_BUDGET, unanswered).await;
+    assert_eq!(ended.expect("a call ends with the relay that has it"), Err(CallError::Lost));
 }
