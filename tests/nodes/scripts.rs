@@ -275,3 +275,22 @@ fn a_script_cannot_extend_a_string_beyond_the_memory_limit() {
     }
     assert_eq!(client.run(&["get", "small"]), bulk("x"));
 }
+
+#[test]
+fn time_never_goes_back_between_the_scripts_of_one_key_on_two_threads() {
+    let cluster = Cluster::started(1, &["node.threads=2"]);
+    let script = "local time = redis.call('time') local now = time[1] * 1e6 + time[2]
+        for _ = 1, tonumber(ARGV[1]) do end
+        return now - (redis.call('getset', KEYS[1], string.format('%.0f', now)) or 0)";
+    std::thread::scope(|scope| {
+        for delay in ["0", "3000", "3000", "0"] {
+            let mut client = cluster.client(0);
+            scope.spawn(move || {
+                for _ in 0..1_000 {
+                    let step = client.run(&["eval", script, "1", "bucket", delay]);
+                    assert!(step.int().is_some_and(|micros| micros > 0), "{step:?}");
+                }
+            });
+        }
+    });
+}

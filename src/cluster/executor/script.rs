@@ -18,7 +18,7 @@ use crate::link::ToDrive;
 use crate::link::quorum::PendingWrite;
 use crate::locks::table::Access;
 use crate::program::base::BaseValue;
-use crate::program::draft::Source;
+use crate::program::draft::{Missing, Source};
 use crate::program::history::History;
 use crate::program::runner::{Completion, Pace, RunOptions, RunResult, Scope};
 
@@ -33,6 +33,8 @@ struct StoreSource<'s, 'a> {
     now: WallMillis,
     /// The reason why this node cannot execute the operation now, if `load` has found one.
     obstacle: Option<ExecutionResult>,
+    /// The clock of the latest write to a loaded key.
+    newest_loaded: u64,
 }
 
 impl Source for StoreSource<'_, '_> {
@@ -46,6 +48,7 @@ impl Source for StoreSource<'_, '_> {
         }
         executor.usage.observe_load(&mut shard, run.slot, key, wants_value, now);
         let base = BaseValue::local(&executor.context, &mut shard, run.slot, key, wants_value, now);
+        self.newest_loaded = self.newest_loaded.max(base.seen().version.clock);
         Some(Arc::new(base))
     }
 }
@@ -61,7 +64,9 @@ impl SlotExecutor {
         history: &History,
     ) -> Result<RunResult, ExecutionResult> {
         let now = self.context.clock.wall();
-        let mut source = StoreSource { executor: self, row, run, now, obstacle: None };
+        let newest_at_start = self.context.store.lock(run.slot).header(run.slot).newest_clock();
+        let mut source =
+            StoreSource { executor: self, row, run, now, obstacle: None, newest_loaded: 0 };
         let options = RunOptions {
             now,
             random_seed: self.programs.scripts.next_seed(),
@@ -78,6 +83,11 @@ impl SlotExecutor {
             &mut source,
             options,
         );
+        // A script on another thread may have read a later `TIME`, and committed before this one
+        // loaded the key. That is a conflict, although the key has not changed since.
+        let is_overtaken = source.newest_loaded > newest_at_start
+            && matches!(&result, RunResult::Complete(it) if it.has_read_time);
+        let result = if is_overtaken { RunResult::Incomplete(Missing::default()) } else { result };
         source.obstacle.map_or(Ok(result), Err)
     }
 
@@ -120,8 +130,8 @@ impl SlotExecutor {
         };
         let completion = match result {
             Ok(RunResult::Complete(completion)) => completion,
-            // The blocks of a large value are loaded on demand, and the value changed before the
-            // script had read all that it needed. This counts as a conflict.
+            // The script was overtaken, or a large value changed before all needed blocks were
+            // loaded. Both count as a conflict.
             Ok(RunResult::Incomplete(missing)) if missing.queries.is_empty() => return None,
             Ok(RunResult::Long | RunResult::Incomplete(_)) => {
                 return Some(ExecutionResult::Long);

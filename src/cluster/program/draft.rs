@@ -397,10 +397,14 @@ impl<'d> Draft<'d> {
         missing
     }
 
-    /// Returns the reads and the writes of a complete draft.
-    pub(super) fn into_parts(self) -> (Vec<(Key, WatchedState)>, BTreeMap<Slot, SlotWrites>) {
+    /// Returns the reads and the writes of a complete draft. For a program that has read `TIME`,
+    /// overwritten keys count as read, because it must follow their previous writer.
+    pub(super) fn into_parts(
+        self,
+        has_read_time: bool,
+    ) -> (Vec<(Key, WatchedState)>, BTreeMap<Slot, SlotWrites>) {
         debug_assert_eq!(self.misses, 0, "BUG: an incomplete draft is committed");
-        let read = self.entries.into_iter().filter(|entry| entry.is_read);
+        let read = self.entries.into_iter().filter(|entry| entry.is_read || has_read_time);
         (read.filter_map(|entry| Some((entry.key, entry.base?.seen()))).collect(), self.writes)
     }
 

@@ -117,7 +117,7 @@ impl Programs {
         if let Some(position) = first_miss {
             return GroupResult::Incomplete(position, Missing { queries, ..draft.into_missing() });
         }
-        let writes = draft.into_parts().1;
+        let writes = draft.into_parts(false).1;
         GroupResult::Complete(GroupCompletion { replies, writes, messages, publishers })
     }
 }

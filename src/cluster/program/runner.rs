@@ -565,7 +565,7 @@ impl Runner<'_> {
         if self.draft.misses() > 0 {
             return RunResult::Incomplete(self.draft.into_missing());
         }
-        let (reads, writes) = self.draft.into_parts();
+        let (reads, writes) = self.draft.into_parts(self.readings > 0);
         let now = self.options.now;
         let messages = self.messages;
         let may_catch_oom = self.may_catch_oom && !self.options.history.lacks_memory();

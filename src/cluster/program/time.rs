@@ -6,8 +6,8 @@
 //! writes, and the next coordinator with the locks.
 //!
 //! A reading has microseconds. A script reads a later time than the previous writer of its keys,
-//! whichever nodes run them. Only scripts that overlap can commit out of this order: on different
-//! threads within one slot, or if one needs more than three rounds to find its undeclared keys.
+//! whichever nodes run them. Scripts that overlap can commit out of this order only if one needs
+//! more than three rounds to find its undeclared keys.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
