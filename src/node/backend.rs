@@ -205,6 +205,14 @@ impl Backend for FrontEnd {
         Box::pin(async move { node.confirm_masters(&cluster, &groups).await })
     }
 
+    fn record_reordering(&self, group: ClientGroup) {
+        self.node.record_reordering(&self.cache, group);
+    }
+
+    fn may_reorder(&self, group: ClientGroup) -> bool {
+        self.node.may_reorder(group)
+    }
+
     fn zone(&self) -> Option<&str> {
         Some(self.node.config.node.zone.as_ref()?.as_str())
     }

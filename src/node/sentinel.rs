@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chickadee_base::runtime::clock::within;
 use chickadee_base::types::{HostNameTable, OptionalPorts, Phase};
 use chickadee_cluster::ClusterHandle;
@@ -16,6 +17,9 @@ use crate::server::{Availability, ClientGroup, Generations, Masters, SentinelNod
 
 /// How long a master waits for another node's assignments before it names itself.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long a group counts as using Sentinel after a sign of that. So the warning about reordered
+/// commands ends for an application that has changed its mode.
+const SENTINEL_USE_MILLIS: u64 = 3_600_000;
 
 /// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if the
 /// peer's current addresses are not known yet.
@@ -87,6 +91,24 @@ impl NodeState {
             assignments: is_shared.then(|| self.shared.registry().masters()),
             names,
         }
+    }
+
+    /// Records in the registry that a client of a group may reorder its commands.
+    pub(super) fn record_reordering(&self, cluster: &ClusterHandle, group: ClientGroup) {
+        if !self.may_reorder(group) {
+            let record = (Subject::Master(group.reordering_number()), Some(Bytes::new()));
+            // The change is sent at once, and nodes that miss it get it later.
+            drop(cluster.change_registry([record].into()));
+        }
+    }
+
+    /// Returns whether a group has that record, and the record or the group's master is new.
+    pub(super) fn may_reorder(&self, group: ClientGroup) -> bool {
+        let changed_at = |number| self.shared.registry().changed_at(&Subject::Master(number));
+        changed_at(group.reordering_number()).is_some_and(|recorded| {
+            let latest = recorded.max(changed_at(group.number()).unwrap_or_default());
+            self.clock.wall().saturating_since(latest) < SENTINEL_USE_MILLIS
+        })
     }
 
     /// Checks that the masters of these groups answer, replaces those that do not, and sends new

@@ -341,8 +341,17 @@ fn stack_exchange_in_sentinel_mode_is_reported_by_its_master() {
     ask(&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME chickadee");
     assert!(!is_counted("jedis", "ROLE"));
     assert!(!is_counted("SE.Redis", "SENTINEL MASTERS"), "it sends this in every mode");
+    assert!(!is_counted("SE.Redis", "INFO"), "it sends this in every mode");
     wait_for("the library is counted", || is_counted("SE.Redis", "ROLE").then_some(()));
     node.wait_logged("StackExchange.Redis");
     let findings = String::from_utf8(node.cli(&["doctor", "--json"]).stdout).unwrap();
     assert!(findings.contains("StackExchange.Redis"), "{findings}");
+
+    let mut at_next_master = cluster.client(1);
+    ask(&mut at_next_master, "CLIENT SETINFO lib-name SE.Redis");
+    wait_for("a later master warns without ROLE", || {
+        ask(&mut at_next_master, "INFO replication");
+        (cluster.nodes[1].metric("chickadee_sentinel_unordered_queries_total", "") > 0.0)
+            .then_some(())
+    });
 }

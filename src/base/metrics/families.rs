@@ -351,7 +351,7 @@ family! {
             clients_limit;
         }
         Counter "chickadee_sentinel_unordered_queries_total" {
-            "`ROLE` queries by StackExchange.Redis in Sentinel mode, where it may reorder commands."
+            "Queries by StackExchange.Redis in Sentinel mode, where it may reorder commands."
             sentinel_unordered;
         }
         Gauge "chickadee_client_buffer_bytes" {

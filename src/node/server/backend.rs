@@ -268,6 +268,16 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async {})
     }
 
+    /// Tells all nodes that a Sentinel client of this group may reorder its commands.
+    #[doc(hidden)]
+    fn record_reordering(&self, _group: ClientGroup) {}
+
+    /// Returns whether the group has had such a client, and still seems to use Sentinel.
+    #[doc(hidden)]
+    fn may_reorder(&self, _group: ClientGroup) -> bool {
+        false
+    }
+
     /// Returns the id of this node. Clients may ask before a login, so it should be cheap.
     #[doc(hidden)]
     fn node_id(&self) -> NodeId {

@@ -11,7 +11,8 @@ pub enum Subject {
     Setting(String),
     /// A function library, by its name.
     Library(String),
-    /// The master of a group of Sentinel clients. The value is a [`MasterAssignment`].
+    /// The master of a group of Sentinel clients. The value is a [`MasterAssignment`]. With
+    /// bit 9 set, the value is empty, and says that the group has a client that reorders commands.
     Master(u16),
     /// The slot maps that cluster clients have read. If all showed the preferred primaries of one
     /// placement, the value is its id in little-endian order. Otherwise it is empty.

@@ -61,6 +61,7 @@ fn execute(
 ) -> Result<(), ErrorReply> {
     match (row.id, args) {
         (Id::Info, [_, sections @ ..]) => {
+            sentinel::warn_of_reordering(row.id, context);
             reply.verbatim(*b"txt", info::info(sections, context));
             Ok(())
         }
@@ -96,7 +97,7 @@ fn execute(
             Ok(())
         }
         (Id::Role, _) => {
-            sentinel::warn_of_reordering(context);
+            sentinel::warn_of_reordering(row.id, context);
             // Report a master with an empty list of replicas: no Redis replica is attached to a
             // node.
             reply.array(3);

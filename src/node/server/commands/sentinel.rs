@@ -71,18 +71,22 @@ fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeRe
 /// Warns of StackExchange.Redis, which keeps its former masters and takes turns among them.
 ///
 /// The library does not name itself to a sentinel. It does so to the master, which may be another
-/// node, and then verifies that master with `ROLE`. So `ROLE` calls this function.
+/// node, and then verifies that master with `ROLE`. It does that only at its start, so the nodes
+/// share the finding, and later masters warn at the `INFO` of its handshake.
 ///
 /// A former master cannot pose as a replica instead. The library's handshake is the same without
 /// Sentinel, and such a client would then refuse to write to its only server.
-pub(super) fn warn_of_reordering(context: &CommandContext<'_>) {
+pub(super) fn warn_of_reordering(command: Id, context: &CommandContext<'_>) {
     let server = context.server;
     let client = context.client;
     if context.port != Port::Client || !is_stack_exchange(&client.info()) {
         return;
     }
     let masters = context.backend.sentinel_masters();
-    if !masters.is_in_use(ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view)) {
+    let group = ClientGroup::of(client.from().ip(), client.is_tls(), &masters.view);
+    if command == Id::Role && masters.is_in_use(group) {
+        context.backend.record_reordering(group);
+    } else if !context.backend.may_reorder(group) {
         return;
     }
     server.metrics.sentinel_unordered.increment(1);

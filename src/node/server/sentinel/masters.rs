@@ -56,6 +56,11 @@ impl ClientGroup {
     pub(crate) fn number(self) -> u16 {
         u16::from_le_bytes([self.hash, u8::from(self.tls)])
     }
+
+    /// Returns the key of the record that a client of the group may reorder its commands.
+    pub(crate) fn reordering_number(self) -> u16 {
+        self.number() | 1 << 9
+    }
 }
 
 /// The generations of a member.
