@@ -127,6 +127,12 @@ pub(crate) const WRITE_PARTS_MAX: usize = BATCH_REPLY_BYTES / UNCOPIED_REPLY_MIN
 /// The read size in bytes of an idle connection.
 pub(crate) const READ_SIZE_MIN: usize = 1024;
 
+/// The capacity in bytes of the largest empty buffer that a connection keeps.
+pub(crate) const IDLE_BUFFER_MAX: usize = READ_SIZE_MIN;
+
+/// The larger buffers that a thread keeps for its connections.
+pub(crate) const POOLED_BUFFERS_MAX: usize = 64;
+
 /// The read size in bytes of a connection that fills its buffer on every read.
 pub(crate) const READ_SIZE_MAX: usize = 64 * 1024;
 

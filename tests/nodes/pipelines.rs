@@ -47,3 +47,21 @@ fn only_a_long_chain_of_deletions_and_writes_runs_as_groups() {
         assert_eq!(grouped > 0.0, is_chain, "{unit}");
     }
 }
+
+#[test]
+fn idle_blocked_and_subscribed_connections_are_not_charged_for_empty_buffers() {
+    let cluster = Cluster::started(1, &["client.max_value_size=1MiB", "client.buffers_limit=2MiB"]);
+    let page = "p".repeat(50_000);
+    let mut pool: Vec<_> = (0..150).map(|_| cluster.client(0)).collect();
+    let last_commands = ["ping\r\n", "blpop jobs 0\r\n", "subscribe news\r\n", "get unfinis"];
+    for (client, last) in pool.iter_mut().zip(last_commands.iter().cycle()) {
+        client.run(&["set", "page", &page]);
+        assert_eq!(client.run(&["get", "page"]).text().as_ref(), Some(&page));
+        client.send_raw(last.as_bytes()).unwrap();
+    }
+    let node = &cluster.nodes[0];
+    wait_for("nothing is charged", || {
+        (node.metric("chickadee_client_buffer_bytes", "") < 1.0).then_some(())
+    });
+    assert!(node.metric("chickadee_gossip_packets_rejected_total", "memory") < 1.0);
+}

@@ -18,6 +18,8 @@ use crate::call::identity::OpenCall;
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
 pub(crate) const INITIAL_CAPACITY: usize = 2048;
+/// The bundles for which an idle connection keeps memory.
+const IDLE_BUNDLES_MAX: usize = 4;
 
 /// Returns whether a command may be part of a bundle.
 pub(crate) const fn may_be_bundled(row: &CommandSpec) -> bool {
@@ -39,6 +41,12 @@ impl Bundles {
     #[doc(hidden)]
     pub fn with_slow_log(slow_log: impl Fn(&[&[u8]], Duration) + Send + Sync + 'static) -> Self {
         Self(Mutex::new(BundleList { slow_log: Some(Arc::new(slow_log)), ..BundleList::default() }))
+    }
+
+    /// Frees the memory that many concurrent bundles have used.
+    #[doc(hidden)]
+    pub fn shrink(&self) {
+        lock(&self.0).all.shrink_to(IDLE_BUNDLES_MAX);
     }
 
     /// Polls `sent` and the bundles of earlier calls. Is ready once all are answered.

@@ -33,6 +33,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{NodeId, Slot};
 use chickadee_command::{CommandSpec, Id, Runs};
@@ -351,6 +352,16 @@ impl CommandOrder {
     pub fn take_resumed(&self) -> Option<Duration> {
         (self.resumed_at.load(Ordering::Relaxed) != 0)
             .then(|| Duration::from_micros(self.resumed_at.swap(0, Ordering::Relaxed)))
+    }
+
+    /// Frees the memory that a long pipeline has used, if no command is in flight.
+    #[doc(hidden)]
+    pub fn shrink(&self) {
+        let mut entries = lock(&self.entries);
+        if entries.all.capacity() > READ_AHEAD_MAX && self.is_empty() {
+            entries.all = Vec::new();
+            entries.last = HashTable::new();
+        }
     }
 
     /// Returns whether no command is in flight.

@@ -16,7 +16,7 @@ use chickadee_base::runtime::tasks::lock;
 use crate::server::Server;
 use crate::server::clients::Client;
 
-/// The smallest change that is charged to the shared counter, in bytes.
+/// The unit of charges, in bytes. They are rounded down, so an idle connection has none.
 const STEP: usize = 16 * 1024;
 
 /// The total size of the buffers of all connections.
@@ -41,7 +41,8 @@ impl<'a> BufferCharge<'a> {
 
     /// Sets the number of bytes that the connection holds or is about to allocate.
     pub(super) fn set(&mut self, bytes: usize) {
-        if bytes.abs_diff(self.bytes) >= STEP {
+        let bytes = bytes / STEP * STEP;
+        if bytes != self.bytes {
             self.change(bytes);
         }
     }

@@ -13,6 +13,8 @@ use tokio::sync::Notify;
 
 /// The memory overhead of a queued message, in bytes.
 const MESSAGE_OVERHEAD: usize = 32;
+/// The messages for which an empty mailbox keeps memory.
+const IDLE_MESSAGES_MAX: usize = 32;
 
 /// A bounded queue of the messages that a client's connection has not taken yet.
 #[derive(Debug)]
@@ -166,6 +168,7 @@ impl Mailbox {
         waiting.bytes -= taken;
         waiting.taken = waiting.taken.saturating_add(taken);
         if waiting.bytes == 0 {
+            waiting.messages.shrink_to(IDLE_MESSAGES_MAX);
             waiting.is_slow = false;
             waiting.kept_pace_until = None;
         }

@@ -21,6 +21,7 @@ use crate::server::buffers::BufferCharge;
 use crate::server::clients::Client;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::outbox::Outbox;
+use crate::server::connection::pool;
 
 /// A running timeout of a wait for the socket.
 #[derive(Clone, Copy)]
@@ -99,19 +100,15 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     /// allocated.
     fn charge(&mut self, more: usize) {
         self.client.socket().set_buffers(&self.input, self.outbox.len());
-        self.buffer_charge
-            .set(self.input.capacity() + self.outbox.memory_bytes() + self.other_bytes + more);
+        self.buffer_charge.set(self.input.capacity() + self.outbox.len() + self.other_bytes + more);
     }
 
     /// Prepares for [`Self::poll_work`]. `may_idle` exempts the client from the idle timeout.
     /// Returns `false` if the caller must yield and try again, because buffers are to be freed.
     #[inline]
     pub(super) fn try_begin_wait(&mut self, waiting: bool, may_idle: bool) -> bool {
-        if !waiting || self.input.len() < limits::INPUT_AHEAD {
-            if self.server.are_buffers_full() {
-                return false;
-            }
-            self.reserve_input();
+        if (!waiting || self.input.len() < limits::INPUT_AHEAD) && self.server.are_buffers_full() {
+            return false;
         }
         self.idle_timeout = if may_idle { Duration::ZERO } else { self.server.idle_timeout() };
         self.timeout = None;
@@ -209,13 +206,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         }
     }
 
-    /// Reads into the reserved capacity of the input buffer.
+    /// Reads into the input buffer. Keeps no large, empty buffer while it waits.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "every request is polled for twice")]
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+        self.reserve_input();
         let capacity = self.input.capacity() - self.input.len();
-        let read = pin!(self.stream.read_buf(&mut self.input));
-        let length = ready!(read.poll(context))?;
+        let polled = pin!(self.stream.read_buf(&mut self.input)).poll(context);
+        if polled.is_pending() && pool::is_large(&self.input) {
+            pool::release(&mut self.input);
+            self.charge(0);
+        }
+        let length = ready!(polled)?;
         self.server.metrics.bytes_received.increment(length as u64);
         self.server.stats.count_bytes(length as u64, 0);
         if length == capacity {
@@ -231,7 +233,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             let reads = self.input.len() < limits::INPUT_AHEAD;
             if reads {
                 self.server.wait_for_buffer_capacity().await;
-                self.reserve_input();
             }
             let read = poll_fn(|context| {
                 self.write_replies(context);
@@ -252,14 +253,29 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn reserve_input(&mut self) {
         let length = self.input.len();
-        let capacity = self.input.capacity();
-        let missing = self.needed.saturating_sub(length);
-        let wanted = missing.min(limits::READ_SIZE_MAX);
         // The start of a request that the last read has cut off does not make the buffer grow.
-        if capacity - length >= wanted.max(self.read_size / 2 + 1) {
+        if self.input.capacity() < self.needed.max(length + self.read_size / 2 + 1) {
+            self.grow_input();
+        }
+    }
+
+    #[inline(never)]
+    fn grow_input(&mut self) {
+        let length = self.input.len();
+        let missing = self.needed.saturating_sub(length);
+        if self.input.capacity() - length >= limits::READ_SIZE_MAX {
             return;
         }
-        let read_size = self.read_size.max(wanted);
+        let pooled = self.needed.max(self.read_size).max(length + self.read_size / 2 + 1);
+        if pooled <= limits::IDLE_BUFFER_MAX {
+            return self.input.reserve_exact(limits::IDLE_BUFFER_MAX - length);
+        }
+        if pooled <= BUFFER_KEPT_MAX {
+            let mut larger = pool::take(pooled.next_power_of_two());
+            larger.extend_from_slice(&self.input);
+            return pool::put(std::mem::replace(&mut self.input, larger));
+        }
+        let read_size = self.read_size.max(missing.min(limits::READ_SIZE_MAX));
         // While much of a long request is missing, double the buffer, so that the request is not
         // copied on every read.
         let more = read_size.max(length.min(missing));
@@ -309,6 +325,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         } else {
             self.input.drain(..consumed);
         }
+        pool::release(&mut self.input);
         if self.input.capacity() > BUFFER_KEPT_MAX && self.input.len() < self.read_size {
             self.input.shrink_to(self.read_size);
         }

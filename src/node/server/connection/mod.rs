@@ -27,6 +27,7 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
+//! - `pool` lends the large buffers.
 //! - `arrival` waits for the replies in flight.
 //! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
@@ -41,6 +42,7 @@ mod held;
 mod io;
 pub(super) mod linger;
 mod outbox;
+mod pool;
 mod redirects;
 mod replies;
 mod requests;
@@ -146,6 +148,8 @@ pub(super) struct Connection<'a, B, S> {
     batch_start: Instant,
     /// Whether the current batch has waited for a reply or an acknowledgement.
     has_waited: bool,
+    /// Whether any batch has waited since the lists of commands in flight were last shrunk.
+    has_used_lists: bool,
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
@@ -188,6 +192,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             order: Arc::default(),
             batch_start: server.clock.now(),
             has_waited: false,
+            has_used_lists: false,
             barrier: Barrier::default(),
             held: HeldCommands::default(),
             in_flight_max: limits::IN_FLIGHT_INITIAL,
@@ -220,8 +225,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 }
                 self.server.wait_for_buffer_capacity().await;
                 next = self.run_batch().await;
-                self.replies.move_to(&mut self.io.outbox);
-                self.charge_buffers(0);
+                self.end_batch(&next);
                 if next == NextStep::Run {
                     // Let peers and other clients run on this thread.
                     tokio::task::yield_now().await;
@@ -269,6 +273,20 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 next = NextStep::Run;
             }
         }
+    }
+
+    /// Queues the replies of a batch. Frees its memory, unless another one follows at once.
+    #[inline]
+    fn end_batch(&mut self, next: &NextStep) {
+        self.replies.move_to(&mut self.io.outbox);
+        self.has_used_lists |= self.has_waited;
+        if self.has_used_lists && *next != NextStep::Run {
+            self.has_used_lists = false;
+            self.replies.shrink();
+            self.order.shrink();
+            self.bundles.shrink();
+        }
+        self.charge_buffers(0);
     }
 
     /// Returns whether the other ready connections run before the replies are written. All replies
@@ -358,7 +376,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mail = self.session.mailbox.as_ref();
         let mail = mail.map_or(0, |mailbox| mailbox.bytes() + self.client.subscriptions().bytes());
         let queued = self.session.queued_bytes();
-        self.io.set_other_bytes(self.replies.ready.capacity() + queued + mail + more);
+        self.io.set_other_bytes(queued + mail + more);
     }
 
     /// Moves pub/sub messages to the outbox unless the client is backlogged. Fails if the mailbox
@@ -391,6 +409,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let began = self.server.clock.now();
         self.batch_start = began;
         self.has_waited = false;
+        self.replies.begin_batch(&mut self.io.outbox);
         let mut consumed = 0;
         let mut last = None;
         let mut next = NextStep::Run;

@@ -6,10 +6,11 @@ use std::task::{Context, Poll, ready};
 use std::{io, mem};
 
 use bytes::Bytes;
-use chickadee_base::limits::BUFFER_KEPT_MAX;
+use chickadee_base::limits::{BUFFER_KEPT_MAX, READ_AHEAD_MAX};
 use tokio::io::AsyncWrite;
 
-use crate::limits::WRITE_PARTS_MAX;
+use crate::limits::{IDLE_BUFFER_MAX, WRITE_PARTS_MAX};
+use crate::server::connection::pool;
 
 /// The unsent bytes of a connection, in order.
 #[derive(Debug, Default)]
@@ -23,7 +24,7 @@ pub(super) struct Outbox {
     sent: u64,
     /// Whether the stream may still buffer written bytes, as TLS does.
     must_flush: bool,
-    /// A buffer kept for reuse.
+    /// A small buffer kept for reuse.
     spare: Vec<u8>,
 }
 
@@ -59,23 +60,23 @@ impl Outbox {
         self.sent
     }
 
-    /// Returns an estimate of the memory in use: the unwritten bytes and the spare buffer.
-    pub(super) const fn memory_bytes(&self) -> usize {
-        self.length + self.spare.capacity()
-    }
-
     /// Appends the contents of `buffer`, and replaces it with an empty buffer.
     pub(super) fn append(&mut self, buffer: &mut Vec<u8>) {
         if !buffer.is_empty() {
-            let spare = self.buffer();
+            let spare = mem::take(&mut self.spare);
             self.length += buffer.len();
             self.parts.push_back(Part::Own(mem::replace(buffer, spare)));
         }
     }
 
-    /// Returns an empty buffer, a reused one if possible.
-    pub(super) fn buffer(&mut self) -> Vec<u8> {
-        mem::take(&mut self.spare)
+    /// Returns an empty buffer for about `bytes`. A client that lags gets none from the pool,
+    /// because only the contents of its buffers are charged.
+    pub(super) fn buffer(&mut self, bytes: usize) -> Vec<u8> {
+        if bytes > IDLE_BUFFER_MAX / 2 && self.is_empty() {
+            pool::take(bytes.clamp(2 * IDLE_BUFFER_MAX, BUFFER_KEPT_MAX).next_power_of_two())
+        } else {
+            mem::take(&mut self.spare)
+        }
     }
 
     /// Appends a reply without copying it.
@@ -94,21 +95,22 @@ impl Outbox {
     /// invalidation of its own write together with the reply. Short messages are therefore joined
     /// to the last buffer of replies, unless part of that buffer has been written already.
     pub(super) fn push_all(&mut self, messages: Vec<Bytes>) {
+        if messages.is_empty() {
+            return;
+        }
         let has_begun = self.written > 0 && self.parts.len() == 1;
         let mut joined = match self.parts.pop_back() {
-            Some(Part::Own(last)) if !has_begun && !messages.is_empty() => {
+            Some(Part::Own(last)) if !has_begun => {
                 self.length -= last.len();
                 last
             }
-            Some(Part::Shared(last, length))
-                if !has_begun && !messages.is_empty() && length <= BUFFER_KEPT_MAX =>
-            {
+            Some(Part::Shared(last, length)) if !has_begun && length <= BUFFER_KEPT_MAX => {
                 self.length -= length;
                 last[..length].to_vec()
             }
             last => {
                 self.parts.extend(last);
-                self.buffer()
+                self.buffer(messages.iter().map(Bytes::len).sum())
             }
         };
         for message in messages {
@@ -155,12 +157,17 @@ impl Outbox {
                 }
             }
             self.written -= length;
-            if let Some(Part::Own(mut buffer)) = self.parts.pop_front()
-                && buffer.capacity() <= BUFFER_KEPT_MAX
-            {
-                buffer.clear();
-                self.spare = buffer;
+            if let Some(Part::Own(mut buffer)) = self.parts.pop_front() {
+                if pool::is_large(&buffer) {
+                    pool::put(buffer);
+                } else {
+                    buffer.clear();
+                    self.spare = buffer;
+                }
             }
+        }
+        if self.parts.capacity() > READ_AHEAD_MAX {
+            self.parts = VecDeque::new();
         }
         if self.must_flush {
             ready!(Pin::new(stream).poll_flush(context))?;

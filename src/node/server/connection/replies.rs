@@ -16,9 +16,11 @@ use chickadee_base::runtime::wake::WakeFilter;
 use chickadee_command::CommandSpec;
 use chickadee_command::lookups::Lookups;
 
+use crate::limits::IDLE_BUFFER_MAX;
 use crate::limits::UNCOPIED_REPLY_MIN;
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
+use crate::server::connection::pool;
 use crate::server::connection::review::Review;
 use crate::server::connection::timing::Stopwatch;
 use crate::server::lookups::Read;
@@ -34,6 +36,8 @@ pub(super) struct OutputLimitExceeded;
 pub(super) struct Replies {
     /// The immediate replies, concatenated.
     pub(super) ready: Vec<u8>,
+    /// The length that `ready` had at the end of the last batch.
+    last_length: usize,
     /// The author of the last immediate reply to a script.
     pub(super) script_author: ReplyAuthor,
     waiting: Vec<DeferredReply>,
@@ -92,6 +96,28 @@ fn poll_reply<T>(
 }
 
 impl Replies {
+    /// Starts a batch with a buffer that suits the replies of the last one.
+    #[inline]
+    pub(super) fn begin_batch(&mut self, outbox: &mut Outbox) {
+        if self.last_length > IDLE_BUFFER_MAX / 2 {
+            self.ready = outbox.buffer(self.last_length);
+        }
+    }
+
+    /// Frees the lists of a long batch that has ended.
+    pub(super) fn shrink(&mut self) {
+        fn free_if_long<T>(list: &mut Vec<T>) {
+            if list.capacity() > limits::READ_AHEAD_MAX {
+                list.shrink_to_fit();
+            }
+        }
+        free_if_long(&mut self.waiting);
+        free_if_long(&mut self.stopwatches);
+        free_if_long(&mut self.writes);
+        free_if_long(&mut self.write_ranges);
+        free_if_long(&mut self.write_places);
+    }
+
     /// Appends a reply that is in flight.
     pub(super) fn push_pending(&mut self, reply: BoxFuture<'static, Bytes>, wanted: bool) {
         self.defer(ReplyState::Pending(reply, WakeFilter::default()), wanted);
@@ -401,9 +427,17 @@ impl Replies {
 
     /// Moves the replies to the outbox, joined into one buffer unless some are large.
     pub(super) fn move_to(&mut self, outbox: &mut Outbox) {
+        self.last_length = self.ready.len();
         if self.waiting.is_empty() {
-            return outbox.append(&mut self.ready);
+            outbox.append(&mut self.ready);
+        } else {
+            self.move_deferred(outbox);
         }
+        pool::release(&mut self.ready);
+    }
+
+    #[inline]
+    fn move_deferred(&mut self, outbox: &mut Outbox) {
         self.stopwatches.clear();
         // Only an empty outbox takes a lone reply as it is, because that may pin a larger buffer.
         if let [DeferredReply { state: ReplyState::Done(reply), trailer, .. }] = &mut *self.waiting
@@ -423,12 +457,10 @@ impl Replies {
         // A client that lags gets copies, because a shared reply may pin a larger buffer.
         let keeps_up = outbox.is_empty();
         let has_long_parts = self.ready.len() > UNCOPIED_REPLY_MIN * self.waiting.len();
-        let shared = (keeps_up && has_long_parts).then(|| {
-            let next = Vec::with_capacity(limits::BUFFER_KEPT_MAX.min(2 * self.ready.len()));
-            Bytes::from(std::mem::replace(&mut self.ready, next))
-        });
+        let mut joined = outbox.buffer(self.len());
+        let shared =
+            (keeps_up && has_long_parts).then(|| Bytes::from(std::mem::take(&mut self.ready)));
         let ready = shared.as_deref().unwrap_or(&self.ready);
-        let mut joined = outbox.buffer();
         let mut put = |bytes: &[u8], owner: Option<&Bytes>| match owner {
             Some(owner)
                 if (keeps_up && bytes.len() >= UNCOPIED_REPLY_MIN)
@@ -452,12 +484,12 @@ impl Replies {
         put(ready.get(from..).unwrap_or_default(), shared.as_ref());
         self.ready.clear();
         outbox.append(&mut joined);
+        pool::put(joined);
     }
 
     /// Discards all replies. Commands in flight are no longer awaited, but may still take effect.
     pub(super) fn clear(&mut self) {
         self.ready.clear();
-        self.ready.shrink_to(limits::BUFFER_KEPT_MAX);
         self.waiting.clear();
         self.stopwatches.clear();
 
