@@ -235,6 +235,11 @@ impl View {
             .filter_map(|index| self.placed.get(usize::from(*index)))
     }
 
+    /// Returns whether another member of a slot's replica set is away or still catching up.
+    pub(super) fn has_absent_copy(&self, slot: Slot) -> bool {
+        self.replica_set(slot).any(|placed| placed.node != self.me && !placed.is_serving_peer())
+    }
+
     /// Returns whether this node is the custodian of a slot.
     pub(super) fn has_custody(&self, slot: Slot) -> bool {
         self.placement.custodian(slot) == Some(self.me)

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use chickadee_base::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
@@ -12,6 +13,7 @@ use crate::collections::{
     HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
 };
 use crate::error::CommandError;
+use crate::poll_times::PollTimes;
 use crate::table::Id;
 use crate::table::spec::CommandSpec;
 use crate::transaction::WatchedState;
@@ -113,6 +115,19 @@ pub trait Keyspace {
     #[doc(hidden)]
     fn idle_seconds(&self, _name: &[u8]) -> Option<u64> {
         None
+    }
+
+    /// Returns the times of the empty reads of consumers, if they are recorded.
+    #[doc(hidden)]
+    fn poll_times(&self) -> Option<Arc<PollTimes>> {
+        None
+    }
+
+    /// Returns whether the node serves without a majority, so that a write may later replace those
+    /// of the other side.
+    #[doc(hidden)]
+    fn is_provisional(&self) -> bool {
+        false
     }
 
     /// Stores a string, replacing any existing value. `expires_at` must not be before `now`.

@@ -60,6 +60,7 @@
 //! - `blocking`, `pubsub`, `transaction`: the parts of those features that need no cluster state.
 //! - `function`: the description of a function that a library registers (`FUNCTION LOAD`).
 //! - `deletion`: what a command deletes, for the order of a pipeline.
+//! - `poll_times`: when consumers last found their stream empty.
 //! - `work`: the estimated work of a command.
 //! - `rights`: ACL permissions.
 //! - `owned`: a command that owns its arguments.
@@ -85,6 +86,7 @@ pub mod lookups;
 mod memory_keyspace;
 pub mod number;
 mod owned;
+pub mod poll_times;
 pub mod pubsub;
 pub mod rdb;
 pub mod rights;

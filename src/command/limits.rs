@@ -35,9 +35,3 @@ pub const SLOT_REPLY_MAX: usize = 64 * 1024 * 1024;
 /// The factor by which a restored collection may exceed `client.max_value_size`. A compressed
 /// payload can expand far more. The error of `RESTORE` names this number.
 pub(crate) const RESTORE_SIZE_FACTOR: usize = 4;
-
-// --- streams ------------------------------------------------------------------------------------
-
-/// The idle time from which an empty read resets that of its consumer. The reset is a replicated
-/// write, which a consumer that polls in a loop must not cause each time.
-pub(crate) const CONSUMER_IDLE_STEP_MILLIS: u64 = 50;

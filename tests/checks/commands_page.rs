@@ -78,7 +78,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("xreadgroup xautoclaim", "Returns at most 10,000 entries of a stream."),
     (
         "xinfo|consumers xinfo|stream",
-        "An empty read resets a consumer's idle time only if that is at least 50 ms. \
+        "A new primary does not know when a consumer last made an empty read. \
          The radix tree fields count blocks.",
     ),
     (

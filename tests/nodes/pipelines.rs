@@ -63,5 +63,5 @@ fn idle_blocked_and_subscribed_connections_are_not_charged_for_empty_buffers() {
     wait_for("nothing is charged", || {
         (node.metric("chickadee_client_buffer_bytes", "") < 1.0).then_some(())
     });
-    assert!(node.metric("chickadee_gossip_packets_rejected_total", "memory") < 1.0);
+    assert!(node.metric("chickadee_client_rejections_total", "memory") < 1.0);
 }

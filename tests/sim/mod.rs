@@ -67,6 +67,7 @@ mod log;
 mod members;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
+mod pollers;
 mod reads;
 mod restarts;
 mod returns;

@@ -957,6 +957,7 @@ async fn work_and_check(
         work(seed, nodes(), over, settled()),
         members::change(nodes(), over, settled()),
         sleepers::wait(nodes(), settled()),
+        super::pollers::poll(nodes(), over),
     );
     Ok(())
 }

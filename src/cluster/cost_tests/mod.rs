@@ -5,6 +5,7 @@
 
 mod drafts;
 mod keyspace;
+mod redundant;
 mod renames;
 mod scripts;
 mod streams;

@@ -85,7 +85,7 @@ pub(super) const MOVES: &str = "
 ";
 
 /// The commands that read or write whole values.
-const LINEAR: &str = "
+pub(super) const LINEAR: &str = "
     digest bitcount bitpos bitop lcs copy sort sort_ro dump restore
     restore-asking hgetall hkeys hvals smembers sunion sunionstore zunion zunionstore
 ";
@@ -100,7 +100,7 @@ pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.split([';', '\n']).map(str::trim).filter(|line| !line.is_empty())
 }
 
-fn examples() -> impl Iterator<Item = &'static str> {
+pub(super) fn examples() -> impl Iterator<Item = &'static str> {
     lines(EXAMPLES)
 }
 

@@ -4,10 +4,14 @@
 //! with expiring fields by the time of their next check. It also scans all entries, up to a few
 //! thousand per round, for hashes that the index lacks: those that came from another node, or did
 //! not fit into the index. In this file, a *round* is one call of `remove_expired_fields`.
+//!
+//! A removal gives the hash a new version, which would win a merge and make a returning node copy
+//! the hash. So while a copy is away, the sweep only sends the event. Clients see no expired field
+//! either way.
 
 use chickadee_base::ring::slot_of;
 use chickadee_base::runtime::clock::SharedClock;
-use chickadee_base::types::{BodyRef, Db, Kind, SLOTS, Slot, WallMillis};
+use chickadee_base::types::{BodyRef, Db, Event, Kind, SLOTS, Slot, WallMillis};
 use chickadee_command::DROP_EXPIRED_FIELDS;
 use chickadee_command::collections::HashRef;
 use chickadee_peer::wire::message::SlotOperation;
@@ -17,7 +21,7 @@ use chickadee_store::{EntryRef, Store};
 
 use super::Maintenance;
 use crate::call::operation::Operation;
-use crate::observers::field_expiry::FieldExpiryIndex;
+use crate::observers::field_expiry::{FieldExpiryIndex, is_visible};
 
 /// The maximum number of hashes checked in one round.
 const HASHES_PER_ROUND: usize = 8_192;
@@ -37,11 +41,16 @@ const ENTRIES_PER_ROUND: usize = 5_000;
 /// The maximum number of slot visits in a round of the background scan.
 const SLOTS_PER_ROUND: usize = 2_000;
 
+/// The divisor of the memory limit that gives the free memory below which no removal is postponed.
+const FREE_SHARE: u64 = 16;
+
 /// The result of scanning some fields of a hash.
 struct FieldScan {
     cursor: u64,
     count: usize,
     expired: Vec<Vec<u8>>,
+    /// The latest expiry among those.
+    latest: Option<WallMillis>,
     /// The earliest future expiry among these fields.
     next: Option<WallMillis>,
 }
@@ -72,33 +81,58 @@ impl Maintenance {
             }
             // A field lives through the millisecond of its expiry.
             let past = WallMillis(now.0.saturating_sub(1));
-            let Some(key) = self.observers.ends.pop_due(past) else { return };
-            let mut cursor = 0;
-            let mut next = None;
-            let mut count = 0_usize;
-            while let Some(scan) = scan_fields(&self.context.store, &key, cursor, now) {
-                cursor = scan.cursor;
-                count += scan.count;
-                next = [next, scan.next].into_iter().flatten().min();
-                if !scan.expired.is_empty() {
-                    self.drop_fields(&key, &scan.expired);
-                    // Schedule another check of this hash, because the removal may have been
-                    // refused.
-                    next = Some(now);
-                }
-                if cursor == 0 {
-                    break;
-                }
-                tokio::task::yield_now().await;
-            }
-            if let Some(next) = next {
-                self.observers.ends.schedule(&key, next.max(after_pause(now, count)));
-            }
-            fields += count;
+            let Some((due, key)) = self.observers.ends.pop_due(past) else { return };
+            fields += self.check_hash(&key, due, now).await;
             if fields >= FIELDS_PER_ROUND {
                 return;
             }
         }
+    }
+
+    /// Removes or reports the expired fields of a hash, and returns the number of all its fields.
+    async fn check_hash(&self, key: &[u8], due: WallMillis, now: WallMillis) -> usize {
+        let postpones = self.postpones_removal(key, now);
+        let mut cursor = 0;
+        let mut next = None;
+        let mut latest = None;
+        let mut count = 0_usize;
+        while let Some(scan) = scan_fields(&self.context.store, key, cursor, now) {
+            cursor = scan.cursor;
+            count += scan.count;
+            next = [next, scan.next].into_iter().flatten().min();
+            latest = latest.max(scan.latest);
+            if !scan.expired.is_empty() && !postpones {
+                self.drop_fields(key, &scan.expired);
+            }
+            if cursor == 0 {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        // The previous check has reported the fields that had expired by then.
+        let is_unreported = latest.is_some_and(|at| after_pause(at, count) >= due);
+        if postpones && is_unreported && self.observers.events.are_wanted() {
+            self.observers.events.note(Event::HExpired, key);
+        }
+        // Expired fields need another check, because their removal may have been refused.
+        if let Some(next) = latest.or(next) {
+            self.observers.ends.schedule(key, next.max(after_pause(now, count)));
+        }
+        count
+    }
+
+    /// Returns whether the expired fields of a hash stay for now. They never stay at the price of
+    /// refused writes. A hash without live fields stays only in a split, as its tombstone is small.
+    fn postpones_removal(&self, key: &[u8], now: WallMillis) -> bool {
+        let store = &self.context.store;
+        let slot = slot_of(key.get(1..).unwrap_or_default());
+        let has_live_fields =
+            || store.lock(slot).find(slot, key).is_some_and(|it| is_visible(it, now));
+        let has_memory =
+            store.evicts_without_expiry() || store.has_free(store.limit() / FREE_SHARE);
+        has_memory
+            && (self.roles.provisional.is_open()
+                || self.context.view().has_absent_copy(slot) && has_live_fields())
     }
 
     fn drop_fields(&self, key: &[u8], ended: &[Vec<u8>]) {
@@ -185,6 +219,7 @@ fn scan_fields(store: &Store, key: &[u8], cursor: u64, now: WallMillis) -> Optio
         cursor: scanned.cursor,
         count: scanned.items.len(),
         expired: ended.collect(),
+        latest: times().map(|(_, at)| at).filter(|at| *at < now).max(),
         next: times().map(|(_, at)| at).filter(|at| *at >= now).min(),
     })
 }
@@ -225,7 +260,7 @@ mod tests {
 
         assert_eq!(shared.observers.ends.pop_due(WallMillis(now.0 + 1_499)), None);
         assert_eq!(
-            shared.observers.ends.pop_due(WallMillis(now.0 + 1_500)).as_deref(),
+            shared.observers.ends.pop_due(WallMillis(now.0 + 1_500)).map(|(_, key)| key).as_deref(),
             Some(&b"\0h"[..])
         );
     }

@@ -67,14 +67,14 @@ impl FieldExpiryIndex {
         lock(&self.0).by_key.get(key).copied()
     }
 
-    /// Removes and returns a hash whose check is due.
-    pub(crate) fn pop_due(&self, now: WallMillis) -> Option<StoredKey> {
+    /// Removes and returns a hash whose check is due, with the time of that check.
+    pub(crate) fn pop_due(&self, now: WallMillis) -> Option<(WallMillis, StoredKey)> {
         let due = &mut *lock(&self.0);
         due.by_time.first().filter(|(at, _)| *at <= now)?;
-        let (_, key) = due.by_time.pop_first()?;
+        let (at, key) = due.by_time.pop_first()?;
         due.by_key.remove(&key);
         due.bytes -= key.len() + KEY_OVERHEAD;
-        Some(key)
+        Some((at, key))
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
             ends.schedule(key, WallMillis(at));
         }
         assert_eq!(ends.pop_due(WallMillis(19)), None);
-        let taken = |now| ends.pop_due(WallMillis(now)).map(|key| key[1]);
+        let taken = |now| ends.pop_due(WallMillis(now)).map(|(_, key)| key[1]);
         assert_eq!([taken(40), taken(40), taken(100)], [Some(b'a'), Some(b'b'), None]);
         assert_eq!(lock(&ends.0).bytes, 0);
         ends.schedule(&vec![0; FIELD_EXPIRY_INDEX_BYTES + 1], WallMillis(1));

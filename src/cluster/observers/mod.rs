@@ -16,10 +16,11 @@ mod removals;
 pub(super) mod wait_groups;
 pub(super) mod wait_queues;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use chickadee_base::runtime::tasks::BoxFuture;
+use chickadee_command::poll_times::PollTimes;
 use chickadee_peer::pubsub::Channels;
 use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
 use event_handover::ExpiryPauses;
@@ -50,6 +51,7 @@ pub(super) struct Observers {
     /// The keys of type hash that have fields with an expiry time.
     pub(super) ends: FieldExpiryIndex,
     pub(super) removals: RemovalCounts,
+    pub(super) polls: LazyLock<Arc<PollTimes>>,
     /// The pub/sub subscriptions of this node's clients.
     pub(super) channels: Arc<Channels>,
     /// The slow log, for commands that this node executes for other nodes.
@@ -67,6 +69,7 @@ impl Observers {
             blocked: WaitGroups::default(),
             ends: FieldExpiryIndex::default(),
             removals: RemovalCounts::default(),
+            polls: LazyLock::default(),
             channels: Arc::default(),
             slow_log: OnceLock::new(),
             clients: OnceLock::new(),

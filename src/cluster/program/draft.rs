@@ -20,6 +20,7 @@ use chickadee_base::types::{
     WriterTag, put_block,
 };
 use chickadee_command::keyspace::EntryPart;
+use chickadee_command::poll_times::PollTimes;
 use chickadee_command::{
     CommandError, CommandSpec, EntryStats, EntryView, Id, Keyspace, OwnedEntry, Property, Value,
     WatchedState, collections,
@@ -36,6 +37,7 @@ use super::passing::{CopyTag, PassingString};
 use super::string_layer::StringLayer;
 use super::trace::{Trace, is_traceable, substitute_args};
 use crate::limits::DRAFT_STRINGS_MAX;
+use crate::observers::Observers;
 use crate::primary::keyspace::change::SpliceRecorder;
 use crate::publisher::audience::ChannelQuery;
 
@@ -55,8 +57,8 @@ pub(crate) trait Source {
 }
 
 /// The fixed inputs of a draft.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DraftOptions {
+#[derive(Clone, Copy)]
+pub(super) struct DraftOptions<'d> {
     pub(super) now: WallMillis,
     pub(super) max_value_size: usize,
     pub(super) hash_seed: u64,
@@ -67,12 +69,15 @@ pub(super) struct DraftOptions {
     pub(super) spans_slots: bool,
     /// Whether `OBJECT IDLETIME` is answered.
     pub(super) has_idle_times: bool,
+    /// Whether this node serves without a majority.
+    pub(super) is_provisional: bool,
+    pub(super) observers: &'d Observers,
 }
 
 /// The keys that a program has touched, and its writes.
 pub(super) struct Draft<'d> {
     source: &'d mut dyn Source,
-    options: DraftOptions,
+    options: DraftOptions<'d>,
     db: Db,
     command: Id,
     /// See [`BaseValue::begin_reading`].
@@ -263,7 +268,7 @@ impl Entry {
 }
 
 impl<'d> Draft<'d> {
-    pub(super) fn new(source: &'d mut dyn Source, options: DraftOptions) -> Self {
+    pub(super) fn new(source: &'d mut dyn Source, options: DraftOptions<'d>) -> Self {
         let expected = source.expected_keys();
         let mut positions = KeyTable::new(options.hash_seed);
         positions.reserve(expected);
@@ -640,6 +645,14 @@ impl Keyspace for Draft<'_> {
     fn idle_seconds(&self, _name: &[u8]) -> Option<u64> {
         // Loading a key is a use.
         self.options.has_idle_times.then_some(0)
+    }
+
+    fn poll_times(&self) -> Option<Arc<PollTimes>> {
+        Some(Arc::clone(&self.options.observers.polls))
+    }
+
+    fn is_provisional(&self) -> bool {
+        self.options.is_provisional
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

@@ -247,7 +247,7 @@ impl Programs {
         now: WallMillis,
         random_seed: u64,
         scope: Scope,
-    ) -> DraftOptions {
+    ) -> DraftOptions<'_> {
         DraftOptions {
             now,
             max_value_size: self.context.options.max_value(),
@@ -255,6 +255,8 @@ impl Programs {
             random_seed,
             spans_slots: scope == Scope::Cluster,
             has_idle_times: !self.context.store.evicts_without_expiry(),
+            is_provisional: self.replication.roles.provisional.is_open(),
+            observers: &self.observers,
         }
     }
 

@@ -48,7 +48,7 @@ use crate::roles::Roles;
 pub(super) struct Replication {
     context: Arc<NodeContext>,
     links: Arc<Links>,
-    roles: Arc<Roles>,
+    pub(super) roles: Arc<Roles>,
 
     /// Whether a replica may have missed a write. It is updated about once a second.
     incomplete: AtomicBool,

@@ -248,6 +248,10 @@ impl<'b> HashMut<'b> {
 
     /// Removes a field. Returns `false` if it is absent.
     pub fn remove(&mut self, field: &[u8]) -> bool {
+        // Expired fields alone are no reason for a new version.
+        if self.view().is_timed() && self.view().get(field).is_none() {
+            return false;
+        }
         self.drop_ended(field);
         let was_there = self.take(field);
         self.items.shrink();

@@ -368,7 +368,9 @@ impl Claim {
         let GroupConsumer { group: name, name: consumer } = claimant;
         let now = call.keyspace.now().0;
         let stream = call.keyspace.stream(key)?;
-        if stream.group(name).and_then(|group| stream.consumer(group.number, consumer)).is_none() {
+        if stream.group(name).and_then(|group| stream.consumer(group.number, consumer)).is_none()
+            && !(claimed.ids.is_empty() && call.keyspace.is_provisional())
+        {
             claimant.create(call, key)?;
         }
         call.keyspace.change_stream(key, |stream| {
@@ -389,7 +391,8 @@ impl Claim {
                 stream.set_group(name, group);
             }
         })?;
-        claimant.note_attempt(call, key)
+        claimant.note_poll(call, key);
+        Ok(())
     }
 }
 

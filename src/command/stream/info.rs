@@ -10,6 +10,7 @@ use crate::call::{Call, CommandResult};
 use crate::collections::{EntryId, Group, Pending, Progress, StreamHead, StreamRef};
 use crate::error::CommandError;
 use crate::number::parse_integer;
+use crate::poll_times::ConsumerId;
 use crate::stream::group::{no_group, wrong_arguments};
 use crate::stream::id::{parse_id, text_of};
 use crate::stream::{answer, answer_one};
@@ -69,6 +70,7 @@ pub(crate) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
     if call.keyspace.peek(key).is_none() {
         return Err(NO_KEY);
     }
+    let last_poll = last_polls(call, key);
     let stream = call.keyspace.stream(key)?;
     let reply = &mut *call.reply;
     let head = stream.head();
@@ -98,7 +100,7 @@ pub(crate) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
         reply.bulk("entries");
         answer(stream.from(EntryId::default()).take(shown), reply);
         reply.bulk("groups");
-        show_groups(stream, shown, reply);
+        show_groups(stream, shown, last_poll, reply);
     } else {
         reply.bulk("groups");
         reply.count(stream.groups().count());
@@ -110,8 +112,22 @@ pub(crate) fn stream(call: &mut Call<'_, '_>) -> CommandResult {
     Ok(())
 }
 
+/// Returns a function from a group and its consumer to the time of that consumer's last empty read.
+fn last_polls<'k>(call: &Call<'_, '_>, stream: &'k [u8]) -> impl Fn(&[u8], &[u8]) -> u64 + use<'k> {
+    let times = call.keyspace.poll_times();
+    let db = call.keyspace.db();
+    move |group, name| {
+        times.as_ref().map_or(0, |it| it.latest(ConsumerId { db, stream, group, name }))
+    }
+}
+
 /// Writes all groups, each with up to `shown` pending entries.
-fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
+fn show_groups(
+    stream: StreamRef<'_>,
+    shown: usize,
+    last_poll: impl Fn(&[u8], &[u8]) -> u64,
+    reply: &mut Encoder<'_>,
+) {
     let groups = groups(stream);
     let progress = stream.progress();
     reply.array(groups.len());
@@ -142,13 +158,14 @@ fn show_groups(stream: StreamRef<'_>, shown: usize, reply: &mut Encoder<'_>) {
         }
         reply.bulk("consumers");
         reply.array(consumers.len());
+        let last_poll = |consumer| last_poll(name, consumer);
         for (name, consumer) in consumers {
             let own = of_consumers.get(&consumer.number).map_or(&[][..], Vec::as_slice);
             reply.map(5);
             reply.bulk("name");
             reply.bulk(name);
             reply.bulk("seen-time");
-            reply.integer(consumer.seen.cast_signed());
+            reply.integer(consumer.seen.max(last_poll(name)).cast_signed());
             reply.bulk("active-time");
             reply.integer(stream.last_active(group.number, name).map_or(-1, u64::cast_signed));
             reply.bulk("pel-count");
@@ -193,6 +210,8 @@ pub(crate) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
         return Err(NO_KEY);
     }
     let now = call.keyspace.now().0;
+    let last_poll = last_polls(call, key);
+    let last_poll = |consumer: &[u8]| last_poll(name, consumer);
     let stream = call.keyspace.stream(key)?;
     let group = stream.group(name).ok_or_else(|| no_group(key, name))?.number;
     let counts = stream.pending_counts(group);
@@ -206,7 +225,7 @@ pub(crate) fn consumers(call: &mut Call<'_, '_>) -> CommandResult {
         call.reply.bulk("pending");
         call.reply.count(counts.get(&consumer.number).copied().unwrap_or(0));
         call.reply.bulk("idle");
-        call.reply.integer(since(consumer.seen));
+        call.reply.integer(since(consumer.seen.max(last_poll(name))));
         call.reply.bulk("inactive");
         call.reply.integer(stream.last_active(group, name).map_or(-1, since));
     }

@@ -11,8 +11,8 @@ use chickadee_base::resp::Proto;
 use crate::call::{Args, Call, CommandResult};
 use crate::collections::{EntryId, Group, Pending, StreamRef};
 use crate::error::CommandError;
-use crate::limits::CONSUMER_IDLE_STEP_MILLIS;
 use crate::number::parse_integer;
+use crate::poll_times::ConsumerId;
 use crate::stream::id::parse_id;
 use crate::stream::{answer, answer_one};
 use crate::table::Id;
@@ -191,33 +191,25 @@ pub(crate) struct GroupConsumer<'a> {
 impl GroupConsumer<'_> {
     /// Creates the consumer, with the notification of `XGROUP CREATECONSUMER`.
     pub(crate) fn create(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
-        self.see(call, key)?;
-        call.also_notify(Id::XGroupCreateConsumer, key);
-        Ok(())
-    }
-
-    /// Resets the idle time of a consumer that may have got nothing. Must be the last write of its
-    /// command to the stream.
-    pub(crate) fn note_attempt(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
-        let now = call.keyspace.now().0;
-        let stream = call.keyspace.stream(key)?;
-        let known = stream.group(self.group).and_then(|it| stream.consumer(it.number, self.name));
-        if known.is_none_or(|known| now.abs_diff(known.seen) < CONSUMER_IDLE_STEP_MILLIS) {
-            return Ok(());
-        }
-        // A write of `XREADGROUP` would wake the next blocked consumer, whose empty read would wake
-        // the next, without end.
-        call.keyspace.begins(Id::XAck);
-        self.see(call, key)
-    }
-
-    fn see(self, call: &mut Call<'_, '_>, key: &[u8]) -> CommandResult {
         let now = call.keyspace.now().0;
         call.keyspace.change_stream(key, |stream| {
             if let Some(mut group) = stream.view().group(self.group) {
                 stream.note_seen((self.group, &mut group), self.name, now, false);
             }
-        })
+        })?;
+        call.also_notify(Id::XGroupCreateConsumer, key);
+        Ok(())
+    }
+
+    /// Resets the idle time of a consumer that may have got nothing, without a write.
+    pub(crate) fn note_poll(self, call: &Call<'_, '_>, stream: &[u8]) {
+        if let Some(times) = call.keyspace.poll_times() {
+            let Self { group, name } = self;
+            times.record(
+                ConsumerId { db: call.keyspace.db(), stream, group, name },
+                call.keyspace.now(),
+            );
+        }
     }
 }
 
@@ -294,7 +286,12 @@ impl<'a> StreamRead<'a> {
             answer_one(*id, stream.entry(*id), call.reply);
         }
         redelivered.retain(|(id, _)| stream.entry(*id).is_some());
-        Ok(Some(Delivery { key, member, new: Vec::new(), redelivered }))
+        Ok((!redelivered.is_empty()).then_some(Delivery {
+            key,
+            member,
+            new: Vec::new(),
+            redelivered,
+        }))
     }
 }
 
@@ -347,9 +344,14 @@ pub(crate) fn read(call: &mut Call<'_, '_>) -> CommandResult {
         }
     }
     let Some(member) = reads.member else { return Ok(()) };
-    joined.into_iter().try_for_each(|key| member.create(call, key))?;
+    // A consumer without entries is not worth the entries that another side may be adding.
+    if !call.keyspace.is_provisional() {
+        joined.into_iter().try_for_each(|key| member.create(call, key))?;
+    }
     if deliveries.len() < reads.keys.len() {
-        reads.keys.iter().try_for_each(|key| member.note_attempt(call, key))?;
+        for key in reads.keys {
+            member.note_poll(call, key);
+        }
     }
     Ok(())
 }

@@ -1199,11 +1199,13 @@ commands! {
     };
     559 XInfo "xinfo" -2, Node, none, NONE,
         Stream "5.0.0" "Groups the subcommands that describe a stream and its readers" {
-        571 XInfoStream "xinfo|stream" -3, Slot(info::stream) second RO_ACCESS, READONLY,
+        571 XInfoStream "xinfo|stream" -3, Slot(info::stream) second RO_ACCESS, READONLY
+            [PrimaryOnly],
             "5.0.0" "Shows a stream's length, ids and ends; with FULL, also its contents";
         572 XInfoGroups "xinfo|groups" 3, Slot(info::all_groups) second RO_ACCESS, READONLY,
             "5.0.0" "Shows each group's position, lag and number of pending entries";
-        573 XInfoConsumers "xinfo|consumers" 4, Slot(info::consumers) second RO_ACCESS, READONLY,
+        573 XInfoConsumers "xinfo|consumers" 4, Slot(info::consumers) second RO_ACCESS, READONLY
+            [PrimaryOnly],
             "5.0.0" "Shows each consumer's idle time and number of pending entries"
             ["nondeterministic_output"];
         574 XInfoHelp "xinfo|help" 2, Node, LOADING | STALE,

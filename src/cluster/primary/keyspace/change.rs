@@ -15,6 +15,9 @@ pub(crate) struct SpliceRecorder<'n> {
     splices: Option<&'n mut Vec<u8>>,
     is_expiring: bool,
     causes: Causes,
+    /// Whether edits that store the same bytes are left out. They still count as causes.
+    skips_redundant: bool,
+    is_changed: bool,
 }
 
 /// The causes of the edits to a collection.
@@ -27,7 +30,14 @@ pub(crate) struct Causes {
 
 impl<'n> SpliceRecorder<'n> {
     pub(crate) fn new(blocks: &'n mut dyn BlocksMut, splices: Option<&'n mut Vec<u8>>) -> Self {
-        Self { blocks, splices, is_expiring: false, causes: Causes::default() }
+        Self {
+            blocks,
+            splices,
+            is_expiring: false,
+            causes: Causes::default(),
+            skips_redundant: false,
+            is_changed: false,
+        }
     }
 
     pub(crate) const fn causes(&self) -> Causes {
@@ -41,11 +51,18 @@ impl BlocksMut for SpliceRecorder<'_> {
     }
 
     fn splice(&mut self, splice: Splice<'_>) {
+        self.causes.command |= !self.is_expiring;
+        self.causes.expiry |= self.is_expiring;
+        let Splice { block, at, removed, part } = splice;
+        if self.skips_redundant
+            && self.view().block(block).get(at..at.saturating_add(removed)) == Some(part)
+        {
+            return;
+        }
         if let Some(splices) = &mut self.splices {
             Splices::put(splices, &splice);
         }
-        self.causes.command |= !self.is_expiring;
-        self.causes.expiry |= self.is_expiring;
+        self.is_changed = true;
         self.blocks.splice(splice);
     }
 
@@ -85,13 +102,14 @@ impl SlotKeyspace<'_> {
         let mut is_empty = false;
         let mut causes = Causes::default();
         let notes = self.is_replicated && !sends_whole;
+        let skips_redundant = self.skips_redundant_edits();
         let mut noting = |blocks: &mut dyn BlocksMut| {
             let mut noting = SpliceRecorder::new(blocks, notes.then_some(&mut splices));
+            noting.skips_redundant = skips_redundant;
             change(&mut noting);
             causes = noting.causes;
-            let is_changed = causes != Causes::default();
-            is_empty = is_changed && collections::is_empty(noting.blocks.view());
-            is_changed
+            is_empty = noting.is_changed && collections::is_empty(noting.blocks.view());
+            noting.is_changed
         };
         // A command is not refused for lack of memory if it has no `DENYOOM` flag (for example, a
         // command that removes data), if its operation has already written something, or if
@@ -110,9 +128,7 @@ impl SlotKeyspace<'_> {
         match outcome {
             EditOutcome::Absent => return Ok(ChangeOutcome::Absent),
             EditOutcome::Short(bytes) => return Err(self.out_of_memory(bytes)),
-            EditOutcome::Done(base, version) if base == version => {
-                return Ok(ChangeOutcome::Unchanged);
-            }
+            EditOutcome::Done(base, version) if base == version => {}
             EditOutcome::Done(..) if is_empty => return Ok(ChangeOutcome::Emptied(causes)),
             EditOutcome::Done(..) if !self.is_replicated => {
                 self.wrote = true;
@@ -138,9 +154,9 @@ impl SlotKeyspace<'_> {
 /// The outcome of editing a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeOutcome {
+    /// The edits are made. Without a cause, there were none.
     Done(Causes),
-    /// The collection is unchanged.
-    Unchanged,
+
     /// No items are left.
     Emptied(Causes),
     /// The key has no live value.

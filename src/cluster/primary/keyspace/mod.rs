@@ -8,10 +8,12 @@
 pub(crate) mod change;
 mod provisional;
 mod receipt;
+mod redundant;
 mod rename;
 mod uses;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use change::ChangeOutcome;
 use chickadee_base::hlc::wall_of;
@@ -24,6 +26,7 @@ use chickadee_base::types::{
 use chickadee_command::collections::has_ended;
 use chickadee_command::limits::SLOT_REPLY_MAX;
 use chickadee_command::lookups::Lookups;
+use chickadee_command::poll_times::PollTimes;
 use chickadee_command::{
     self as command, CommandError, CommandSpec, DROP_EXPIRED_FIELDS, EntryStats, EntryView, Flags,
     Id, Keyspace, Property, Value, WatchedState, blocking, collections,
@@ -634,13 +637,23 @@ impl Keyspace for SlotKeyspace<'_> {
         Some(uptime.min(self.now.saturating_since(last) / 1_000))
     }
 
+    fn poll_times(&self) -> Option<Arc<PollTimes>> {
+        Some(Arc::clone(&self.primary.observers.polls))
+    }
+
+    fn is_provisional(&self) -> bool {
+        self.primary.roles.provisional.is_open()
+    }
+
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {
         let events = &self.primary.observers.events;
         let is_new_expiry = events.are_wanted()
             && expires_at.is_some()
             && self.command.has(Property::ReportsExpiry)
             && self.live(name).and_then(EntryRef::expires_at) != expires_at;
-        self.write(name, BodyRef::String(value), expires_at);
+        if !self.skips_set(name, value, expires_at) {
+            self.write(name, BodyRef::String(value), expires_at);
+        }
         self.list_if_provisional(name);
         self.notify_written(name);
         if is_new_expiry {
@@ -674,7 +687,6 @@ impl Keyspace for SlotKeyspace<'_> {
             return Err(CommandError::OutOfMemory);
         }
         match self.edit_collection(&self.place(name), kind, change)? {
-            ChangeOutcome::Unchanged => {}
             ChangeOutcome::Done(causes) => {
                 if causes.expiry {
                     self.note_fields_expired(name);
@@ -726,7 +738,9 @@ impl Keyspace for SlotKeyspace<'_> {
     ) -> Result<(), CommandError> {
         let edit = Edit { at, part, expires_at };
         if self.live(name).is_some() {
-            self.edit(name, &edit, false)?;
+            if !self.skips_edit(name, &edit) {
+                self.edit(name, &edit, false)?;
+            }
             self.notify_written(name);
             return Ok(());
         }
@@ -753,7 +767,10 @@ impl Keyspace for SlotKeyspace<'_> {
     ) -> Result<bool, CommandError> {
         let is_live = self.live(name).is_some();
         if is_live {
-            self.edit(name, &Edit { at: 0, part: &[], expires_at }, false)?;
+            let edit = Edit { at: 0, part: &[], expires_at };
+            if !self.skips_edit(name, &edit) {
+                self.edit(name, &edit, false)?;
+            }
             self.notify(if expires_at.is_some() { Event::Expire } else { Event::Persist }, name);
         }
         Ok(is_live)

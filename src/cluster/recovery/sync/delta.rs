@@ -6,7 +6,7 @@
 //! transfer of a whole slot.
 //!
 //! The source also sends the tombstones after the target's `as_of` clock. A changed key travels
-//! whole, as does a hash from which an expired field was removed.
+//! whole.
 
 use std::collections::BTreeSet;
 

@@ -15,10 +15,11 @@ use tokio::time::timeout;
 
 use super::Lane;
 use crate::CallError;
+use crate::limits::BUSY_WAIT_MAX;
 use crate::quic::driver::{Connection, SendStream};
 use crate::quic::endpoint::OutgoingConnection;
 use crate::quic::freshness::stamp;
-use crate::quic::liveness::{BUSY_WAIT_MAX, SIGN_HOLDS, answers_echoes};
+use crate::quic::liveness::{SIGN_HOLDS, answers_echoes};
 use crate::quic::stream::ReadError;
 use crate::wire::frame::FrameHeader;
 use crate::wire::hello::Purpose;
