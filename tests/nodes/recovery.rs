@@ -102,3 +102,28 @@ fn the_expiry_of_keys_and_fields_causes_no_repair() {
     });
     assert!(repaired() <= before && sum("chickadee_expired_total", "") > 0.0);
 }
+
+#[test]
+fn a_restart_copies_and_counts_only_the_large_collections_that_have_changed() {
+    let mut cluster = Cluster::started(3, &["cluster.replicas=3"]);
+    let body = "x".repeat(1_000);
+    for start in ["XADD polled * f", "XADD grown * f", "HSET timed KEY"] {
+        run_each(&cluster, 0, 0..1_000, |_| format!("{start} {body}"));
+    }
+    let mut client = cluster.client(0);
+    client.run(&["XGROUP", "CREATE", "polled", "group", "$"]);
+    let poll = ["XREADGROUP", "GROUP", "group", "worker", "STREAMS", "polled", ">"];
+    client.run(&poll);
+    run_each(&cluster, 0, 0..600, |at| format!("HPEXPIRE timed {} FIELDS 1 KEY", 100 * at + 100));
+    assert_eq!(cluster.nodes[2].terminate(), Some(0));
+    let fields = client.run(&["HLEN", "timed"]).int().unwrap();
+    wait_for("fields expire", || {
+        (client.run(&["HLEN", "timed"]).int()? < fields - 25).then_some(())
+    });
+    client.run(&poll);
+    client.run(&["XADD", "grown", "*", "f", "new"]);
+    cluster.nodes[2].start();
+    cluster.wait_settled(3);
+    let received = cluster.nodes[2].metric("chickadee_sync_bytes_total", "received");
+    assert!((1e6..2e6).contains(&received), "{received} bytes were received");
+}

@@ -52,6 +52,14 @@ enum TransferStep {
     Done,
 }
 
+/// A step in the replication queue.
+struct QueuedPart {
+    awaited: PendingWrite,
+    bytes: usize,
+    /// The step that follows.
+    behind: TransferStep,
+}
+
 impl CopyTransfer {
     /// Sends the values of these stored keys. Returns `false` if one did not arrive.
     pub(super) async fn send_large(
@@ -111,14 +119,14 @@ impl CopyTransfer {
     ) -> bool {
         let mut next = TransferStep::Version;
         while next != TransferStep::Done {
-            let Some((awaited, behind)) = self.queue_part(link, slot, key, next) else {
+            let Some(QueuedPart { awaited, bytes, behind }) =
+                self.queue_part(link, slot, key, next)
+            else {
                 return false;
             };
             acknowledgements(std::slice::from_ref(&awaited)).await;
-            if let TransferPurpose::Sync(attempt) = purpose
-                && next != TransferStep::Version
-            {
-                self.recovery.steps.record_delay(attempt, self.pace(CHUNK_BYTES)).await;
+            if let TransferPurpose::Sync(attempt) = purpose {
+                self.recovery.steps.record_delay(attempt, self.pace(bytes)).await;
             }
             next = match awaited.verdict() {
                 Some(Verdict::Enough) => behind,
@@ -140,7 +148,7 @@ impl CopyTransfer {
         slot: Slot,
         key: &[u8],
         next: TransferStep,
-    ) -> Option<(PendingWrite, TransferStep)> {
+    ) -> Option<QueuedPart> {
         let shard = self.context.store.lock(slot);
         let copy = &shard.header(slot).copy;
         let mut bytes = Vec::new();
@@ -170,7 +178,12 @@ impl CopyTransfer {
         let acks = AckCounter::for_any_copy();
         self.replicator
             .replicate_to(link, OutgoingGroup { slot, group: &group, acks: Some(&acks) });
-        Some((PendingWrite::new(acks, self.context.op_timeout_for(group.bytes())), behind))
+        let bytes = group.bytes();
+        Some(QueuedPart {
+            awaited: PendingWrite::new(acks, self.context.op_timeout_for(bytes)),
+            bytes,
+            behind,
+        })
     }
 
     /// Counts sent bytes, and sleeps for the time that they take at `peer.sync_rate`.

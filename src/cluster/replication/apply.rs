@@ -7,7 +7,7 @@ use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::log;
 use chickadee_base::metrics::Metrics;
 use chickadee_base::types::{
-    ChangeRef, NodeId, RecordRef, RenameRef, Slot, Version, WallMillis, ledger_slot,
+    ChangeRef, NodeId, PartRef, RecordRef, RenameRef, Slot, Version, WallMillis, ledger_slot,
 };
 use chickadee_peer::wire::message::{ApplyOutcome, Response};
 use chickadee_peer::wire::replication::{Item, ItemBuffer, ReplicationOp, append_group};
@@ -319,6 +319,7 @@ impl Replication {
             }
             ReplicationOp::Part(part) => {
                 shard.clock_mut().observe(wall, part.record.version.clock);
+                self.count_part(slot, &part);
                 return (!shard.merge_part(slot, &part, wall)).then_some(ApplyOutcome::Partial);
             }
             ReplicationOp::Evicted { key, version } => {
@@ -357,6 +358,18 @@ impl Replication {
             }
         }
         None
+    }
+
+    /// Counts a part of a large collection. A sync sends those outside its stream.
+    #[cold]
+    fn count_part(&self, slot: Slot, part: &PartRef<'_>) {
+        let RecordRef { key, body, .. } = part.record;
+        if self.roles.syncs().is_in_progress(slot) && !body.is_tombstone() {
+            let metrics = &self.context.metrics;
+            metrics.cluster.sync_bytes_received.increment((key.len() + body.len()) as u64);
+            metrics.cluster.sync_keys_received.increment(part.is_last.into());
+            metrics.store.writes_sync.increment(part.is_last.into());
+        }
     }
 
     /// Drops entries of replica slots while the node is far over its budget, except those to which
