@@ -137,7 +137,7 @@ pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBund
 pub use call::class::RequestClass;
 pub use call::ordering::{CommandOrder, LockWait, ReadScope};
 pub use call::plan::Port;
-pub use call::waves::{WavePosition, Waves};
+pub use call::waves::{WavePosition, Waves, plan_waves};
 pub use call::{CommandCall, StartResult};
 use chickadee_base::runtime::tasks::TaskGroup;
 pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, SlowCommand};
@@ -160,6 +160,7 @@ pub use link::waits::WaitSample;
 pub use ownership::agreement::{Agreement, MemberProblem};
 pub use ownership::progress::Progress;
 use ownership::reconcile;
+pub use program::group::GROUP_PROGRAMS_MAX;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use recovery::repair;
 pub use recovery::snapshot::Loaded;

@@ -81,8 +81,8 @@ pub(crate) const TRANSACTION_MAX: usize = 100_000;
 /// waits for their replies. A single request may exceed it.
 pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 
-/// The most waves of a batch that run one after the other. More are faster as a transaction group.
-pub(crate) const WAVES_MAX: usize = 12;
+/// The held waves that take about as long as a transaction group. More run as such groups.
+pub(crate) const WAVES_PER_GROUP: usize = 4;
 
 /// The initial limit on the number of replies that a connection awaits at a time. The limit adapts
 /// to the size of the replies once some have arrived.

@@ -252,7 +252,7 @@ fn a_pipelined_reference_waits_for_the_value_that_it_names() {
 }
 
 #[test]
-fn a_pipelined_deletion_waits_for_earlier_writes_and_delays_no_later_one() {
+fn a_pipelined_deletion_waits_for_earlier_writes_and_delays_only_pushes() {
     let cluster = Cluster::started(2, &UNHURRIED);
     let [mut script, mut writer, mut other] = [0, 1, 1].map(|number| cluster.client(number));
     other.run(&["mset", "first", "1", "second", "1"]);
@@ -262,13 +262,14 @@ fn a_pipelined_deletion_waits_for_earlier_writes_and_delays_no_later_one() {
     wait_for("the keys are locked", || {
         (sum(&cluster, "chickadee_locked_keys") > 1.0).then_some(())
     });
-    let pipeline =
-        "set cart new;del first;exists first;pexpire second 0;srem holders me;del last;incr last;";
+    let pipeline = "set cart new;del first;exists first;pexpire second 0;srem holders me;\
+         rpush jobs new;del last;incr last;";
     writer.send_raw(pipeline.replace(';', "\r\n").as_bytes()).unwrap();
     wait_for("the last write runs", || (other.run(&["get", "last"]) == bulk("1")).then_some(()));
     assert_eq!(other.run(&["exists", "first", "second", "holders"]), Reply::Int(3));
+    assert_eq!(other.run(&["llen", "jobs"]), Reply::Int(0));
 
     wait_for("the script runs", || (other.run(&["script", "kill"]) == ok()).then_some(()));
     assert_eq!(writer.receive().unwrap(), ok());
-    assert_eq!([(); 6].map(|()| writer.receive().unwrap()), [1, 0, 1, 1, 0, 1].map(Reply::Int));
+    assert_eq!([(); 7].map(|()| writer.receive().unwrap()), [1, 0, 1, 1, 1, 0, 1].map(Reply::Int));
 }

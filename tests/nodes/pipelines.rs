@@ -31,13 +31,14 @@ fn a_client_that_sends_and_closes_loses_no_command() {
 }
 
 #[test]
-fn only_a_long_chain_of_deletions_and_writes_runs_as_groups() {
+fn only_a_long_chain_of_deletions_and_pushes_runs_as_groups() {
     let cluster = Cluster::started(2, &[]);
     let mut client = cluster.client(0);
     for (unit, replies, is_chain) in [
         ("incr a#;del b#;exists b#;del a#;", [1, 0, 0, 1], false),
         ("del c#;rpush c# x;expire c# 900;llen c#;", [0, 1, 1, 1], false),
-        ("del c#;del d#;incr c#;incr d#;", [1, 0, 1, 1], true),
+        ("del c#;del d#;incr c#;incr d#;", [1, 0, 1, 1], false),
+        ("incr e#;del f#;rpush g# x;exists f#;", [1, 0, 1, 0], true),
     ] {
         client.send_raw(repeated(unit, 200).as_bytes()).unwrap();
         for _ in 0..200 {
@@ -64,4 +65,28 @@ fn idle_blocked_and_subscribed_connections_are_not_charged_for_empty_buffers() {
         (node.metric("chickadee_client_buffer_bytes", "") < 1.0).then_some(())
     });
     assert!(node.metric("chickadee_client_rejections_total", "memory") < 1.0);
+}
+
+#[test]
+fn with_ordered_writes_no_client_sees_a_write_before_an_earlier_one() {
+    let cluster = Cluster::started(3, &["client.ordered_writes=true"]);
+    let [mut writer, mut reader] = [0, 1].map(|number| cluster.client(number));
+    std::thread::scope(|scope| {
+        // Short pipelines run in waves, long ones as groups, and some behind a message.
+        let writing = scope.spawn(move || {
+            for round in 0..150 {
+                let count = [4, 12][round % 2];
+                let start = if round % 3 == 0 { "publish news x\r\n" } else { "ping\r\n" };
+                let pipeline = start.to_owned() + &repeated(&format!("set k# {round:03};"), count);
+                writer.send_raw(pipeline.as_bytes()).unwrap();
+                assert!((0..=count).all(|_| !writer.receive().unwrap().is_error()));
+            }
+        });
+        for later in (1..12).cycle().take_while(|_| !writing.is_finished()) {
+            let rounds =
+                [later, later - 1].map(|at| reader.run(&["get", &format!("k{at}")]).text());
+            assert!(rounds.is_sorted(), "k{later} is ahead: {rounds:?}");
+        }
+    });
+    assert!(cluster.nodes[0].metric("chickadee_transactions_grouped_total", "") > 0.0);
 }

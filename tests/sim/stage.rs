@@ -401,7 +401,7 @@ impl Stage {
                 Reply::Bulk(value) => String::from_utf8_lossy(&value).into_owned(),
                 Reply::Integer(number) => number.to_string(),
                 Reply::Simple(_) => "OK".to_owned(),
-                Reply::Null => "nil".to_owned(),
+                Reply::Null | Reply::NullArray => "nil".to_owned(),
                 other => format!("-{}", other.as_error().expect("a simple reply")),
             };
             result.replace(Some(join_all(commands.iter().map(run)).await));

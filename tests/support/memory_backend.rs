@@ -347,6 +347,7 @@ pub(crate) fn settings() -> ClientConfig {
         output_buffer_limit: ByteSize(64 << 20),
         buffers_limit: ByteSize(1 << 30),
         max_value_size: ByteSize(512 << 20),
+        ordered_writes: false,
         cluster_commands: chickadee::config::ClusterCommands::Auto,
         cluster_events: chickadee::config::ClusterEvents::All,
         moving_address: false,

@@ -461,6 +461,8 @@ pub struct ClientConfig {
     pub buffers_limit: ByteSize,
     /// `client.max_value_size`.
     pub max_value_size: ByteSize,
+    /// `client.ordered_writes`.
+    pub ordered_writes: bool,
     /// `client.cluster_commands`.
     pub cluster_commands: ClusterCommands,
     /// `client.cluster_events`.

@@ -772,6 +772,18 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "client.ordered_writes",
+        kind: Kind::Switch,
+        default: "false",
+        change: Change::Reload,
+        doc: "Whether other clients see all pipelined writes of a connection in its order.",
+        more: "A pipeline that writes to several slots then runs as a transaction, or one write \
+               after the other. It takes several times the round trips and the CPU time.",
+        put: |c, v| c.client.ordered_writes = v.switch(),
+        get: |c| Value::Switch(c.client.ordered_writes),
+        ..BLANK
+    },
+    Setting {
         key: "client.cluster_commands",
         kind: Kind::Choice(&["auto", "always", "never"]),
         default: "auto",

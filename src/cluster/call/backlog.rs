@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
 use chickadee_base::runtime::tasks::lock;
-use chickadee_command::deletion::Deletes;
+use chickadee_command::CommandSpec;
+use chickadee_command::deletion::{Deletes, WriteOrder};
 use chickadee_peer::wire::operation::OperationReply;
 
 use super::class::RequestClass;
@@ -57,12 +58,16 @@ struct State {
     /// The number of the first entry.
     first: usize,
     entries: VecDeque<Entry>,
+    order: WriteOrder,
 }
 
 #[derive(Debug)]
 struct Entry {
     class: RequestClass,
-    deletes: Deletes,
+    /// Whether it waits for all earlier requests, whatever their class.
+    waits: bool,
+    /// For each [`Deletes`], whether it or a command that may overlap it is such a write.
+    writes: [bool; 3],
     offer: Option<Offer>,
     reply: Option<OperationReply>,
     has_started: bool,
@@ -89,7 +94,7 @@ impl State {
             && self.entries.get(index).is_some_and(|entry| {
                 matches!(entry.class, RequestClass::Command | RequestClass::Message)
                     && entry.class == self.entries[index - 1].class
-                    && entry.deletes <= self.entries[index - 1].deletes
+                    && !entry.waits
             })
     }
 }
@@ -110,7 +115,8 @@ impl Backlog {
         let mut state = lock(&self.state);
         let entry = Entry {
             class,
-            deletes: Deletes::Nothing,
+            waits: false,
+            writes: [false; 3],
             offer: None,
             reply: None,
             has_started: false,
@@ -122,9 +128,22 @@ impl Backlog {
         state.first + state.entries.len() - 1
     }
 
-    /// Makes a command wait for the earlier ones that delete less.
-    pub(crate) fn note_deletion(&self, number: usize, deletes: Deletes) {
-        lock(&self.state).entry(number).deletes = deletes;
+    pub(super) fn set_order(&self, order: WriteOrder) {
+        lock(&self.state).order = order;
+    }
+
+    /// Makes a command wait if it would overlap a write that it must follow.
+    pub(crate) fn note_command(&self, number: usize, row: &CommandSpec, deletes: Deletes) {
+        let mut state = lock(&self.state);
+        let follows = state.overlaps(number - state.first);
+        let earlier = if follows { state.entry(number - 1).writes } else { [false; 3] };
+        let waits = deletes.awaited(row, state.order).iter().any(|it| earlier[*it as usize]);
+        let entry = state.entry(number);
+        entry.waits = waits;
+        if !waits {
+            entry.writes = earlier;
+        }
+        entry.writes[deletes as usize] |= row.is_write();
     }
 
     pub(crate) fn offer(&self, number: usize, offer: Offer) {

@@ -36,6 +36,7 @@ use std::time::Duration;
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{NodeId, Slot};
+use chickadee_command::deletion::WriteOrder;
 use chickadee_command::{CommandSpec, Id, Runs};
 use hashbrown::HashTable;
 use tokio::sync::Notify;
@@ -238,6 +239,12 @@ impl CommandOrder {
         let placeholder = self.backlog.push(RequestClass::Global);
         start();
         self.backlog.end(placeholder);
+    }
+
+    /// Sets the order that the backlog keeps among writes.
+    #[doc(hidden)]
+    pub fn set_write_order(&self, order: WriteOrder) {
+        self.backlog.set_order(order);
     }
 
     /// Records whether the connection watches keys. If so, only primaries answer its reads: a

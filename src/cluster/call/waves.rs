@@ -1,24 +1,27 @@
-//! Orders the deletions of a batch after its earlier writes, without a round trip for each.
+//! Orders the deletions and pushes of a batch, without a round trip for each.
 //!
 //! Each command belongs to a *wave*. Wave 0 starts at once, and each further one when the preceding
 //! wave is answered. A command joins the first wave that satisfies two rules:
 //!
-//! 1. It is not before an earlier command on one of its slots.
-//! 2. It is after the earlier writes that delete less (see [`Deletes`]). If those of a wave are all
-//!    on the command's own slot, it may join that wave, because a slot keeps its order.
+//! 1. It is not before an earlier command on one of its slots. A push is before no earlier command.
+//! 2. It is after the earlier writes that it awaits (see [`Deletes::awaited`]). If those of a wave
+//!    are all on the command's own slot, it may join that wave, because a slot keeps its order.
 //!
-//! So alternating writes and deletions of different slots need two waves in all.
+//! The commands after wave 0 are *held*, and [`plan_waves`] sees them all. A deletion whose key
+//! another of them writes is an *update*, and waits only for wave 0. So independent records need a
+//! fixed number of waves.
 //!
-//! On the client port, a batch with over twelve waves goes to the backlog instead, unless the
-//! client uses tracking. A request above 32 KiB is not held: the connection waits with it.
+//! Deletions that alternate with pushes still form a chain. On the client port, a long chain goes
+//! to the backlog and runs as transaction groups, unless the client uses tracking. A request above
+//! 32 KiB is not held: the connection waits with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chickadee_base::ring::slot_of;
-use chickadee_base::types::Slot;
-use chickadee_command::CommandSpec;
-use chickadee_command::deletion::Deletes;
+use chickadee_base::types::{Slot, WallMillis};
+use chickadee_command::deletion::{Deletes, WriteOrder, is_push, may_take_lock};
 use chickadee_command::table::parse::keys;
+use chickadee_command::{CommandSpec, OwnedCommand};
 
 /// The position of a command in the order of its batch.
 #[derive(Clone, Copy, Debug)]
@@ -50,35 +53,62 @@ struct LastWrites {
 /// The waves of one batch. Call `position` before a command starts, and record it afterwards.
 #[derive(Debug, Default)]
 pub struct Waves {
-    /// The writes that delete nothing, and those that delete items.
-    writes: [Option<LastWrites>; 2],
+    order: WriteOrder,
+    /// Whether a command that deletes nothing may have to wait.
+    is_constrained: bool,
+    last_wave: usize,
+    /// The writes by their [`Deletes`].
+    writes: [Option<LastWrites>; 3],
     /// The last wave of each slot that has a command after wave 0.
     held_slots: BTreeMap<Slot, usize>,
 }
 
 impl Waves {
+    /// Creates the waves of an empty batch.
+    pub fn new(order: WriteOrder) -> Self {
+        Self { order, ..Self::default() }
+    }
+
+    /// Returns the order that the waves keep.
+    pub const fn order(&self) -> WriteOrder {
+        self.order
+    }
+
+    /// Changes the order for the following commands.
+    pub const fn set_order(&mut self, order: WriteOrder) {
+        self.order = order;
+    }
+
     /// Returns whether a command's position is [`WavePosition::FIRST`], whatever its arguments.
     #[inline]
     pub fn is_first(&self, row: &CommandSpec) -> bool {
-        self.held_slots.is_empty() && Deletes::at_most(row) == Deletes::Nothing
+        !self.is_constrained && Deletes::at_most(row) == Deletes::Nothing
     }
 
     /// Returns the earliest position of a command.
     pub fn position(&self, row: &CommandSpec, args: &[&[u8]], deletes: Deletes) -> WavePosition {
-        let mut wave = 0;
-        if !self.held_slots.is_empty() {
-            let waves = keys(row, args).filter_map(|key| self.held_slots.get(&slot_of(key)));
-            wave = waves.copied().max().unwrap_or(0);
-        }
-        for last in self.writes.iter().take(deletes as usize).flatten() {
+        let mut wave = if is_push(row) { self.last_wave } else { self.wave_of_slots(row, args) };
+        let awaited = deletes.awaited(row, self.order).iter();
+        for last in awaited.filter_map(|extent| self.writes[*extent as usize]) {
             let is_ordered = last.slot.is_some() && last.slot == only_slot(row, args);
             wave = wave.max(last.wave + usize::from(!is_ordered));
         }
         WavePosition { wave, deletes }
     }
 
+    /// Returns the last wave with a command on one of this command's slots.
+    fn wave_of_slots(&self, row: &CommandSpec, args: &[&[u8]]) -> usize {
+        if self.held_slots.is_empty() {
+            return 0;
+        }
+        let waves = keys(row, args).filter_map(|key| self.held_slots.get(&slot_of(key)));
+        waves.copied().max().unwrap_or(0)
+    }
+
     /// Records a command that is held for a later wave.
     pub fn record_held(&mut self, row: &CommandSpec, args: &[&[u8]], wave: usize) {
+        self.is_constrained = true;
+        self.last_wave = self.last_wave.max(wave);
         self.held_slots.extend(keys(row, args).map(|key| (slot_of(key), wave)));
     }
 
@@ -86,14 +116,54 @@ impl Waves {
     #[inline]
     pub fn record_write(&mut self, row: &CommandSpec, args: &[&[u8]], position: WavePosition) {
         let WavePosition { wave, deletes } = position;
-        match self.writes.get_mut(deletes as usize) {
-            Some(Some(last)) if last.wave >= wave => {
+        self.is_constrained |= deletes != Deletes::Nothing || self.order == WriteOrder::Total;
+        match &mut self.writes[deletes as usize] {
+            Some(last) if last.wave >= wave => {
                 last.slot.take_if(|slot| last.wave == wave && only_slot(row, args) != Some(*slot));
             }
-            Some(last) => *last = Some(LastWrites { wave, slot: only_slot(row, args) }),
-            None => {}
+            last => *last = Some(LastWrites { wave, slot: only_slot(row, args) }),
         }
     }
+}
+
+/// Returns the wave of each held command of a batch, counted from the first that is held.
+pub fn plan_waves(held: &[&OwnedCommand], order: WriteOrder, now: WallMillis) -> Vec<usize> {
+    let all_args: Vec<_> = held.iter().map(|command| command.borrowed_args()).collect();
+    let commands = || held.iter().zip(&all_args).enumerate();
+    let mut last_writes = BTreeMap::new();
+    let mut locks = BTreeSet::new();
+    for (index, (OwnedCommand { row, db, .. }, args)) in commands() {
+        let names = keys(row, args).map(|key| (db.get(), key));
+        if may_take_lock(row, args) {
+            locks.extend(names);
+        } else if row.is_write() && Deletes::of(row, args, now) == Deletes::Nothing {
+            last_writes.extend(names.map(|name| (name, index)));
+        }
+    }
+    let mut waves = Waves::new(order);
+    let mut plan = Vec::with_capacity(held.len());
+    for (index, (OwnedCommand { row, db, .. }, args)) in commands() {
+        let deletes = Deletes::of(row, args, now);
+        // A key that is written and then deleted may be a lock that was extended.
+        let is_updated = |name| {
+            !locks.contains(&name)
+                && last_writes
+                    .get(&name)
+                    .is_some_and(|last| *last > index || deletes == Deletes::Items)
+        };
+        let is_update = keys(row, args).all(|key| is_updated((db.get(), key)));
+        let wave =
+            waves.position(row, args, if is_update { Deletes::Nothing } else { deletes }).wave;
+        waves.record_held(row, args, wave);
+        if row.is_write() {
+            // Pushes wait only for the updates of the first wave, or `ZADD` and `ZREM` on each of
+            // many keys would form a chain.
+            let deletes = if is_update && wave > 0 { Deletes::Nothing } else { deletes };
+            waves.record_write(row, args, WavePosition { wave, deletes });
+        }
+        plan.push(wave);
+    }
+    plan
 }
 
 /// Returns the slot of a command's keys, if they have exactly one.
@@ -105,10 +175,66 @@ fn only_slot(row: &CommandSpec, args: &[&[u8]]) -> Option<Slot> {
 
 #[cfg(test)]
 mod tests {
-    use chickadee_base::types::WallMillis;
+    use chickadee_base::runtime::rng::Randomness;
+    use chickadee_base::types::Db;
     use chickadee_command::table::parse::resolve;
 
     use super::*;
+
+    const NOW: WallMillis = WallMillis(5_000);
+
+    /// Updates of one record, whose number replaces `#`.
+    const RECORDS: [&str; 7] = [
+        "hset a# f 1;hdel a# g;expire a# 9",
+        "del a# b#;set a# 1;set b# 1",
+        "del a#;del b#;incr a#;incr b#",
+        "set a# 1;get b#",
+        "srem a# m;sadd a# n",
+        "set a# 1;del lock#",
+        "hdel a# f;hset a# g 1;zrem lock# me",
+    ];
+
+    /// Returns the wave of each command, as a connection finds it.
+    fn waves_of(pipeline: &str, order: WriteOrder) -> Vec<usize> {
+        let mut waves = Waves::new(order);
+        let mut held = Vec::new();
+        let mut result = Vec::new();
+        for line in pipeline.split(';') {
+            let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            let row = resolve(&args).unwrap();
+            let position = waves.position(row, &args, Deletes::of(row, &args, NOW));
+            if position.wave > 0 {
+                assert!(!waves.is_first(row), "{line} in {pipeline}");
+                waves.record_held(row, &args, position.wave);
+                held.push(OwnedCommand::copy(row, Db::default(), &args));
+            }
+            if row.is_write() {
+                waves.record_write(row, &args, position);
+            }
+            result.push(position.wave);
+        }
+        let plan = plan_waves(&Vec::from_iter(&held), order, NOW);
+        for (wave, planned) in result.iter_mut().filter(|wave| **wave > 0).zip(plan) {
+            *wave = planned + 1;
+        }
+        result
+    }
+
+    /// Returns `count` random records, no two of which share a slot.
+    fn random_pipeline(seed: u64, records: &[&str], count: usize) -> String {
+        let rng = Randomness::from_seed(seed);
+        let mut slots = BTreeSet::new();
+        let is_apart = |number: &u32| {
+            ["a", "b", "lock", "queue"]
+                .iter()
+                .all(|it| slots.insert(slot_of(format!("{it}{number}").as_bytes())))
+        };
+        let record = |number: u32| {
+            let index = usize::try_from(rng.below(records.len() as u64)).unwrap();
+            records[index].replace('#', &number.to_string())
+        };
+        (0..).filter(is_apart).take(count).map(record).collect::<Vec<_>>().join(";")
+    }
 
     #[test]
     fn a_command_joins_the_first_wave_that_keeps_the_order() {
@@ -120,19 +246,53 @@ mod tests {
             ("set {t}a 1;del {t}b;set c 1;del {t}b", [0, 0, 0, 1]),
             ("set a 1;hdel b f;zrem c m;del d", [0, 1, 1, 2]),
             ("set a 1;expire b 9;pexpire c 0;expireat d 5", [0, 0, 1, 1]),
+            ("set a 1;del b;rpush c job;del d", [0, 1, 2, 3]),
+            ("del a;xadd b * f v;del c;set c 1", [0, 1, 1, 1]),
+            ("del a;xadd b * f v;del c;set c 1 nx", [0, 1, 2, 2]),
         ] {
-            let mut waves = Waves::default();
-            for (line, wave) in pipeline.split(';').zip(expected) {
-                let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-                let row = resolve(&args).unwrap();
-                let position =
-                    waves.position(row, &args, Deletes::of(row, &args, WallMillis(5_000)));
-                assert_eq!(position.wave, wave, "{line} in {pipeline}");
-                if wave > 0 {
-                    waves.record_held(row, &args, wave);
-                }
-                if row.is_write() {
-                    waves.record_write(row, &args, position);
+            assert_eq!(waves_of(pipeline, WriteOrder::Partial), expected, "{pipeline}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_waves_does_not_grow_with_independent_records() {
+        let with_pushes =
+            ["del a# b#;rpush a# x;expire a# 9;rpush b# x", "zadd a# 1 m;zrem a# n;del b#;incr b#"];
+        for seed in 0..20 {
+            for records in [&RECORDS[..], &with_pushes[..1], &with_pushes[1..]] {
+                let pipeline = random_pipeline(seed, records, 100);
+                assert!(
+                    waves_of(&pipeline, WriteOrder::Partial).iter().all(|wave| *wave <= 3),
+                    "{pipeline}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn random_pipelines_keep_the_promised_orders() {
+        let chains = ["set a# 1;del b#;rpush queue# job", "del lock#;set lock# 1 nx"];
+        let records = [&RECORDS[..], &chains].concat();
+        for (seed, order) in
+            (0..200).zip([WriteOrder::Partial, WriteOrder::Total].into_iter().cycle())
+        {
+            let pipeline = random_pipeline(seed, &records, 10);
+            let lines = pipeline.split(';').map(|line| line.split(' ').collect::<Vec<_>>());
+            let writes: Vec<_> =
+                lines.zip(waves_of(&pipeline, order)).filter(|(it, _)| it[0] != "get").collect();
+            for (index, (later, wave)) in writes.iter().enumerate() {
+                for (earlier, earlier_wave) in &writes[..index] {
+                    let deletes =
+                        |words: &[&str]| ["del", "hdel", "srem", "zrem"].contains(&words[0]);
+                    let must_wait = order == WriteOrder::Total
+                        || deletes(later) && later[1].starts_with("lock") && !deletes(earlier)
+                        || later[0] == "rpush" && deletes(earlier);
+                    let is_ordered = if earlier.contains(&later[1]) {
+                        wave >= earlier_wave
+                    } else {
+                        wave > earlier_wave || !must_wait
+                    };
+                    assert!(is_ordered, "{later:?} overtakes {earlier:?} in {pipeline}");
                 }
             }
         }

@@ -153,7 +153,8 @@ impl Dispatcher {
         context: &OperationContext,
     ) -> StartResult<OperationReply> {
         let guard = self.join_backlog(call.order, class_of(call));
-        call.order.backlog.note_deletion(guard.number, Deletes::of(call.row, call.args, call.now));
+        let deletes = Deletes::of(call.row, call.args, call.now);
+        call.order.backlog.note_command(guard.number, call.row, deletes);
         let span = span_of(call);
         let owned = OwnedCall::of(call, context);
         let dispatcher = Arc::clone(self);

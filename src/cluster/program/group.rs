@@ -19,7 +19,7 @@ use crate::call::args_len;
 use crate::call::program::Program;
 
 /// The most programs in a group.
-pub(crate) const GROUP_PROGRAMS_MAX: usize = 256;
+pub const GROUP_PROGRAMS_MAX: usize = 256;
 /// The work and the memory after which a run starts no further program.
 const GROUP_WORK: usize = 8 * BRIEF_WORK;
 const GROUP_MEMORY: usize = 2 * BRIEF_MEMORY;

@@ -60,7 +60,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
                 replies: &mut self.replies,
                 stalls: self.stalls,
             };
-            Box::pin(starter.start_next(&mut self.held)).await;
+            Box::pin(starter.start_next(&mut self.held, self.barrier.order())).await;
         }
     }
 

@@ -9,25 +9,27 @@
 //! find the id before the value exists. A write to a list, set, sorted set or stream therefore
 //! waits for the writes in flight if one of its arguments ends in the same id as a key of theirs.
 //!
-//! A deletion may release a lock, so it follows all earlier writes. It is held for a later wave
-//! (see [`Waves`]), and the requests behind it go on. A program counts as a deletion.
+//! A deletion may release a lock, so it follows all earlier writes. A push follows earlier
+//! deletions. Both are held for a later wave (see [`Waves`]), and the requests behind them go on.
+//! A program counts as a deletion.
 //!
 //! # Decision: pipelined writes to different slots run in parallel
 //!
-//! Only references and deletions wait. Without the former rule, items of Symfony's cache would
+//! Only references, deletions and pushes wait. Without the first, items of Symfony's cache would
 //! survive the invalidation of their tag. The price is a round trip for each reference.
 //!
-//! *Rejected:* a total order of pipelined writes, which costs a round trip for each change of node.
+//! *Rejected:* a total order by default. With `client.ordered_writes`, every write gets a wave of
+//! its own, so a pipeline of writes runs as a transaction.
 
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::resp::Args;
 use chickadee_base::types::WallMillis;
 use chickadee_cluster::{WavePosition, Waves};
-use chickadee_command::deletion::{Deletes, is_rewritten};
+use chickadee_command::deletion::{Deletes, WriteOrder, is_rewritten};
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse::{keys, only_key};
 use chickadee_command::table::spec::Group;
-use chickadee_command::{CommandSpec, Id, Runs};
+use chickadee_command::{CommandSpec, Flags, Id, Runs};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::server::backend::RequestClass;
@@ -40,6 +42,9 @@ const ID_BYTES_MAX: usize = 24;
 /// The most arguments of a write that are compared with the keys in flight. A write with more
 /// arguments is assumed to refer to those keys.
 const COMPARED_ARGS_MAX: usize = 64;
+
+/// The arguments of a `SET` with all its options.
+const SET_ARGS_MAX: usize = 8;
 
 /// The most consecutive commands on keys that join a backlog. Further ones are cheaper in bundles.
 const BACKLOG_COMMANDS_MAX: usize = 16;
@@ -90,8 +95,16 @@ impl Barrier {
     #[inline]
     pub(super) fn forget_requests(&mut self) {
         if self.is_used {
-            *self = Self::default();
+            *self = Self { waves: Waves::new(self.order()), ..Self::default() };
         }
+    }
+
+    pub(super) const fn order(&self) -> WriteOrder {
+        self.waves.order()
+    }
+
+    pub(super) const fn set_order(&mut self, order: WriteOrder) {
+        self.waves.set_order(order);
     }
 
     /// Records that a request has started.
@@ -242,20 +255,27 @@ impl Barrier {
         now: WallMillis,
     ) -> WavePosition {
         let args: Args<'_> = requests[0].args(input).collect();
-        let position = self.waves.position(row, &args, Deletes::of(row, &args, now));
-        if position.wave > 0
+        let mut deletes = Deletes::of(row, &args, now);
+        if deletes != Deletes::Nothing
             && let Some(next) = requests.get(1)
             && let Some(next_row) = next.row
-            && is_rewritten(row, &args, next_row, &next.args(input).take(2).collect::<Args<'_>>())
+            && is_rewritten(
+                row,
+                &args,
+                next_row,
+                &next.args(input).take(SET_ARGS_MAX).collect::<Args<'_>>(),
+            )
         {
-            return self.waves.position(row, &args, Deletes::Nothing);
+            deletes = Deletes::Nothing;
         }
-        position
+        self.waves.position(row, &args, deletes)
     }
 
     /// Returns whether a command of a later wave can be held. A large one is not worth its copy.
     pub(super) fn can_hold(&self, request: &ParsedRequest) -> bool {
-        self.in_flight == InFlight::Commands && request.range.len() <= LANE_PAYLOAD_MAX
+        self.in_flight == InFlight::Commands
+            && request.range.len() <= LANE_PAYLOAD_MAX
+            && request.row.is_some_and(|row| !row.flags.has(Flags::BLOCKING))
     }
 
     /// Returns whether a request could show another client that a leased write is unfinished.

@@ -209,7 +209,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let mut context = self.writer_context(call.row).unwrap_or_default();
         context.wants_lookup = is_counted(call.row, call.args);
         self.replies.push_held(wanted);
-        self.held.push(call, context, self.wave, self.replies);
+        self.held.push(call, context, self.replies);
     }
 
     /// Returns the copies that may answer this connection's next read. A cluster client reads at a

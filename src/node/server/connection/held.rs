@@ -4,10 +4,12 @@ use std::mem;
 use std::sync::Arc;
 
 use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_cluster::{GROUP_PROGRAMS_MAX, plan_waves};
 use chickadee_command::OwnedCommand;
+use chickadee_command::deletion::WriteOrder;
 use chickadee_peer::limits::BATCH_TIME;
 
-use crate::limits::WAVES_MAX;
+use crate::limits::WAVES_PER_GROUP;
 use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::clients::Client;
 use crate::server::connection::replies::Replies;
@@ -20,7 +22,8 @@ struct HeldCommand {
     command: OwnedCommand,
     context: OperationContext,
     proto: Proto,
-    wave: usize,
+    /// Its wave, once they are planned.
+    wave: Option<usize>,
     /// The index of its place among the deferred replies.
     reply: usize,
 }
@@ -55,32 +58,41 @@ impl HeldCommands {
         self.args
     }
 
-    /// Holds a command until `wave`. Its place is the last of the deferred `replies`.
+    /// Holds a command for a later wave. Its place is the last of the deferred `replies`.
     pub(super) fn push(
         &mut self,
         call: &CommandCall<'_>,
         context: OperationContext,
-        wave: usize,
         replies: &Replies,
     ) {
         let command = OwnedCommand::copy(call.row, call.db, call.args);
         let reply = replies.deferred_count() - 1;
         self.args += call.args.len();
-        self.commands.push(HeldCommand { command, context, proto: call.proto, wave, reply });
+        self.commands.push(HeldCommand { command, context, proto: call.proto, wave: None, reply });
     }
 }
 
 impl<B: Backend> WaveStarter<'_, B> {
     /// Starts the next wave. If there are too many, it passes them all to the backlog, which keeps
     /// the same order. All commands that have started must have finished.
-    pub(super) async fn start_next(mut self, held: &mut HeldCommands) {
+    pub(super) async fn start_next(mut self, held: &mut HeldCommands, write_order: WriteOrder) {
         let mut commands = mem::take(held).commands;
+        let mut is_chain = false;
+        if commands.iter().any(|it| it.wave.is_none()) {
+            let planned: Vec<_> = commands.iter().map(|it| &it.command).collect();
+            let plan = plan_waves(&planned, write_order, self.server.clock.wall());
+            let waves_max = WAVES_PER_GROUP * commands.len().div_ceil(GROUP_PROGRAMS_MAX);
+            for (command, wave) in commands.iter_mut().zip(plan) {
+                command.wave = Some(wave);
+                is_chain |= wave >= waves_max;
+            }
+        }
         let mut room = self.server.reply_limit(self.replies.len());
         let order = self.order;
         order.set_read_scope(ReadScope::Primary);
         // Only the client port forms groups, and their writes do not keep a tracking client's tag.
         if self.port == Port::Client
-            && commands.iter().any(|it| it.wave > WAVES_MAX)
+            && is_chain
             && commands.iter().all(|it| it.context.writer.is_none())
         {
             return order.with_backlog(|| {

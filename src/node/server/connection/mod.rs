@@ -21,7 +21,7 @@
 //! In reading order:
 //!
 //! - `io` reads from the socket and writes to it, and `requests` parses the input.
-//! - `barrier` decides which requests wait for earlier replies. `held` keeps deletions until
+//! - `barrier` decides which requests wait for earlier replies. `held` keeps later waves until
 //!   the earlier writes have finished.
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
@@ -63,6 +63,7 @@ use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use chickadee_base::runtime::tasks::{self, BoxFuture};
 use chickadee_base::types::Instant;
 use chickadee_cluster::{OperationOutcome, WavePosition, outcome_of};
+use chickadee_command::deletion::WriteOrder;
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
 use chickadee_peer::limits::BATCH_TIME;
 use chickadee_peer::pubsub::Mail;
@@ -217,6 +218,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// read.
     async fn serve(mut self) -> CloseReason {
         let client = Arc::clone(&self.client);
+        self.refresh_write_order();
         let mut next = NextStep::Read;
         loop {
             while next == NextStep::Run && !self.io.is_backlogged() {
@@ -582,11 +584,19 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Ok(())
     }
 
-    /// Updates the connection's rights and request limits to the current settings.
+    /// Updates the connection's rights, request limits and write order to the current settings.
     fn refresh_rights(&mut self) {
         self.reloads = self.server.limits.reloads();
         refresh_rights(&mut self.session, self.server, &self.client);
         self.requests.set_limits(request_limits(self.server, &self.session));
+        self.refresh_write_order();
+    }
+
+    fn refresh_write_order(&mut self) {
+        let is_total = self.server.live().config.ordered_writes;
+        let order = if is_total { WriteOrder::Total } else { WriteOrder::Partial };
+        self.barrier.set_order(order);
+        self.order.set_write_order(order);
     }
 
     /// Returns whether the node has stalled since the connection was made. If so, the connection's
