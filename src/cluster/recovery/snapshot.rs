@@ -13,7 +13,10 @@
 
 use bytes::BufMut;
 use chickadee_base::hlc;
-use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, ledger_key};
+use chickadee_base::types::{
+    BlocksMut, BodyRef, Db, RecordRef, Slot, Version, WallMillis, ledger_key,
+};
+use chickadee_command::key::dump::reseeded;
 use chickadee_peer::wire::snapshot::{DecodeError, Reader, put_record};
 
 use super::Recovery;
@@ -142,7 +145,15 @@ impl Recovery {
                 loaded.expired += 1;
                 continue;
             }
-            shard.merge(slot, record);
+            if let BodyRef::Collection(kind, blocks) = record.body
+                && let Some(blocks) = reseeded(kind, blocks, self.context.store.hash_seed())
+                    .map_err(|_| DecodeError::Range)?
+            {
+                let body = BodyRef::Collection(kind, blocks.view());
+                shard.merge(slot, RecordRef { body, ..record });
+            } else {
+                shard.merge(slot, record);
+            }
             loaded.keys += 1;
         }
         Ok(loaded)

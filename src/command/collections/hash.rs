@@ -13,7 +13,7 @@ use super::members::Scanned;
 use super::sample::Draw;
 use super::sequence::{INDEXED, ItemOrder, MAIN, Sequence, SequenceShape, TIMED};
 
-const fn shape(seed: u64) -> SequenceShape {
+pub(super) const fn shape(seed: u64) -> SequenceShape {
     SequenceShape { layout: Layout::Pair, tables: MAIN, order: ItemOrder::Hashed(seed) }
 }
 

@@ -38,6 +38,23 @@ impl<'a> Sequence<'a> {
         }
     }
 
+    /// Returns whether the items were distributed to the leaves with another hash seed. An item is
+    /// then in the right leaf only by chance, so two leaves suffice as a sample.
+    pub(super) fn has_other_seed(self) -> bool {
+        let has_stray = |leaf: usize| {
+            let mut items = self.shape.layout.items(self.leaf(leaf));
+            items.any(|item| self.leaf_of(self.shape.key_of(item.name)) != leaf)
+        };
+        // Leaves with large items have few of them, so the sample then needs more leaves.
+        let mut sampled = 0;
+        let mut sample = (0..self.leaves()).take_while(|leaf| {
+            let is_needed = *leaf < 2 || sampled < self.shape.leaf_items();
+            sampled += self.count(*leaf);
+            is_needed
+        });
+        !self.is_small() && sample.any(has_stray)
+    }
+
     /// Returns the items of whole leaves from `cursor` until there are at least `count`. An item
     /// that exists throughout a scan is returned exactly once.
     pub(super) fn scan(self, cursor: u64, count: usize) -> Scanned<Item<'a>> {

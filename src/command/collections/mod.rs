@@ -45,7 +45,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use chickadee_base::types::{BLOCK, BlocksRef};
+use chickadee_base::types::{BLOCK, BlocksRef, Kind};
 pub use hash::{HashMut, HashRef, has_ended};
 pub use list::{ListMut, ListRef, Popped};
 pub use members::Scanned;
@@ -59,6 +59,17 @@ pub use stream::{Consumer, EntryId, Group, Pending, Progress, StreamHead, Stream
 const SMALL_MAX: usize = BLOCK;
 /// The maximum size of a leaf in bytes, unless it has a single item.
 const LEAF_MAX: usize = BLOCK;
+
+/// Returns whether a collection was built with another hash seed, so that lookups would miss items.
+pub(crate) fn has_other_seed(kind: Kind, blocks: BlocksRef<'_>, seed: u64) -> bool {
+    let shape = match kind {
+        Kind::Hash => hash::shape(seed),
+        Kind::Set => set::shape(seed),
+        Kind::Sorted => sorted_set::by_name(seed),
+        Kind::List | Kind::Stream => return false,
+    };
+    sequence::Sequence::new(blocks, shape).has_other_seed()
+}
 
 /// Returns whether a collection has no items. A key never holds such a collection: a change that
 /// removes the last item deletes the key. A stream without entries is not empty in this sense,

@@ -8,7 +8,7 @@ use super::members::Scanned;
 use super::sample::Draw;
 use super::sequence::{ItemOrder, MAIN, Sequence, SequenceShape};
 
-const fn shape(seed: u64) -> SequenceShape {
+pub(super) const fn shape(seed: u64) -> SequenceShape {
     SequenceShape { layout: Layout::Text, tables: MAIN, order: ItemOrder::Hashed(seed) }
 }
 

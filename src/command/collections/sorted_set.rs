@@ -18,7 +18,7 @@ const BULK_REMOVAL_DIVISOR: usize = 32;
 
 /// Returns the shape of the index that finds a member's score by its *name*, the member's bytes.
 /// Only a large sorted set has this index. A small one keeps all its members in one block.
-const fn by_name(seed: u64) -> SequenceShape {
+pub(super) const fn by_name(seed: u64) -> SequenceShape {
     SequenceShape { layout: Layout::Scored, tables: 4, order: ItemOrder::Hashed(seed) }
 }
 

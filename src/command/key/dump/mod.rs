@@ -11,12 +11,13 @@ mod level_one;
 #[cfg(test)]
 mod tests;
 
-use chickadee_base::types::{Kind, WallMillis};
+use chickadee_base::types::{BlocksRef, Kind, OwnBlocks, WallMillis};
 
 use crate::call::{Args, Call, CommandResult};
-use crate::collections::HashMut;
+use crate::collections::{HashMut, has_other_seed};
 use crate::error::CommandError;
 use crate::key::transfer::store;
+use crate::keyspace::Value;
 use crate::memory_keyspace::OwnedEntry;
 use crate::number::parse_integer;
 use crate::table::Id;
@@ -43,6 +44,34 @@ pub fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
 /// that have expired.
 pub fn payload_of(owned: &OwnedEntry, seed: u64) -> Option<Vec<u8>> {
     encode::encode(owned.view().value, seed, WallMillis(0), usize::MAX)
+}
+
+/// Rebuilds a collection that was stored under another hash seed, which means another secret or
+/// cluster name. Returns `None` if it needs no change.
+pub fn reseeded(
+    kind: Kind,
+    blocks: BlocksRef<'_>,
+    seed: u64,
+) -> Result<Option<OwnBlocks>, CommandError> {
+    if !has_other_seed(kind, blocks, seed) {
+        return Ok(None);
+    }
+    // At time 0 no field has expired, so all copies get the same bytes.
+    let time = WallMillis(0);
+    let payload = encode::encode(Value::Collection(kind, blocks), seed, time, usize::MAX);
+    let mut owned =
+        decode::decode(&payload.ok_or(CommandError::ReplyTooLong)?, seed, time, usize::MAX)?;
+    index_expiries(&mut owned, seed, time);
+    Ok(Some(owned.blocks))
+}
+
+fn index_expiries(owned: &mut OwnedEntry, seed: u64, now: WallMillis) {
+    if owned.kind == Some(Kind::Hash) {
+        let mut hash = HashMut::new(&mut owned.blocks, seed, now).indexing();
+        if hash.view().is_timed() {
+            hash.create_index();
+        }
+    }
 }
 
 pub(crate) fn dump(call: &mut Call<'_, '_>) -> CommandResult {
@@ -122,12 +151,7 @@ pub(crate) fn restore(call: &mut Call<'_, '_>) -> CommandResult {
         Some(owned) => owned,
         None => decode::decode(payload, seed, now, call.keyspace.max_value_size())?,
     };
-    if owned.kind == Some(Kind::Hash) {
-        let mut hash = HashMut::new(&mut owned.blocks, seed, now).indexing();
-        if hash.view().is_timed() {
-            hash.create_index();
-        }
-    }
+    index_expiries(&mut owned, seed, now);
     // The decoded value is empty if it is a hash whose fields have all expired.
     if expires_at.is_none_or(|at| at > now) && !owned.is_empty() {
         store(call.keyspace, key, &OwnedEntry { expires_at, ..owned })?;
