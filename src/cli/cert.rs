@@ -62,10 +62,28 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     };
     let authority = Authority::load(&text("pem")?, &text("key")?).map_err(failed)?;
     let name = args.name.as_str();
-    let pair = authority.issue(&args.cluster, name, &args.hosts, validity(args.valid));
+    let issuers = pem::describe(&args.ca.join(format!("{CA}.pem"))).map_err(failed)?;
+    let validity = validity(args.valid);
+    let pair = authority.issue(&args.cluster, name, &args.hosts, validity);
     let [certificate, key] = write(&args.out, name, &pair.map_err(failed)?)?;
     output::note(&format!("wrote {} and {}", certificate.display(), key.display()));
+    if let Some(end) = signer_end(&issuers)
+        && Duration::from_millis(end.saturating_since(validity.now)) < validity.lasts
+    {
+        output::note(&format!(
+            "warning: the certificate outlives its authority, and may be refused from {}; make a \
+             new authority with `chickadee cert ca`",
+            Stamp(end)
+        ));
+    }
     Ok(())
+}
+
+/// Returns the first expiry of the signer, which begins the file, and the issuers that follow it.
+fn signer_end(file: &[CertificateSummary]) -> Option<WallMillis> {
+    let pairs = file.iter().zip(file.iter().skip(1));
+    let above = pairs.take_while(|(it, next)| it.issuer != it.subject && it.issuer == next.subject);
+    above.map(|(_, next)| next).chain(file.first()).map(|it| it.not_after).min()
 }
 
 /// Writes the certificate and its key. Never overwrites a file: nodes that depend on the old key
