@@ -8,10 +8,10 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use chickadee_base::runtime::tasks::run_blocking;
+use chickadee_base::runtime::tasks::{Latch, run_blocking};
 use chickadee_command::rdb::crc64;
 use chickadee_command::rdb::format::{OP_END, OP_EXPIRY_MILLIS};
-use chickadee_command::rdb::write::{header, put_string, wide_length};
+use chickadee_command::rdb::write::{HEADER_LEN, header, put_string, wide_length};
 
 use crate::cli::export::partial;
 use crate::cli::failure::Failure;
@@ -31,6 +31,8 @@ pub(super) struct ExportFile {
     /// The number of bytes in the file. The buffer follows them.
     written: u64,
     buffer: Vec<u8>,
+    /// Opened if a write fails for lack of space.
+    full: Latch,
 }
 
 /// The position of a count that precedes its items, and is filled in after them.
@@ -39,8 +41,8 @@ pub(super) struct ReservedCount(u64);
 
 impl ExportFile {
     /// Starts a file that will replace `path`, or its target if `path` is a symbolic link.
-    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
-        let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    pub(super) fn create(path: &Path, full: Latch) -> Result<Self, Failure> {
+        let target = target_of(path);
         // A rename would replace a device or a pipe instead of writing to it.
         let is_special = fs::metadata(&target).is_ok_and(|found| !found.is_file());
         if is_special || path.file_name().is_none() {
@@ -53,7 +55,7 @@ impl ExportFile {
         {
             output::note(&format!("chickadee: cannot look for abandoned partial files: {error}"));
         }
-        Self::beside(target)
+        Self::beside(target, full)
     }
 
     /// Starts a file that will be copied to stdout.
@@ -61,7 +63,8 @@ impl ExportFile {
         if io::stdout().is_terminal() {
             return Err(Failure::Usage("cannot export to a terminal: redirect stdout".to_owned()));
         }
-        let create_in = |folder: PathBuf| Self::beside(folder.join("chickadee-export"));
+        let create_in =
+            |folder: PathBuf| Self::beside(folder.join("chickadee-export"), Latch::new());
         // The image has no `/tmp`, and only its data folder is writable.
         let spare =
             std::env::var_os(STATE_VARIABLE).filter(|_| std::env::var_os("TMPDIR").is_none());
@@ -75,11 +78,11 @@ impl ExportFile {
         Ok(file)
     }
 
-    fn beside(target: PathBuf) -> Result<Self, Failure> {
+    fn beside(target: PathBuf, full: Latch) -> Result<Self, Failure> {
         let (file, path) =
-            partial::create(&target).map_err(|error| cannot_write(&target, &error))?;
+            partial::create(&target).map_err(|error| write_failure(&target, &error, &full))?;
         let buffer = partial::MARK.to_vec();
-        let mut file = Self { file, target, temporary: Some(path), written: 0, buffer };
+        let mut file = Self { file, target, temporary: Some(path), written: 0, buffer, full };
         file.with_file(|_| Ok(()))?;
         Ok(file)
     }
@@ -187,7 +190,9 @@ impl ExportFile {
         let flushed = self.file.write_all_at(&self.buffer, self.written);
         self.written = self.position();
         self.buffer.clear();
-        flushed.and_then(|()| work(&self.file)).map_err(|error| cannot_write(&self.target, &error))
+        flushed
+            .and_then(|()| work(&self.file))
+            .map_err(|error| write_failure(&self.target, &error, &self.full))
     }
 }
 
@@ -199,6 +204,24 @@ impl Drop for ExportFile {
     }
 }
 
+/// Returns the file that an export to `path` replaces.
+pub(super) fn target_of(path: &Path) -> PathBuf {
+    fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// Returns whether a file is an undamaged export that is not empty.
+pub(super) fn is_intact(path: &Path) -> io::Result<bool> {
+    let file = File::open(path)?;
+    let mut stored = [0; size_of::<u64>()];
+    let end = file.metadata()?.len().saturating_sub(stored.len() as u64);
+    if end <= HEADER_LEN as u64 + 1 {
+        return Ok(false);
+    }
+    file.read_exact_at(&mut stored, end)?;
+    // A file of zeros has the checksum 0.
+    Ok(stored != [0; 8] && checksum(&file, end)?.to_le_bytes() == stored)
+}
+
 fn checksum(file: &File, length: u64) -> io::Result<u64> {
     let mut buffer = vec![0; CHUNK];
     let mut crc = 0;
@@ -208,6 +231,13 @@ fn checksum(file: &File, length: u64) -> io::Result<u64> {
         crc = crc64(crc, &buffer[..size]);
     }
     Ok(crc)
+}
+
+fn write_failure(path: &Path, error: &io::Error, full: &Latch) -> Failure {
+    if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+        full.open();
+    }
+    cannot_write(path, error)
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> Failure {

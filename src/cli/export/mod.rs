@@ -31,6 +31,8 @@ use std::convert::identity;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chickadee_base::resp::Reply;
+use chickadee_base::runtime::tasks::Latch;
 use chickadee_base::types::{ByteSize, Db};
 use chickadee_command::rdb::format::OP_FUNCTION;
 use chickadee_command::rdb::write::{Dialect, SizeEncoding, put_string};
@@ -138,7 +140,7 @@ pub(super) async fn export(
     let page = tokio::select! {
         biased;
         signal = one_signal() => Err(signal.map_or_else(identity, Failure::Signal)),
-        page = write_file(admin_client, args, &progress) => page,
+        page = write_with_retry(admin_client, args, &progress) => page,
     };
     progress.finish_and_clear();
     let page = page?;
@@ -149,15 +151,66 @@ pub(super) async fn export(
     output.page(&page)
 }
 
-async fn write_file(
+/// Writes the file. If the volume is full, removes the backups beyond `--keep`, and starts again.
+async fn write_with_retry(
     admin_client: &AdminClient,
     args: &ExportArgs,
     progress: &ProgressBar,
 ) -> Result<Page, Failure> {
+    loop {
+        let full = Latch::new();
+        let written = write_file(admin_client, args, progress, full.clone()).await;
+        let Some(keep) = args.keep.filter(|_| written.is_err() && full.is_open()) else {
+            return written;
+        };
+        if !has_keys(admin_client, args.timeout).await? {
+            output::note("The cluster has no keys, so the earlier backups are unchanged.");
+            return written;
+        }
+        let removed = Rotation::new(&file::target_of(&args.file), keep).make_room()?;
+        if removed.is_empty() {
+            output::note("The volume needs room for one backup more than `--keep`.");
+            return written;
+        }
+        for path in removed {
+            output::note(&format!("Removed from the full volume: {}", path.display()));
+        }
+    }
+}
+
+async fn has_keys(admin_client: &AdminClient, timeout: Duration) -> Result<bool, Failure> {
+    let mut source = Source::new(data::connect(admin_client, Db::default()).await?, timeout);
+    for db in Db::all() {
+        source.call(&[b"SELECT", db.get().to_string().as_bytes()]).await?;
+        if matches!(source.call(&[b"DBSIZE"]).await?, Reply::Integer(1..)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Reports a complete export to the cluster, for its metric. The file is good even if that fails.
+async fn report_completion(source: &mut Source, args: &ExportArgs) {
+    let kind = if args.keep.is_some() { b"backup" } else { b"single" };
+    let reported = source.call(&[b"CLIENT", b"SETINFO", b"EXPORTED", kind]).await;
+    if let Err(failure) = reported.map_err(Failure::from)
+        // An older release has no such metric.
+        && let Some(why) = failure.message().filter(|why| !why.contains("Unrecognized option"))
+    {
+        output::note(&format!("Warning: the cluster has not recorded this export: {why}"));
+    }
+}
+
+async fn write_file(
+    admin_client: &AdminClient,
+    args: &ExportArgs,
+    progress: &ProgressBar,
+    full: Latch,
+) -> Result<Page, Failure> {
     let file = if args.is_for_stdout() {
         ExportFile::for_stdout()?
     } else {
-        ExportFile::create(&args.file)?
+        ExportFile::create(&args.file, full)?
     };
     let members = RingMembers::fetch(admin_client).await?;
     let source = Source::new(data::connect(admin_client, Db::default()).await?, args.timeout);
@@ -177,7 +230,7 @@ async fn write_file(
         export.write_database(db).await?;
     }
     members.check_copies(admin_client, args.timeout, "Export").await?;
-    let Export { mut file, counts, progress, .. } = export;
+    let Export { mut source, mut file, counts, progress, .. } = export;
     let version = counts.version(dialect, sizes);
     let bytes = file.finish(version)?;
     progress.finish_and_clear();
@@ -185,7 +238,11 @@ async fn write_file(
         output::note(&note);
     }
     let mut page = counts.page(args, version, bytes);
-    page.json["written"] = deliver(file, args.keep, counts).await?.into();
+    let is_written = deliver(file, args.keep, counts).await?;
+    if is_written {
+        report_completion(&mut source, args).await;
+    }
+    page.json["written"] = is_written.into();
     Ok(page)
 }
 

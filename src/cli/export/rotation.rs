@@ -8,6 +8,7 @@ use std::{fs, io};
 use chickadee_base::types::{ByteSize, WallMillis};
 use chickadee_node::admin::status::Stamp;
 
+use crate::cli::export::file::is_intact;
 use crate::cli::export::partial::folder_of;
 use crate::cli::failure::Failure;
 
@@ -68,6 +69,27 @@ impl Rotation {
             fs::remove_file(path).map_err(|error| cannot("remove", path, &error))?;
         }
         Ok(())
+    }
+
+    /// Removes the surplus backups before a new one is on disk, and returns them. The newest intact
+    /// backup is among those that stay.
+    pub(super) fn make_room(&self) -> Result<Vec<PathBuf>, Failure> {
+        let mut backups = self.backups()?;
+        if backups.len() <= self.keep {
+            return Ok(Vec::new());
+        }
+        for index in 0..backups.len() {
+            let path = &backups[index];
+            if is_intact(path).map_err(|error| cannot("read", path, &error))? {
+                backups[..=index].rotate_right(1);
+                break;
+            }
+        }
+        let surplus = backups.split_off(self.keep);
+        for path in &surplus {
+            fs::remove_file(path).map_err(|error| cannot("remove", path, &error))?;
+        }
+        Ok(surplus)
     }
 
     /// Describes each backup, because the image has no program that lists files.
