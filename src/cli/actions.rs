@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use chickadee_base::config::keys;
+use chickadee_base::config::keys;
 use chickadee_base::types::units::{format_span, parse_span};
 use chickadee_base::types::{ClusterId, Phase};
 use chickadee_node::admin::status::{Left, ReloadReport};
@@ -99,6 +100,11 @@ pub(super) async fn reload(admin_client: &AdminClient, output: Output) -> Result
     let mut rows = vec![vec!["reloaded".to_owned()]];
     rows.extend(report.changed.iter().map(|key| vec![format!("{key} has changed")]));
     rows.extend(report.needs_restart.iter().map(|key| vec![format!("{key} needs a restart")]));
+    if report.needs_restart.iter().any(|key| key == keys::SECRET_FILE) {
+        output::note(
+            "Another secret can lock the node out: run `chickadee doctor` before a restart.",
+        );
+    }
     output.page(&Page { json: serde_json::json!(report), head: &[], rows })
 }
 

@@ -221,6 +221,13 @@ pub(super) enum Verb {
         /// The file to write, readable by its owner only; stdout if none is given
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Change the secret of a running cluster from the one in this file: write the files of the
+        /// three steps to the new folder `--out`
+        #[arg(long, value_name = "FILE", requires = "out")]
+        rotate: Option<PathBuf>,
+        /// Each cluster that uses that secret; by default the one in this host's settings
+        #[arg(long, value_name = "NAME", requires = "rotate")]
+        cluster: Vec<ClusterName>,
     },
     /// Check or show settings
     Config {
@@ -415,6 +422,9 @@ pub(super) enum Goal {
     Converged,
     /// Converged, and no slot lacks a copy.
     Replicated,
+    /// Converged, and all members run with the same secret file, so the next step of a change is
+    /// safe.
+    Secret,
 }
 
 /// The verbs of `cluster`.

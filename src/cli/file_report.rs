@@ -106,7 +106,15 @@ fn verdict(error: &Error, loaded: &Loaded) -> FileVerdict {
 /// does not include the path, so `secret_file` supplies it.
 pub(super) fn describe(error: &Error, secret_file: Option<&Path>) -> String {
     match (error, secret_file) {
-        (Error::Secret(SecretError::TooShort(_) | SecretError::TooLong), Some(path)) => {
+        (
+            Error::Secret(
+                SecretError::TooShort(_)
+                | SecretError::TooLong
+                | SecretError::Damaged
+                | SecretError::OtherCluster(_),
+            ),
+            Some(path),
+        ) => {
             format!("{} {}: {error}", keys::SECRET_FILE, path.display())
         }
         _ => error.to_string(),

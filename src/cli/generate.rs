@@ -20,7 +20,7 @@ use crate::cli::sources;
 const SECRET_WORDS: usize = 4;
 
 /// Returns a new secret: 256 random bits as 64 hex digits, and a newline.
-fn new_secret() -> String {
+pub(super) fn new_secret() -> String {
     let random = Randomness::from_system();
     let words = std::iter::repeat_with(|| format!("{:016x}", random.next_u64()));
     words.take(SECRET_WORDS).collect::<String>() + "\n"
@@ -39,10 +39,15 @@ pub(super) fn keygen(out: Option<&Path>) -> Result<(), Failure> {
 
 /// Writes a new secret to a file that does not exist yet.
 pub(super) fn write_secret(path: &Path) -> Result<(), Failure> {
+    write_private(path, &new_secret())
+}
+
+/// Writes a new file that only its owner can read.
+pub(super) fn write_private(path: &Path, text: &str) -> Result<(), Failure> {
     let fault = |error| Failure::Failed(format!("cannot write {}: {error}", path.display()));
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o600).open(path).map_err(fault)?;
-    file.write_all(new_secret().as_bytes()).and_then(|()| file.sync_all()).map_err(fault)
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(fault)
 }
 
 /// Runs `config check`, `config show` or `config example`.

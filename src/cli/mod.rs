@@ -54,6 +54,7 @@ mod renamed;
 mod report;
 mod resp_client;
 mod run_node;
+mod secret_change;
 mod serve;
 mod service;
 mod sources;
@@ -93,7 +94,10 @@ fn dispatch(args: Args) -> Result<(), Failure> {
     let output = Output::new(common.format());
     match verb {
         Verb::Serve(serve) => return serve::serve(&serve),
-        Verb::Keygen { out } => return generate::keygen(out.as_deref()),
+        Verb::Keygen { out: Some(out), rotate: Some(old), cluster } => {
+            return secret_change::write_steps(&old, &out, cluster);
+        }
+        Verb::Keygen { out, .. } => return generate::keygen(out.as_deref()),
         Verb::Cert { verb } => return cert::cert(&verb, output),
         Verb::Config { verb } => return generate::config(&verb, output),
         Verb::Completions { shell } => return pages::completions(shell),

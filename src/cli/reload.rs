@@ -16,7 +16,7 @@ use crate::cli::args::ServeArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::Level;
 use crate::cli::service::ServiceManager;
-use crate::cli::sources;
+use crate::cli::{secret_change, sources};
 
 /// The sources of the settings, and their current values.
 pub(super) struct Reload {
@@ -46,6 +46,7 @@ impl Reload {
     /// Reloads the settings at each SIGHUP and each request. Never returns.
     pub(super) async fn follow(mut self, node: &Node, manager: &ServiceManager) {
         let mut requests = node.reload_requests();
+        node.watch_secret(secret_change::source_of(&self.config)).await;
         loop {
             let request = tokio::select! {
                 biased;
@@ -76,7 +77,7 @@ impl Reload {
             .await
             .ok_or("the node is stopping")?
             .map_err(|failure| failure.message().unwrap_or("failed").to_owned())?;
-        let (config, reloaded) =
+        let (config, mut reloaded) =
             self.config.reloaded(&loaded).map_err(|error| error.to_string())?;
         node.reload_in_background(config.clone().into())
             .await
@@ -84,6 +85,11 @@ impl Reload {
         self.level.set(&config.log);
         self.config = config;
         info!(changed = reloaded.changed.join(" "), "settings were read again");
+        if node.watch_secret(secret_change::source_of(&loaded.config)).await
+            && !reloaded.waiting.contains(&keys::SECRET_FILE)
+        {
+            reloaded.waiting.push(keys::SECRET_FILE);
+        }
         if !reloaded.waiting.is_empty() {
             warn!(
                 settings = reloaded.waiting.join(" "),

@@ -79,15 +79,29 @@ async fn check(admin_client: &AdminClient, goal: Goal) -> Result<(), String> {
     if goal == Goal::Ready {
         return Ok(());
     }
+    if goal == Goal::Secret {
+        check_secret(Field(&own).at("secret"))?;
+    }
     // Let the node query the others: their advertised addresses may be unreachable from here.
     let Some(all) = admin_client.get_if_offered("/v1/converged").await.map_err(|it| reason(&it))?
     else {
         return check_each_member(admin_client, &own, goal).await;
     };
     let all = Field(&all);
-    let reached = all.at(if goal == Goal::Converged { "converged" } else { "replicated" });
+    let reached = all.at(if goal == Goal::Replicated { "replicated" } else { "converged" });
     let missing: Vec<String> = all.at("missing").items().map(|why| why.to_string()).collect();
     if reached.is_true() { Ok(()) } else { Err(missing.join("; ")) }
+}
+
+fn check_secret(secret: Field<'_>) -> Result<(), String> {
+    let late: Vec<String> = secret.at("waiting_for").items().map(|it| it.to_string()).collect();
+    if secret.0.is_null() {
+        Err("the node has no secret, or its release cannot change it".to_owned())
+    } else if late.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("not running with the secret file of this step: {}", late.join(", ")))
+    }
 }
 
 /// Queries each member at its admin address. This is the fallback for releases without

@@ -120,6 +120,7 @@ impl AdminSource for NodeSource {
         let slots = node.shared.slot_counts();
         let totals = node.shared.store().totals(node.clock.wall());
         let ready = node.reasons().is_empty();
+        let (verdict, secret) = node.verdict();
         Status {
             node: NodeStatus {
                 id: node.me.to_string(),
@@ -130,7 +131,8 @@ impl AdminSource for NodeSource {
                 socket: Some(node.config.admin.socket.display().to_string()),
             },
             cluster: view.table.facts.name.to_string(),
-            verdict: node.verdict(),
+            verdict,
+            secret,
             level: Some(ClusterLevel::of(&view.table.level)),
             ready,
             phase: view.phase,

@@ -32,6 +32,7 @@ use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
 use super::overrides::store_policy;
 use super::ports::{Ports, is_reachable, optional_ports};
+use super::secret_watch::read_secret;
 use super::{Addresses, Error, Seams, library_file, provisional_file};
 use crate::persist::stored_ring::{StoredRing, guessed_placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file, snapshot_file};
@@ -59,7 +60,7 @@ pub(super) struct Bootstrap {
     keys: VersionedKeys,
     /// Peer certificates that the operator provided.
     credentials: Option<Credentials>,
-    secret: Secret,
+    pub(super) secret: Secret,
 }
 
 impl Bootstrap {
@@ -405,7 +406,7 @@ fn key_file(config: &Config, seams: &Seams, secret: &Secret) -> KeyFile {
 /// Reads the cluster secret.
 pub(super) fn secret(config: &Config) -> Result<Secret, Error> {
     match &config.security.secret_file {
-        Some(path) => Ok(Secret::read(path)?),
+        Some(path) => Ok(read_secret(path, &config.cluster.name)?),
         None => Ok(Secret::development()),
     }
 }

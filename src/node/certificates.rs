@@ -44,6 +44,9 @@ pub(super) fn client_tls(
         return Err(file.unusable(&why).into());
     }
     warn_of_expiry("client", tls.not_after(), clock.wall());
+    if let Some(end) = tls.authority_end() {
+        warn_of_expiry("authority", end, clock.wall());
+    }
     Ok(Some(tls))
 }
 
@@ -62,6 +65,9 @@ pub(super) fn peer_credentials(
     let credentials = Credentials::read(files, &config.cluster.name, now)?;
     if let Some(end) = credentials.end() {
         warn_of_expiry("peer", end, now);
+    }
+    if let Some(end) = credentials.authority_end() {
+        warn_of_expiry("authority", end, now);
     }
     Ok(Some(credentials))
 }
@@ -86,12 +92,15 @@ fn warn_of_expiry(used_for: &'static str, end: WallMillis, now: WallMillis) -> b
 }
 
 impl NodeState {
-    /// Returns the expiry of each certificate that the operator provided, with its use: `client` or
-    /// `peer`.
+    /// Returns the expiry of the operator's certificates and their authorities, by use.
     pub(super) fn certificate_ends(&self) -> impl Iterator<Item = (&'static str, WallMillis)> {
-        let clients = self.server.certificate_end().map(|end| ("client", end));
-        let peers = self.transport.certificate_end().map(|end| ("peer", end));
-        clients.into_iter().chain(peers)
+        let for_clients = self.server.tls().and_then(|tls| tls.authority_end());
+        let ends = [
+            ("client", self.server.certificate_end()),
+            ("peer", self.transport.certificate_end()),
+            ("authority", for_clients.into_iter().chain(self.transport.authority_end()).min()),
+        ];
+        ends.into_iter().filter_map(|(used_for, end)| Some((used_for, end?)))
     }
 
     /// Reloads the peer certificates, if the operator provided them.

@@ -4,6 +4,8 @@
 //! The file is encrypted with the cluster secret, and is ignored if it was written under another
 //! secret. Such a file stays in place, because the next start may have the right secret. It is set
 //! aside (renamed, not deleted) only when a new ring has to be written.
+//!
+//! During a change of the secret, a file under the second secret is read, and encrypted again.
 
 use std::sync::Arc;
 
@@ -48,7 +50,12 @@ impl KeyFile {
     ) -> Result<VersionedKeys, StorageError> {
         if let Some(contents) = storage.read(NAME)? {
             if let Some(keys) = decode(&self.seal, &self.cluster, &contents) {
-                return Ok(keys);
+                return Ok(self.bound(keys, secret));
+            }
+            let second = secret.second().map(|it| FileSeal::new(it, MARKER, self.cluster.clone()));
+            if let Some(keys) = second.and_then(|seal| decode(&seal, &self.cluster, &contents)) {
+                storage.write(NAME, &self.encode(&keys.to_record()))?;
+                return Ok(self.bound(keys, secret));
             }
             log::warn!(
                 file = storage.describe(NAME),
@@ -62,12 +69,16 @@ impl KeyFile {
     /// Returns the ring that is derived from the secret.
     pub(super) fn first_keys(&self, secret: &Secret) -> VersionedKeys {
         let key = GossipKey::new(*secret.gossip_key(&self.cluster));
-        VersionedKeys::first(KeyRing::new(self.cluster.clone(), 0, key))
+        self.bound(VersionedKeys::first(KeyRing::new(self.cluster.clone(), 0, key)), secret)
     }
 
-    /// Stores a ring. The future completes when it is on disk. If the write fails, the node gets
-    /// the ring from its peers at the next start.
-    pub(super) fn write(&self, record: &KeyRingRecord, files: Files) -> BoxFuture<'static, ()> {
+    fn bound(&self, mut keys: VersionedKeys, secret: &Secret) -> VersionedKeys {
+        let bindings = secret.gossip_bindings(&self.cluster).into_iter();
+        keys.ring.bind(bindings.map(|it| it.map(|key| GossipKey::new(*key))).collect());
+        keys
+    }
+
+    fn encode(&self, record: &KeyRingRecord) -> Vec<u8> {
         let plain = postcard::to_stdvec(record).map(Zeroizing::new);
         let plain = plain.expect("plain fields can be encoded");
         let mut nonce = [0; NONCE_LEN];
@@ -75,7 +86,13 @@ impl KeyFile {
             let word = self.rng.next_u64().to_le_bytes();
             chunk.iter_mut().zip(word).for_each(|(to, from)| *to = from);
         }
-        let sealed = self.seal.seal(nonce, &plain);
+        self.seal.seal(nonce, &plain)
+    }
+
+    /// Stores a ring. The future completes when it is on disk. If the write fails, the node gets
+    /// the ring from its peers at the next start.
+    pub(super) fn write(&self, record: &KeyRingRecord, files: Files) -> BoxFuture<'static, ()> {
+        let sealed = self.encode(record);
         let seal = Arc::clone(&self.seal);
         let cluster = self.cluster.clone();
         let replace = move |storage: &dyn Storage| {

@@ -20,6 +20,7 @@
 //! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
 //! | `peer_check` | checks that a node answers before clients are sent to it |
 //! | `reload`, `renewal` | apply changed settings and certificates |
+//! | `secret_watch`, `export_times` | report a changed secret file, and the last backup |
 //! | `overrides` | applies the values of `CONFIG SET` |
 //! | `admin_source`, `actions`, `overview`, `load`, `liveness` | status and admin actions |
 //! | `usage`, `slow_commands` | the usage by prefix, hot keys and slow commands of the cluster |
@@ -42,6 +43,7 @@ mod descriptors;
 mod disk;
 mod disk_health;
 mod error;
+mod export_times;
 mod file_check;
 #[cfg(test)]
 mod golden;
@@ -64,6 +66,7 @@ mod provisional_file;
 mod reload;
 mod renewal;
 mod restart_wait;
+mod secret_watch;
 mod sentinel;
 pub mod server;
 mod set_aside;
@@ -118,6 +121,7 @@ use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
 use overrides::Overrides;
 use progress::Activities;
+pub use secret_watch::SecretSource;
 use shards::Threads;
 pub use stats::Stats;
 pub use stop::PauseError;
@@ -183,6 +187,7 @@ pub(crate) struct NodeState {
     certificate_watch: Mutex<renewal::CertificateWatch>,
     /// Whether changed certificate files cannot be used.
     is_renewal_failing: AtomicBool,
+    secret_watch: secret_watch::SecretWatch,
     overrides: Overrides,
     users_digest: server::UsersDigest,
     me: NodeId,

@@ -10,7 +10,7 @@ use chickadee_base::metrics::LogMessages;
 use chickadee_base::runtime::beat;
 use chickadee_base::runtime::tasks::{Executor, lock};
 use chickadee_base::types::{FigureId, Figures, Instant, Span, Trailer};
-use chickadee_cluster::overview::{Scene, SnapshotState, Verdict};
+use chickadee_cluster::overview::{Scene, SecretStatus, SnapshotState, Verdict};
 use tokio::sync::watch;
 
 use super::NodeState;
@@ -112,6 +112,8 @@ impl NodeState {
                 symptoms.record(inner.sample_symptoms());
                 symptoms.report(inner.me, &mut figures);
                 lock(&inner.observer).report_losses(&mut figures);
+                inner.report_secrets(&mut figures);
+                inner.report_exports(&mut figures);
                 inner.update_symptom_gauges(&figures);
                 inner.shared.tell(figures);
                 inner.observe_cluster();
@@ -162,6 +164,8 @@ impl NodeState {
         let mut observer = lock(&self.observer);
         self.minority.record(self.shared.minority());
         let scene = self.scene();
+        self.update_secret_gauge(&scene);
+        self.adopt_exports(&scene);
         if self.overview.receiver_count() == 0 {
             observer.record(scene);
         } else {
@@ -250,9 +254,12 @@ impl NodeState {
         .map(|(id, is_set)| (id, u64::from(is_set)))
     }
 
-    /// Returns the verdict on the current scene, so that it matches the rest of a status.
-    pub(super) fn verdict(&self) -> Verdict {
-        lock(&self.observer).judge(self.scene())
+    /// Returns the verdict and the secrets in the current scene, to match the rest of a status.
+    pub(super) fn verdict(&self) -> (Verdict, Option<SecretStatus>) {
+        let mut observer = lock(&self.observer);
+        let scene = self.scene();
+        let secret = SecretStatus::of(&scene);
+        (observer.judge(scene), secret)
     }
 
     /// Subscribes to the overview. Builds a new one first if the last is at least

@@ -18,22 +18,22 @@ use chickadee_base::runtime::tasks::{Executor, lock, run_blocking};
 use super::certificates::client_tls;
 use super::{Error, NodeState};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The attributes of a file, of which one changes with its contents or permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct FileVersion {
+pub(super) struct FileVersion {
     device: u64,
     inode: u64,
     length: u64,
     changed_at: (i64, i64),
     /// Whether it is a pipe or the like, which cannot be read twice.
-    is_stream: bool,
+    pub(super) is_stream: bool,
 }
 
 impl FileVersion {
     /// Returns `None` if the file cannot be found. Loading it then reports the reason.
-    fn of(path: &Path) -> Option<Self> {
+    pub(super) fn of(path: &Path) -> Option<Self> {
         let file = path.metadata().ok()?;
         Some(Self {
             device: file.dev(),

@@ -38,6 +38,7 @@ use super::minority::MinorityGuard;
 use super::overrides::Overrides;
 use super::ports::Ports;
 use super::renewal::CertificateWatch;
+use super::secret_watch::{SecretFile, SecretWatch};
 use super::shards::{Executors, Threads, shards_of};
 use super::vitals::{attach_threads, watch_shards};
 use super::{Error, Node, NodeState, Seams};
@@ -97,7 +98,9 @@ async fn start_parts(
     mut descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
     let certificate_watch = CertificateWatch::new(&config);
+    let secret_file = SecretFile::new(&config);
     let mut bootstrap = Bootstrap::load(config, seams)?;
+    let secret_watch = SecretWatch::new(&bootstrap.secret, secret_file);
     let (mut metrics, recorder) = Metrics::new();
     let striped_metrics = StripedMetrics::install(&mut metrics);
     let (files, node_file) = bootstrap.files(files, &metrics);
@@ -180,6 +183,7 @@ async fn start_parts(
         reload_requests: None.into(),
         certificate_watch: certificate_watch.into(),
         is_renewal_failing: false.into(),
+        secret_watch,
         overrides: Overrides::new(&config),
         config,
     });
@@ -246,6 +250,8 @@ fn run(
     inner.watch_disk(control);
     inner.watch_certificate(control);
     inner.begin_renewals(control);
+    inner.begin_secret_watch(control);
+    tasks.spawn_on(control, "export times", Arc::clone(inner).maintain_export_times());
     inner.control.spawn_workers(tasks, port);
     if let Some(shard) = inner.shards.first() {
         // Delivering events to many clients must not delay the control thread.

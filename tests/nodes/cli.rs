@@ -272,6 +272,7 @@ impl AdminSource for FakeNode {
         let none = SocketAddr::from(([127, 0, 0, 1], 1));
         Status {
             stalled_intent: None,
+            secret: None,
             node: NodeStatus {
                 id: "0f".into(),
                 name: "n1".into(),

@@ -2,8 +2,10 @@
 
 mod administration;
 mod applications;
+mod backups;
 mod bitmaps;
 mod busy;
+mod certificate_chains;
 mod changes;
 mod channels;
 mod cli;
@@ -47,6 +49,7 @@ mod recovery;
 mod saved_users;
 mod script_errors;
 mod scripts;
+mod secret_change;
 mod sentinel;
 mod service;
 mod shipments;

@@ -345,7 +345,8 @@ pub const SETTINGS: &[Setting] = &[
         doc: "The file with the cluster's secret; `chickadee keygen` generates one.",
         more: "It must be the same on every node. The keys that encrypt gossip and authenticate \
                peers are derived from it, even if peers use your own certificates. If this is not \
-               set, the file `secret` in `$CREDENTIALS_DIRECTORY` is used if it exists.",
+               set, the file `secret` in `$CREDENTIALS_DIRECTORY` is used if it exists. To change \
+               the secret of a running cluster, use `chickadee keygen --rotate`.",
         put: |c, v| c.security.secret_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.secret_file.as_ref()),
         ..BLANK

@@ -223,6 +223,19 @@ family! {
             "1 while changed certificate files cannot be used, so that the old ones stay in use."
             renewal_failing;
         }
+        Gauge "chickadee_secrets" {
+            "Cluster secrets that the node accepts: two during a change."
+            secrets;
+        }
+        Gauge "chickadee_secret_file_unsafe" {
+            "1 while the secret file has changed so that the node may not return from a restart."
+            secret_file_unsafe;
+        }
+        Gauge "chickadee_last_export_timestamp_seconds" {
+            "When the last export of the cluster was complete, in seconds since 1970; 0 if there was none."
+            exported_at [kind = "any"] "Any export.";
+            backed_up_at [kind = "backup"] "An export with `--keep`, as the timer and the chart make.";
+        }
         Gauge "chickadee_config_last_reload_timestamp_seconds" {
             "When the settings were last applied, in seconds since 1970."
             reload_time;

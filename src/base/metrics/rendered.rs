@@ -47,7 +47,9 @@ rows! {
     REPLICATION_WAIT = "chickadee_replication_wait_seconds" ["peer"]
         "Mean time that a peer took to confirm replicated writes in the last second, beyond their transfer at 50 MB/s.";
     CERTIFICATE_END = "chickadee_tls_certificate_not_after_timestamp_seconds" ["use"]
-        "When the certificate in use expires, in seconds since 1970.";
+        "When a certificate in use expires, in seconds since 1970. `client` and `peer` are the node's \
+         own, with their intermediate issuer. `authority` is the first to \
+         expire of the authorities that connections depend on.";
     DIRTY_SLOTS = "chickadee_replication_dirty_slots" ["peer"]
         "Slots of which a peer missed a write that is not repaired yet.";
     LAST_SEEN = "chickadee_peer_last_seen_timestamp_seconds" ["peer"]

@@ -18,7 +18,8 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::configs::NodeTime;
-use super::pem::{PemError, PemFile, expiry_of, validity_of};
+use super::expiry::{authorities_end, issuers_end};
+use super::pem::{PemError, PemFile, validity_of};
 use crate::config::keys;
 use crate::runtime::clock::SharedClock;
 use crate::types::WallMillis;
@@ -40,6 +41,7 @@ pub struct ClientTls {
     config: Arc<ServerConfig>,
     chain: Vec<CertificateDer<'static>>,
     not_after: WallMillis,
+    authority_end: Option<WallMillis>,
 }
 
 impl fmt::Debug for ClientTls {
@@ -54,8 +56,7 @@ impl ClientTls {
         let certificate = PemFile { setting: keys::TLS_CERT_FILE, path: files.certificate };
         let key = PemFile { setting: keys::TLS_KEY_FILE, path: files.key };
         let chain = certificate.chain()?;
-        let not_after = chain.first().map_or(Ok(WallMillis(0)), expiry_of);
-        let not_after = not_after.map_err(|why| certificate.unusable(&why))?;
+        let not_after = validity_of(&chain).end;
         let private = key.private_key()?;
         let provider = Arc::new(provider::default_provider());
         let time = Arc::new(NodeTime::new(clock));
@@ -71,17 +72,21 @@ impl ClientTls {
         let builder = ServerConfig::builder_with_details(Arc::clone(&provider), time)
             .with_protocol_versions(&[&TLS13, &TLS12])
             .map_err(unusable)?;
+        let mut trusted = Vec::new();
         let builder = match files.authority {
             Some(path) => {
                 let authority = PemFile { setting: keys::TLS_CLIENT_CA_FILE, path };
-                builder.with_client_cert_verifier(verifier(authority, provider)?)
+                trusted = authority.certificates()?;
+                builder.with_client_cert_verifier(verifier(authority, &trusted, provider)?)
             }
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_single_cert(chain.clone(), private).map_err(unusable)?;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self { config: Arc::new(config), chain, not_after })
+        let ends = [issuers_end(&chain, &trusted), authorities_end(&trusted, clock.wall())];
+        let authority_end = ends.into_iter().flatten().min();
+        Ok(Self { config: Arc::new(config), chain, not_after, authority_end })
     }
 
     /// Returns the rustls configuration.
@@ -101,7 +106,13 @@ impl ClientTls {
         self.chain == other.chain
     }
 
-    /// Returns the expiry of the node's certificate.
+    /// Returns the first expiry among the authorities of the node's and the clients' certificates.
+    #[doc(hidden)]
+    pub const fn authority_end(&self) -> Option<WallMillis> {
+        self.authority_end
+    }
+
+    /// Returns the expiry of the node's certificate or its intermediate issuer.
     pub const fn not_after(&self) -> WallMillis {
         self.not_after
     }
@@ -118,11 +129,12 @@ pub fn lacks_certificate(error: &io::Error) -> bool {
 
 fn verifier(
     file: PemFile<'_>,
+    trusted: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, PemError> {
     let mut roots = RootCertStore::empty();
-    for certificate in file.certificates()? {
-        roots.add(certificate).map_err(|error| file.unusable(&error))?;
+    for certificate in trusted {
+        roots.add(certificate.clone()).map_err(|error| file.unusable(&error))?;
     }
     let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
     built.map_err(|error| file.unusable(&error))

@@ -18,8 +18,9 @@ use rustls::sign::CertifiedKey;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert, ring as algorithms};
 use zeroize::Zeroizing;
 
+use super::expiry::issuers_end;
 use super::identity::{ClusterTrust, IdentityError, node_of, node_server_name, seed_server_name};
-use super::pem::{PemError, PemFile, expiry_of};
+use super::pem::{PemError, PemFile, validity_of};
 use super::secret::Secret;
 use crate::config::keys;
 use crate::types::{ClusterName, NodeId, WallMillis};
@@ -109,8 +110,12 @@ impl Credentials {
     ) -> Result<Self, IdentityError> {
         let trust = ClusterTrust::derive(secret, cluster)?;
         let own = trust.issue(node, now)?;
+        let mut roots = vec![trust.certificate().clone()];
+        if let Some(second) = secret.second() {
+            roots.push(ClusterTrust::derive(second, cluster)?.certificate().clone());
+        }
         Ok(Self {
-            roots: vec![trust.certificate().clone()],
+            roots,
             chain: own.chain(),
             key: PrivateKey::Generated(own.into_key()),
             proof: Proof::Node,
@@ -129,8 +134,7 @@ impl Credentials {
         let authority = PemFile { setting: keys::CA_FILE, path: files.authority };
         let roots = authority.certificates()?;
         let chain = certificate.chain()?;
-        let own = chain.first().ok_or_else(|| certificate.unusable(&"no certificate"))?;
-        let end = expiry_of(own).map_err(|why| certificate.unusable(&why))?;
+        let end = validity_of(&chain).end;
         verify_chain(&chain, &roots, cluster, now).map_err(|why| match why {
             ChainError::Root(why) => authority.unusable(&why),
             ChainError::Own(why) => certificate.unusable(&why),
@@ -157,10 +161,15 @@ impl Credentials {
         self.proof
     }
 
-    /// Returns the expiry of the node's certificate; `None` for a derived certificate, which stays
-    /// valid for the life of the process.
+    /// Returns the expiry of the node's certificate or its intermediate issuer; `None` for a
+    /// derived certificate, which stays valid for the life of the process.
     pub const fn end(&self) -> Option<WallMillis> {
         self.end
+    }
+
+    /// Returns the first expiry among the authorities above an operator's certificate.
+    pub fn authority_end(&self) -> Option<WallMillis> {
+        self.end.and_then(|_| issuers_end(&self.chain, &self.roots))
     }
 
     /// Returns the private key in the form that rustls expects.

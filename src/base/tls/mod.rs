@@ -16,12 +16,14 @@
 //!
 //! The *leaf* is the certificate that a node issues to itself at each start. *Sealed* means
 //! encrypted and authenticated. The *hello* is the first message on a connection between nodes. Any
-//! node with the secret can be a member; there is no way to exclude a single node. Derived keys are
-//! never written to disk unsealed, and secret bytes are wiped when dropped.
+//! node with the secret can be a member; only a new secret excludes a node. A node never writes
+//! derived keys to disk unsealed, and secret bytes are wiped when dropped.
 //!
 //! - `secret`: the cluster secret and key derivation.
+//! - `rotation`: the files that change the secret of a running cluster.
 //! - `identity`: the derived authority and node certificates.
 //! - `pem`, `pem_layout`, `authority`: reading and issuing an operator's certificates.
+//! - `expiry`: the end of the authorities that those certificates depend on.
 //! - `credentials`, `configs`: the TLS setup between nodes.
 //! - `possession`: the proof that a peer has the secret.
 //! - `clients`: TLS on the client ports.
@@ -32,11 +34,13 @@ pub mod authority;
 pub mod clients;
 pub mod configs;
 pub(crate) mod credentials;
+mod expiry;
 pub mod identity;
 pub mod outgoing;
 pub mod pem;
 mod pem_layout;
 pub(crate) mod possession;
+mod rotation;
 pub(crate) mod sealed;
 pub mod secret;
 

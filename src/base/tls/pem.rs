@@ -259,12 +259,14 @@ fn remove_byte_order_marks(bytes: &mut Vec<u8>) {
     }
 }
 
-fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+pub(super) fn parsed<'a>(
+    certificate: &'a CertificateDer<'_>,
+) -> Result<X509Certificate<'a>, String> {
     let parsed = x509_parser::parse_x509_certificate(certificate.as_ref());
     parsed.map(|(_, certificate)| certificate).map_err(|error| error.to_string())
 }
 
-fn wall(time: ASN1Time) -> WallMillis {
+pub(super) fn wall(time: ASN1Time) -> WallMillis {
     WallMillis(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000))
 }
 
@@ -281,11 +283,6 @@ pub(crate) fn validity_of(chain: &[CertificateDer<'_>]) -> Range<WallMillis> {
         .reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
     let Range { start, end } = period(&own);
     issuer.map_or(start..end, |issuer| start.max(issuer.start)..end.min(issuer.end))
-}
-
-/// Returns the expiry of a certificate.
-pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Result<WallMillis, String> {
-    Ok(wall(parsed(certificate)?.validity().not_after))
 }
 
 /// A human-readable summary of a certificate.

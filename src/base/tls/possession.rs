@@ -30,7 +30,11 @@ pub enum Side {
 }
 
 /// The key that creates and verifies proofs of possession of the secret.
-pub struct Possession(Key);
+pub struct Possession {
+    used: Key,
+    /// The key of the second secret, which only verifies.
+    second: Option<Key>,
+}
 
 impl fmt::Debug for Possession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,21 +45,25 @@ impl fmt::Debug for Possession {
 impl Possession {
     /// Derives the key from the secret and the cluster name.
     pub fn new(secret: &Secret, cluster: &ClusterName) -> Self {
-        let key = secret.derive("hello", &[cluster.as_str().as_bytes()]);
-        Self(Key::new(HMAC_SHA256, key.as_slice()))
+        let key = |secret: &Secret| {
+            Key::new(HMAC_SHA256, secret.derive("hello", &[cluster.as_str().as_bytes()]).as_slice())
+        };
+        Self { used: key(secret), second: secret.second().map(key) }
     }
 
     /// Returns the code for one side of a connection whose handshake is complete.
     pub fn prove(&self, session: &dyn Session, side: Side) -> Code {
         let mut code = Code::default();
-        let tag = ring::hmac::sign(&self.0, &session_material(session, side));
+        let tag = ring::hmac::sign(&self.used, &session_material(session, side));
         code.iter_mut().zip(tag.as_ref()).for_each(|(to, from)| *to = *from);
         code
     }
 
     /// Returns whether `code` proves that the remote side, which is `side`, has the secret.
     pub fn verify(&self, session: &dyn Session, side: Side, code: &Code) -> bool {
-        ring::hmac::verify(&self.0, &session_material(session, side), code).is_ok()
+        let material = session_material(session, side);
+        let mut keys = std::iter::once(&self.used).chain(&self.second);
+        keys.any(|key| ring::hmac::verify(key, &material, code).is_ok())
     }
 }
 

@@ -3,7 +3,7 @@
 //! `keygen` writes 32 random bytes as 64 hex digits and a newline. A file that contains only pairs
 //! of hex digits is decoded. Any other file is used as raw bytes, without surrounding white space,
 //! so the output of other tools (base64, raw bytes) works too. Either way at least 32 bytes are
-//! required, because HKDF cannot add entropy.
+//! required, because HKDF cannot add entropy. `rotation` defines a third form, with a marker.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -13,6 +13,7 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Salt};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+use super::rotation::{self, LastingKey, Rotation};
 use crate::log;
 use crate::runtime::input_file::{InputFile, ReadError};
 use crate::types::{ClusterName, NodeId, text_file};
@@ -73,6 +74,21 @@ pub enum SecretError {
     /// The file is too long to be a secret file.
     #[error("a secret file has at most {FILE_MAX} bytes")]
     TooLong,
+    /// A file of `keygen --rotate` was edited or cut off.
+    #[doc(hidden)]
+    #[error("the secret file of `chickadee keygen --rotate` is damaged: copy it again, unchanged")]
+    Damaged,
+    /// A file of `keygen --rotate` lacks the keys of this cluster.
+    #[doc(hidden)]
+    #[error(
+        "the secret file was not made for the cluster `{0}`: run `chickadee keygen --rotate` on \
+         that cluster's secret file, with `--cluster {0}`"
+    )]
+    OtherCluster(ClusterName),
+    /// Another change cannot begin with a file that has two secrets.
+    #[doc(hidden)]
+    #[error("the secret file belongs to an unfinished change: make its remaining steps first")]
+    Unfinished,
 }
 
 /// A key derived from the secret; wiped on drop.
@@ -80,7 +96,10 @@ pub type DerivedKey = Zeroizing<[u8; 32]>;
 
 /// The secret that the nodes of a cluster share.
 #[derive(Clone)]
-pub struct Secret(Zeroizing<Vec<u8>>);
+pub struct Secret {
+    pub(super) bytes: Zeroizing<Vec<u8>>,
+    pub(super) rotation: Rotation,
+}
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -89,10 +108,14 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
+    pub(super) fn of(bytes: &[u8]) -> Self {
+        Self { bytes: Zeroizing::new(bytes.to_vec()), rotation: Rotation::default() }
+    }
+
     /// Reads a secret file. Fails if its group can write it, or if other users have any access to
     /// it.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
-        let file = InputFile::read(path, FILE_MAX).map_err(|error| match error {
+        let file = InputFile::read(path, rotation::FILE_MAX).map_err(|error| match error {
             ReadError::Io(error) if error.kind() == ErrorKind::NotFound => {
                 SecretError::Missing { path: path.to_owned() }
             }
@@ -118,6 +141,9 @@ impl Secret {
 
     /// Parses the contents of a secret file.
     pub fn parse(contents: &[u8]) -> Result<Self, SecretError> {
+        if rotation::has_marker(contents) {
+            return rotation::decode(contents).ok_or(SecretError::Damaged);
+        }
         if contents.len() > FILE_MAX {
             return Err(SecretError::TooLong);
         }
@@ -126,24 +152,24 @@ impl Secret {
         if bytes.len() < SECRET_MIN {
             return Err(SecretError::TooShort(bytes.len()));
         }
-        Ok(Self(bytes))
+        Ok(Self::of(&bytes))
     }
 
     /// Creates a secret from the given bytes.
     #[cfg(any(test, feature = "testing"))]
     pub fn from_random(bytes: [u8; SECRET_MIN]) -> Self {
-        Self(Zeroizing::new(bytes.to_vec()))
+        Self::of(&bytes)
     }
 
     /// Returns the substitute for a missing secret. It protects nothing, and is for loopback only.
     pub fn development() -> Self {
-        Self(Zeroizing::new(DEVELOPMENT.to_vec()))
+        Self::of(DEVELOPMENT)
     }
 
-    /// Returns the contents of a secret file: hex digits and a newline.
+    /// Returns a secret file with only the secret in use: hex digits and a newline.
     pub fn to_file_text(&self) -> Zeroizing<String> {
-        let mut text = Zeroizing::new(String::with_capacity(self.0.len() * 2 + 1));
-        write_hex(&self.0, &mut text);
+        let mut text = Zeroizing::new(String::with_capacity(self.bytes.len() * 2 + 1));
+        write_hex(&self.bytes, &mut text);
         text.push('\n');
         text
     }
@@ -154,21 +180,21 @@ impl Secret {
         self.derive("ca-ed25519", &[cluster.as_str().as_bytes()])
     }
 
-    /// Derives the key that seals gossip.
+    /// Derives the first key of the gossip key ring.
     pub fn gossip_key(&self, cluster: &ClusterName) -> DerivedKey {
-        self.derive("gossip", &[cluster.as_str().as_bytes()])
+        self.lasting_key(LastingKey::Gossip, cluster)
     }
 
     /// Derives the seed of key hashes and digests. The seed is equal on all nodes, and cannot be
-    /// computed without the secret.
+    /// computed without the secret or one of its predecessors.
     pub fn digest_seed(&self, cluster: &ClusterName) -> u64 {
-        first_word(&self.derive("digest", &[cluster.as_str().as_bytes()]))
+        first_word(&self.lasting_key(LastingKey::Digest, cluster))
     }
 
     /// Derives the key of the digest by which nodes compare their users.
     #[doc(hidden)]
     pub fn users_key(&self, cluster: &ClusterName) -> DerivedKey {
-        self.derive("users", &[cluster.as_str().as_bytes()])
+        self.lasting_key(LastingKey::Users, cluster)
     }
 
     /// Derives the stateless reset key of a node's QUIC port. It is stable across restarts, so
@@ -200,7 +226,7 @@ impl Secret {
         }
         let mut key = Zeroizing::new([0; 32]);
         Salt::new(HKDF_SHA256, SALT)
-            .extract(&self.0)
+            .extract(&self.bytes)
             .expand(&info, Len32)
             .and_then(|material| material.fill(key.as_mut_slice()))
             .expect("32 bytes are within the output limit of HKDF-SHA256");
@@ -243,7 +269,7 @@ pub(super) fn write_hex(bytes: &[u8], text: &mut String) {
 }
 
 /// Decodes hex digits; `None` if there is anything else or an odd number of them.
-fn from_hex(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+pub(super) fn from_hex(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     if text.is_empty() || !text.len().is_multiple_of(2) {
         return None;
     }
@@ -270,7 +296,7 @@ mod tests {
     fn the_keygen_format_round_trips() {
         let text = secret().to_file_text();
         assert_eq!(text.len(), 65);
-        assert_eq!(*Secret::parse(text.as_bytes()).unwrap().0, *secret().0);
+        assert_eq!(*Secret::parse(text.as_bytes()).unwrap().bytes, *secret().bytes);
     }
 
     #[test]
@@ -318,7 +344,7 @@ mod tests {
     fn a_byte_order_mark_is_noticed_and_stays_part_of_the_secret() {
         let text = format!("\u{feff}{}", "07".repeat(SECRET_MIN));
         assert!(incidental_bytes(text.as_bytes()).unwrap().contains("byte-order mark"));
-        assert_eq!(*Secret::parse(text.as_bytes()).unwrap().0, text.as_bytes());
+        assert_eq!(*Secret::parse(text.as_bytes()).unwrap().bytes, text.as_bytes());
         for (text, cause) in [
             ("a\0b\0", "UTF-16"),
             ("# ours\nab", "comment"),

@@ -195,6 +195,27 @@ impl FigureId {
     pub const PEER_CERTIFICATE_EXPIRED: Self = Self(61);
     /// 1 while the node cannot use its changed certificate files.
     pub const RENEWAL_FAILING: Self = Self(62);
+    /// The fingerprints of the node's secrets.
+    #[doc(hidden)]
+    pub const SECRETS: Self = Self(120);
+    /// The step of a change of the secret, while the node has two secrets.
+    #[doc(hidden)]
+    pub const SECRET_STEP: Self = Self(121);
+    /// The fingerprints in its secret file, if they are others.
+    #[doc(hidden)]
+    pub const SECRETS_IN_FILE: Self = Self(122);
+    /// 1 if the node could not start with its secret file.
+    #[doc(hidden)]
+    pub const SECRET_FILE_UNUSABLE: Self = Self(123);
+    /// 1 if that file has changed, and only the service manager may read it.
+    #[doc(hidden)]
+    pub const SECRET_FILE_UNVERIFIED: Self = Self(124);
+    /// When the cluster's last export was complete, in milliseconds since 1970.
+    #[doc(hidden)]
+    pub const EXPORTED_AT: Self = Self(125);
+    /// The same for exports with `--keep`.
+    #[doc(hidden)]
+    pub const BACKED_UP_AT: Self = Self(126);
     /// 1 if the node's log collector takes no lines, or lines were dropped in the last minute.
     pub const LOG_BLOCKED: Self = Self(63);
     /// The steps that the node has made since its start in loading, syncing and stopping.

@@ -27,6 +27,7 @@ pub mod notices;
 pub mod queue_share;
 pub mod receipt;
 pub mod record;
+mod secret_ids;
 pub mod slot;
 pub mod text;
 pub mod text_file;
@@ -54,6 +55,8 @@ pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
 pub use receipt::{CallId, Receipt, WriteId};
 pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef, RenameRef};
+#[doc(hidden)]
+pub use secret_ids::SecretIds;
 pub use slot::{SLOTS, Slot, SlotSet};
 pub use time::{Instant, WallMillis};
 pub use trailer::Trailer;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use chickadee_base::config::Config;
 use chickadee_base::config::load::Loaded;
-use chickadee_base::types::{ByteSize, ClusterFacts, WallMillis};
+use chickadee_base::types::{ByteSize, ClusterFacts, SecretIds, WallMillis};
 use chickadee_node::admin::status::{LargestValue, Member, Peer, Ring, Status};
 
 use crate::cli::file_report::FileReport;
@@ -26,6 +26,8 @@ pub(super) struct Facts {
     pub(super) set_aside: SetAsideFiles,
     /// The secret file; `None` if none is set.
     pub(super) secret: Option<SecretFileState>,
+    /// The fingerprints in that file, if it is usable.
+    pub(super) secret_ids: Option<SecretIds>,
     /// The result of reading the files that a node reads at its start.
     pub(super) files: Vec<FileReport>,
     /// The permission bits of the password file; `None` if there is none.
@@ -249,6 +251,7 @@ mod fixtures {
             folder: Folder::Writable(Some(ByteSize(1 << 40))),
             set_aside: SetAsideFiles::default(),
             secret: None,
+            secret_ids: None,
             files: Vec::new(),
             password_mode: None,
             allows_anonymous: Some(true),
@@ -287,6 +290,7 @@ mod fixtures {
     fn status(number: u16) -> Status {
         Status {
             stalled_intent: None,
+            secret: None,
             node: NodeStatus {
                 id: format!("{number:032x}"),
                 name: format!("n{number}"),

@@ -15,7 +15,7 @@ use chickadee_base::runtime::net::Net;
 use chickadee_base::runtime::platform;
 use chickadee_base::tls::pem::{self, PemError};
 use chickadee_base::tls::{Secret, SecretError};
-use chickadee_base::types::ByteSize;
+use chickadee_base::types::{ByteSize, ClusterName};
 use chickadee_node::persist::{aside, available_in, snapshot_file};
 use chickadee_node::{Error, allows_anonymous};
 use chickadee_peer::limits::UDP_BUFFER;
@@ -41,7 +41,12 @@ pub(super) async fn facts(loaded: Loaded, node: Option<NodeFacts>) -> Facts {
         machine: machine(),
         folder: folder(&config.node.data_dir),
         set_aside: set_aside(&config.node.data_dir),
-        secret: config.security.secret_file.as_deref().map(secret),
+        secret: config.security.secret_file.as_deref().map(|it| secret(it, &config.cluster.name)),
+        secret_ids: config
+            .security
+            .secret_file
+            .as_deref()
+            .and_then(|it| Some(Secret::read(it).ok()?.ids())),
         files: file_reports(&loaded),
         password_mode: config.client.password_file.as_deref().and_then(mode),
         allows_anonymous: allows_anonymous(config),
@@ -114,9 +119,9 @@ fn folder(path: &Path) -> Folder {
     if existing == path { Folder::Writable(free) } else { Folder::Creatable(free) }
 }
 
-fn secret(path: &Path) -> SecretFileState {
-    match Secret::read(path) {
-        Ok(_) => SecretFileState::Good,
+fn secret(path: &Path, cluster: &ClusterName) -> SecretFileState {
+    match Secret::read(path).and_then(|secret| secret.check_cluster(cluster)) {
+        Ok(()) => SecretFileState::Good,
         Err(SecretError::Read { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
             SecretFileState::Denied
         }
@@ -277,6 +282,7 @@ mod tests {
         assert!(matches!(folder(at), Folder::Writable(Some(free)) if free.0 > 0));
         assert!(matches!(folder(&at.join("a/b")), Folder::Creatable(Some(_))));
         let hex = "0123456789abcdef".repeat(4);
+        let secret = |path: &Path| secret(path, &"c".parse().unwrap());
         assert_eq!(secret(&file(at, "good", 0o600, &hex)), SecretFileState::Good);
         assert!(matches!(secret(&file(at, "open", 0o644, &hex)), SecretFileState::Exposed(_)));
         assert!(matches!(secret(&file(at, "short", 0o600, "abc")), SecretFileState::Bad(_)));

@@ -25,6 +25,25 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
         let none = || Finding::ok(CHECK, "none: nodes listen to each other on loopback only");
         return vec![not_known(facts, CHECK).unwrap_or_else(none)];
     };
+    if *state == SecretFileState::Good
+        && let Some(running) = facts.node_here().and_then(|node| node.status.secret.as_ref())
+        && let Some(file) = facts.secret_ids
+    {
+        return vec![if !running.peers.iter().all(|peer| file.can_connect_to(*peer)) {
+            Finding::fail(
+                CHECK,
+                format!("other nodes refuse the secret in {path}: a restart locks this node out"),
+                "put the previous file back, and follow the steps of `chickadee keygen --rotate`",
+            )
+        } else if file == running.own {
+            Finding::ok(CHECK, format!("{path} has the secret in use: a restart is safe"))
+        } else {
+            Finding::ok(
+                CHECK,
+                format!("{path} has changed, and no node refuses it: a restart is safe"),
+            )
+        }];
+    }
     vec![finding_of(
         CHECK,
         state,

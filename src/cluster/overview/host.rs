@@ -1,4 +1,4 @@
-//! The verdict on what a host provides to its node: certificates, a log collector and a clock.
+//! The verdict on what a host provides to its node: credentials, a log collector and a clock.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ struct HostFault {
 
 const REPLACE: &str = "Replace the certificate's files. The log names any fault in them.";
 
-const FAULTS: [HostFault; 4] = [
+const FAULTS: [HostFault; 6] = [
     HostFault {
         figure: FigureId::CLIENT_CERTIFICATE_EXPIRED,
         level: Level::Bad,
@@ -42,6 +42,20 @@ const FAULTS: [HostFault; 4] = [
         said: "Changed certificate files cannot be used on",
         cost: "The old certificate stays in use, and the next start may fail.",
         advice: REPLACE,
+    },
+    HostFault {
+        figure: FigureId::SECRET_FILE_UNUSABLE,
+        level: Level::Care,
+        said: "The secret file cannot be used on",
+        cost: "The next start fails there.",
+        advice: "Repair the secret file before a restart. The log names the fault.",
+    },
+    HostFault {
+        figure: FigureId::SECRET_FILE_UNVERIFIED,
+        level: Level::Care,
+        said: "The secret file has changed on",
+        cost: "With a wrong secret, a node does not return from a restart.",
+        advice: "Run `chickadee doctor` there as root, and restart the node if it finds that safe.",
     },
     HostFault {
         figure: FigureId::LOG_BLOCKED,

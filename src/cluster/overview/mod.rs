@@ -25,6 +25,7 @@ mod journal;
 mod losses;
 mod restart;
 mod scene;
+mod secret;
 mod strain;
 mod strangers;
 mod symptoms;
@@ -46,6 +47,8 @@ pub use hot_spot::hot_spots;
 use journal::Journal;
 pub use journal::{Event, Kind};
 pub use scene::{Member, Minority, Scene, Share, SlotsShort, SnapshotState};
+#[doc(hidden)]
+pub use secret::{SecretStatus, has_refused_file};
 use serde::{Deserialize, Serialize};
 pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;

@@ -12,6 +12,7 @@ use super::host::{has_wrong_clocks, host_faults};
 use super::hot_spot::hot_spots;
 use super::restart::{awaits_members, has_unused_snapshots};
 use super::scene::{Member, Scene, SlotsShort};
+use super::secret::{has_replaced_secrets, with_secret_step};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::strangers::with_foreign_cluster;
 use super::symptoms::{
@@ -81,6 +82,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         has_stale_primaries(observations),
         has_dropped_writes(scene, observations),
         has_unused_snapshots(scene),
+        has_replaced_secrets(scene),
         has_quarantined_commands(scene),
         has_failing_commands(scene),
         refuses_clients(scene),
@@ -94,7 +96,7 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
     let judged = judged.into_iter().chain(has_wrong_clocks(scene));
     let judged = judged.reduce(|first, next| combine(first, &next));
     let judged = judged.unwrap_or_else(|| is_well(scene, observations));
-    with_foreign_cluster(scene, with_hot_spots(scene, judged))
+    with_foreign_cluster(scene, with_hot_spots(scene, with_secret_step(scene, judged)))
 }
 
 /// Returns the scene as it would be if all suspects answered.
@@ -191,8 +193,13 @@ fn looks_for_cluster(scene: &Scene, observations: Observations) -> Option<Verdic
     let level = if observations.is_lost { Level::Care } else { Level::Busy };
     let own = scene.members.iter().find(|member| member.is_self);
     let name = own.map_or("This node", |own| own.name.as_str());
-    let advice = "Start one of its seeds, or give it the cluster's secret. If it is the first node \
-                  of a new cluster: `chickadee form`.";
+    let advice = if waits.contains("another cluster secret") {
+        "Check `cluster.name`, and give it the cluster's secret: the file that the running nodes \
+         use now, which may have changed while it was down. Then restart it, with its data folder."
+    } else {
+        "Start one of its seeds, or give it the cluster's secret. If it is the first node of a new \
+         cluster: `chickadee form`."
+    };
     Some(verdict(
         level,
         format!("{name} has not found its cluster."),

@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use chickadee_base::types::{ByteSize, LevelReport, MemberState, Phase, WallMillis};
-use chickadee_cluster::overview::Verdict;
+use chickadee_cluster::overview::{SecretStatus, Verdict};
 use serde::{Deserialize, Serialize};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, PrimitiveDateTime};
@@ -62,6 +62,10 @@ pub struct Status {
     /// The cluster level; `None` from a release that has no levels.
     #[serde(default)]
     pub level: Option<ClusterLevel>,
+    /// The progress of a change of the secret; `None` without a secret, or from an older release.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub secret: Option<SecretStatus>,
     /// Whether the node is ready. Among other conditions, it must be active and not stopping, have
     /// all of its slots in sync, and not be fenced (not have dropped its primary roles after a
     /// possible absence).

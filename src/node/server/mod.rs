@@ -38,6 +38,7 @@ mod client_socket;
 pub mod clients;
 mod commands;
 mod connection;
+mod exports;
 mod handshake;
 mod handshake_queues;
 mod listener;
@@ -77,6 +78,7 @@ use chickadee_base::types::{ByteSize, HostNameTable};
 use chickadee_cluster::SlowCommand;
 pub use client_socket::ClientSocket;
 pub(crate) use clients::maintenance::MovingTarget;
+pub(crate) use exports::ExportTimes;
 pub use listener::AcceptedConnection;
 pub use listener_kind::ListenerKind;
 pub(crate) use sentinel::masters::Generations;
@@ -140,6 +142,7 @@ pub struct Server {
     clients: Arc<Clients>,
     buffers: Buffers,
     pause: Pause,
+    pub(crate) export_times: tokio::sync::watch::Sender<ExportTimes>,
     stats: CommandStats,
     slow: Arc<SlowLog>,
     monitors: Arc<Monitors>,
@@ -192,6 +195,7 @@ impl Server {
             metrics,
             buffers: Buffers::default(),
             pause: Pause::default(),
+            export_times: tokio::sync::watch::Sender::default(),
             stats: CommandStats::default(),
             slow: Arc::default(),
             monitors: Arc::default(),

@@ -222,6 +222,7 @@ pub struct Transport {
     /// The configuration for incoming connections.
     server_config: quinn::ServerConfig,
     certificate_end: Mutex<Option<WallMillis>>,
+    authority_end: Mutex<Option<WallMillis>>,
     local_address: SocketAddr,
     intake: Arc<AcceptQueues>,
     lanes: usize,
@@ -284,6 +285,7 @@ impl Transport {
             port: SharedPort { endpoint: bound.endpoint, lane_sockets: options.lane_sockets },
             server_config,
             certificate_end: Mutex::new(credentials.end()),
+            authority_end: Mutex::new(credentials.authority_end()),
             local_address,
             intake: Arc::default(),
             lanes,
@@ -304,6 +306,7 @@ impl Transport {
         self.context.client.store(Arc::new(client));
         self.port.endpoint.set_server_config(server_config);
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner) = credentials.end();
+        *lock(&self.authority_end) = credentials.authority_end();
         Ok(())
     }
 
@@ -311,6 +314,12 @@ impl Transport {
     /// secret, which stays valid for as long as the process runs.
     pub fn certificate_end(&self) -> Option<WallMillis> {
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the first expiry among the authorities above an operator's certificate.
+    #[doc(hidden)]
+    pub fn authority_end(&self) -> Option<WallMillis> {
+        *lock(&self.authority_end)
     }
 
     /// Returns the versions of the peer protocol that this node supports.

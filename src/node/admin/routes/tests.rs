@@ -53,6 +53,7 @@ impl AdminSource for FakeNode {
     fn status(&self) -> Status {
         Status {
             stalled_intent: None,
+            secret: None,
             node: NodeStatus {
                 id: "01".into(),
                 name: "n1".into(),

@@ -374,6 +374,9 @@ fn set_client(
             let name = valid_name(name).ok_or(BAD_NAME)?;
             context.client.update_info(|shown| shown.name = name);
         }
+        (Id::ClientSetInfo, [field, kind]) if field.eq_ignore_ascii_case(b"exported") => {
+            context.server.note_export(kind);
+        }
         (Id::ClientSetInfo, [field, value]) => set_info(field, value, context)?,
         (Id::ClientNoEvict, [switch]) => context.client.set_no_evict(on_or_off(switch)?),
         (Id::ClientNoTouch, [switch]) => {

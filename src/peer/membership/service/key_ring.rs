@@ -158,7 +158,8 @@ impl MembershipTask {
         if theirs.order() <= (self.keys.revision, self.keys.origin) {
             return;
         }
-        if let Some(keys) = VersionedKeys::of_record(self.facts.name.clone(), theirs) {
+        if let Some(mut keys) = VersionedKeys::of_record(self.facts.name.clone(), theirs) {
+            keys.ring.bind(self.keys.ring.bindings().to_vec());
             self.adopt_keys(keys);
         } else {
             log::warn!("key ring of a member is not usable");

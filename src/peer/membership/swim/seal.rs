@@ -14,6 +14,9 @@
 //! because SWIM ignores an update about a member if it already knows a higher incarnation of that
 //! member. A packet that cannot be decrypted is counted and dropped, never answered. So an attacker
 //! learns nothing from a node's reaction, and cannot use it to amplify traffic.
+//!
+//! Once a cluster has changed its secret, a *binding* from that secret also enters each process's
+//! key. So the key ring, which former members know, is useless without the current secret.
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
@@ -23,7 +26,7 @@ use std::fmt;
 use chickadee_base::types::ClusterName;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::digest::{Context, SHA256};
-use ring::hkdf::{HKDF_SHA256, Prk};
+use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use smallvec::SmallVec;
 use thiserror::Error;
 use zeroize::Zeroize;
@@ -67,9 +70,17 @@ impl GossipKey {
         format!("{first:08x}")
     }
 
-    fn sender_key(&self, salt: [u8; SALT], cluster: &ClusterName) -> LessSafeKey {
+    fn sender_key(
+        &self,
+        salt: [u8; SALT],
+        cluster: &ClusterName,
+        binding: Option<&Self>,
+    ) -> LessSafeKey {
         let info: [&[u8]; 3] = [b"chickadee gossip sender", &salt, cluster.as_str().as_bytes()];
-        let prk = Prk::new_less_safe(HKDF_SHA256, &self.0);
+        let prk = binding.map_or_else(
+            || Prk::new_less_safe(HKDF_SHA256, &self.0),
+            |binding| Salt::new(HKDF_SHA256, &binding.0).extract(&self.0),
+        );
         let okm = prk.expand(&info, &AES_256_GCM).expect("one AEAD key is never too long for HKDF");
         LessSafeKey::new(UnboundKey::from(okm))
     }
@@ -112,12 +123,14 @@ pub struct KeyRing {
     cluster: ClusterName,
     keys: BTreeMap<u8, GossipKey>,
     primary: u8,
+    /// The binding of each secret that this node accepts. The first seals. They are never sent.
+    bindings: Vec<Option<GossipKey>>,
 }
 
 impl KeyRing {
     /// Creates a ring of one key, which is the primary.
     pub fn new(cluster: ClusterName, id: u8, key: GossipKey) -> Self {
-        Self { cluster, keys: BTreeMap::from([(id, key)]), primary: id }
+        Self { cluster, keys: BTreeMap::from([(id, key)]), primary: id, bindings: vec![None] }
     }
 
     /// Creates a ring of these keys. Returns `None` if there are none or too many, an id is
@@ -127,13 +140,23 @@ impl KeyRing {
         keys: impl IntoIterator<Item = (u8, GossipKey)>,
         primary: u8,
     ) -> Option<Self> {
-        let mut ring = Self { cluster, keys: BTreeMap::new(), primary };
+        let mut ring = Self { cluster, keys: BTreeMap::new(), primary, bindings: vec![None] };
         for (id, key) in keys {
             if ring.keys.len() >= GOSSIP_KEYS_MAX || ring.keys.insert(id, key).is_some() {
                 return None;
             }
         }
         ring.keys.contains_key(&primary).then_some(ring)
+    }
+
+    /// Sets the bindings of this node's secrets, beginning with that of the secret in use.
+    #[doc(hidden)]
+    pub fn bind(&mut self, bindings: Vec<Option<GossipKey>>) {
+        self.bindings = bindings;
+    }
+
+    pub(crate) fn bindings(&self) -> &[Option<GossipKey>] {
+        &self.bindings
     }
 
     /// Adds a key under the next free id, and returns that id. A key that is already in the ring
@@ -264,7 +287,7 @@ impl fmt::Debug for Sealer {
 
 fn primary_key(ring: &KeyRing, salt: [u8; SALT]) -> LessSafeKey {
     let key = ring.keys.get(&ring.primary).expect("the key that seals is never removed");
-    key.sender_key(salt, &ring.cluster)
+    key.sender_key(salt, &ring.cluster, ring.bindings.first().and_then(Option::as_ref))
 }
 
 fn nonce(counter: u64) -> Nonce {
@@ -330,25 +353,37 @@ impl Sealer {
         }
         let key = self.ring.keys.get(&key_id).ok_or(RejectReason::Sealed)?;
         let aad = associated(header, &self.ring.cluster);
-        let derived;
+        let mut derived = None;
         let known = self.senders.get(salt).and_then(|sender| {
             sender.keys.iter().find(|(id, _)| *id == key_id).map(|(_, key)| key)
         });
         let sender_key = if let Some(known) = known {
             known
         } else {
-            derived = key.sender_key(*salt, &self.ring.cluster);
-            &derived
+            // A failed attempt destroys its input, so each binding is tried on a copy.
+            let opens = |key: &LessSafeKey| {
+                key.open_in_place(nonce(counter), Aad::from(&aad), &mut body.to_vec()).is_ok()
+            };
+            let bindings = self.ring.bindings.iter();
+            let mut keys =
+                bindings.map(|it| key.sender_key(*salt, &self.ring.cluster, it.as_ref()));
+            &*derived.insert(keys.find(opens).ok_or(RejectReason::Sealed)?)
         };
         let opened = sender_key
             .open_in_place(nonce(counter), Aad::from(&aad), body)
             .map_err(|_| RejectReason::Sealed)?;
-        if self.admit(*salt, key_id, counter) { Ok(opened) } else { Err(RejectReason::Replay) }
+        let new_key = derived.map(|key| (key_id, key));
+        if self.admit(*salt, new_key, counter) { Ok(opened) } else { Err(RejectReason::Replay) }
     }
 
     /// Records a packet that was decrypted successfully, and returns whether it is new. A sender
     /// gets an entry only here, so that forged packets cannot evict the entry of a real sender.
-    fn admit(&mut self, salt: [u8; SALT], key_id: u8, counter: u64) -> bool {
+    fn admit(
+        &mut self,
+        salt: [u8; SALT],
+        new_key: Option<(u8, LessSafeKey)>,
+        counter: u64,
+    ) -> bool {
         self.opened = self.opened.saturating_add(1);
         if !self.senders.contains_key(&salt) {
             if self.senders.len() >= GOSSIP_SENDERS_MAX {
@@ -362,11 +397,7 @@ impl Sealer {
         }
         let Some(sender) = self.senders.get_mut(&salt) else { return false };
         sender.used = self.opened;
-        if !sender.keys.iter().any(|(id, _)| *id == key_id)
-            && let Some(key) = self.ring.keys.get(&key_id)
-        {
-            sender.keys.push((key_id, key.sender_key(salt, &self.ring.cluster)));
-        }
+        sender.keys.extend(new_key);
         sender.window.admit(counter)
     }
 }
@@ -425,6 +456,20 @@ mod tests {
         next.remove(1).unwrap();
         b.set_ring(next);
         assert_eq!(b.open(&mut first.clone()), Err(RejectReason::Sealed));
+    }
+
+    #[test]
+    fn the_key_ring_without_the_new_secret_neither_reads_nor_sends() {
+        let new = || Some(GossipKey::new([5; 32]));
+        let steps = [vec![None], vec![None, new()], vec![new(), None], vec![new()]];
+        let sealer = |step: usize, salt| {
+            let mut ring = ring("c", 1);
+            ring.bind(steps[step].clone());
+            Sealer::new(ring, salt)
+        };
+        let opens = |from, to| sealer(to, 22).open(&mut sealer(from, 11).seal(b"x")).is_ok();
+        assert!((0..3).all(|step| opens(step, step + 1) && opens(step + 1, step)));
+        assert!(!opens(0, 3) && !opens(3, 0) && !opens(2, 0));
     }
 
     #[test]

@@ -1,0 +1,181 @@
+//! Notices a changed secret file. A node keeps the secrets of its start, so such a file decides
+//! only whether it returns from a restart. The verdict compares the file with the other members.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+use chickadee_base::config::Config;
+use chickadee_base::log;
+use chickadee_base::runtime::beat;
+use chickadee_base::runtime::tasks::{Executor, lock, run_blocking};
+use chickadee_base::tls::{Secret, SecretError};
+use chickadee_base::types::{ClusterName, FigureId, Figures, SecretIds};
+use chickadee_cluster::overview::{Scene, has_refused_file};
+
+use super::renewal::{FileVersion, POLL_INTERVAL};
+use super::{Node, NodeState};
+
+/// Reads the secret file of a node of `cluster`.
+pub(super) fn read_secret(path: &Path, cluster: &ClusterName) -> Result<Secret, SecretError> {
+    let secret = Secret::read(path)?;
+    secret.check_cluster(cluster).map(|()| secret)
+}
+
+/// The file from which the next start gets its secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecretSource {
+    /// A file that the node reads.
+    File(PathBuf),
+    /// A file of which the service manager passes a copy. The node can see only its attributes.
+    Credential(PathBuf),
+}
+
+/// The secret file, compared with the secrets in use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum FileState {
+    Same,
+    Other(SecretIds),
+    Unusable(String),
+    Unverified,
+}
+
+/// The last known attributes of the secret file.
+pub(super) struct SecretFile {
+    source: SecretSource,
+    /// The version of a `File` that was last read.
+    version: Option<FileVersion>,
+    /// The modification time of a `Credential` at the start.
+    modified: Option<SystemTime>,
+}
+
+impl SecretFile {
+    /// Notes the present version. Call it before the file is read, so that no change is missed.
+    /// Returns `None` without a file that can be read again.
+    pub(super) fn new(config: &Config) -> Option<Self> {
+        let path = config.security.secret_file.clone()?;
+        let version = Some(FileVersion::of(&path).filter(|it| !it.is_stream)?);
+        Some(Self { source: SecretSource::File(path), version, modified: None })
+    }
+}
+
+/// Returns `None` for a credential that the service would not get: missing, or only a line end.
+fn modified(path: &Path) -> Option<SystemTime> {
+    path.metadata().ok().filter(|file| file.len() > 1)?.modified().ok()
+}
+
+/// A node's secrets, and the state of their file.
+pub(super) struct SecretWatch {
+    ids: SecretIds,
+    step: Option<u8>,
+    /// Locked while the file is read, so no serving thread may take it.
+    file: Option<Mutex<SecretFile>>,
+    state: Mutex<FileState>,
+}
+
+impl SecretWatch {
+    pub(super) fn new(secret: &Secret, file: Option<SecretFile>) -> Self {
+        let file = file.map(Mutex::new);
+        Self { ids: secret.ids(), step: secret.step(), file, state: FileState::Same.into() }
+    }
+
+    /// Examines the file, which from now on is `source` if that is given. It blocks the thread.
+    fn poll(&self, source: Option<SecretSource>, cluster: &ClusterName) {
+        let Some(mut file) = self.file.as_ref().map(lock) else { return };
+        if let Some(source) = source.filter(|it| *it != file.source) {
+            let (SecretSource::File(path) | SecretSource::Credential(path)) = &source;
+            file.modified = modified(path);
+            file.source = source;
+        }
+        let before = lock(&self.state).clone();
+        let state = match file.source.clone() {
+            SecretSource::Credential(path) if modified(&path) == file.modified => FileState::Same,
+            SecretSource::Credential(path) if modified(&path).is_none() => {
+                FileState::Unusable(format!("{} is missing or empty", path.display()))
+            }
+            SecretSource::Credential(_) => FileState::Unverified,
+            SecretSource::File(path) => {
+                let version = FileVersion::of(&path);
+                let is_known = std::mem::replace(&mut file.version, version) == version
+                    && !matches!(before, FileState::Unusable(_));
+                if is_known || version.is_some_and(|it| it.is_stream) {
+                    return;
+                }
+                match read_secret(&path, cluster).map(|secret| secret.ids()) {
+                    Ok(ids) if ids == self.ids => FileState::Same,
+                    Ok(ids) => FileState::Other(ids),
+                    Err(error) => FileState::Unusable(error.to_string()),
+                }
+            }
+        };
+        match &state {
+            _ if state == before => {}
+            FileState::Same => log::info!("secret file has the secret in use again"),
+            FileState::Unusable(error) => log::warn!(%error, "secret file cannot be used"),
+            FileState::Other(_) | FileState::Unverified => {
+                log::warn!("secret file has changed: `chickadee doctor` says if a restart is safe");
+            }
+        }
+        *lock(&self.state) = state;
+    }
+}
+
+impl Node {
+    /// Watches `source` from now on. Returns whether it may differ from the secrets in use.
+    #[doc(hidden)]
+    pub async fn watch_secret(&self, source: Option<SecretSource>) -> bool {
+        self.inner.poll_secret(source).await;
+        *lock(&self.inner.secret_watch.state) != FileState::Same
+    }
+}
+
+impl NodeState {
+    async fn poll_secret(self: &Arc<Self>, source: Option<SecretSource>) {
+        let node = Arc::clone(self);
+        run_blocking(move || node.secret_watch.poll(source, &node.config.cluster.name)).await;
+    }
+
+    /// Starts the task that polls the secret file, if there is one.
+    pub(super) fn begin_secret_watch(self: &Arc<Self>, control: &Executor) {
+        self.metrics.view.secrets.set(1 + u8::from(self.secret_watch.ids.second.is_some()));
+        if self.secret_watch.file.is_none() {
+            return;
+        }
+        let node = Arc::clone(self);
+        let mut stop = self.tasks.stop_signal();
+        let polls = async move {
+            loop {
+                tokio::time::sleep(beat::pause(POLL_INTERVAL)).await;
+                node.poll_secret(None).await;
+            }
+        };
+        self.tasks.spawn_on(control, "secret file", async move { stop.until(polls).await });
+    }
+
+    /// Adds the secrets and the state of their file to this node's figures.
+    pub(super) fn report_secrets(&self, figures: &mut Figures) {
+        let watch = &self.secret_watch;
+        if self.config.security.secret_file.is_some() {
+            figures.set(FigureId::SECRETS, watch.ids.to_figure());
+        }
+        if let Some(step) = watch.step {
+            figures.set(FigureId::SECRET_STEP, step.into());
+        }
+        let state = lock(&watch.state).clone();
+        match state {
+            FileState::Same => {}
+            FileState::Other(ids) => figures.set(FigureId::SECRETS_IN_FILE, ids.to_figure()),
+            FileState::Unusable(_) => figures.set(FigureId::SECRET_FILE_UNUSABLE, 1),
+            FileState::Unverified => figures.set(FigureId::SECRET_FILE_UNVERIFIED, 1),
+        }
+    }
+
+    pub(super) fn update_secret_gauge(&self, scene: &Scene) {
+        let is_unknown = matches!(
+            *lock(&self.secret_watch.state),
+            FileState::Unusable(_) | FileState::Unverified
+        );
+        let is_refused = scene.members.iter().any(|it| it.is_self && has_refused_file(scene, it));
+        self.metrics.view.secret_file_unsafe.set(u8::from(is_unknown || is_refused));
+    }
+}
