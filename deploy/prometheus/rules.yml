@@ -406,7 +406,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate for each {{ $labels.use }} of {{ $labels.instance }} ends within a week"
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} ends within a week"
           runbook: >-
             Nothing fails until then.
             See runbooks.md#renew-a-certificate in the manual.
@@ -416,9 +416,9 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The certificate for each {{ $labels.use }} of {{ $labels.instance }} has expired"
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} has expired"
           runbook: >-
-            Only the open connections still work.
+            New connections that depend on it may fail.
             See runbooks.md#renew-a-certificate in the manual.
 
       - alert: ChickadeeCertificateNotLoaded
@@ -430,6 +430,37 @@ groups:
           runbook: >-
             The old certificate stays in use, but the next start may fail.
             See runbooks.md#renew-a-certificate in the manual.
+
+      - alert: ChickadeeSecretFileChanged
+        expr: chickadee_secret_file_unsafe > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The secret file of {{ $labels.instance }} has changed"
+          runbook: >-
+            The node serves, but may not return from a restart.
+            See runbooks.md#a-node-has-the-wrong-secret in the manual.
+
+      - alert: ChickadeeSecretChangeUnfinished
+        expr: max by (cluster) (chickadee_secrets) > 1
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} has accepted two secrets for a day"
+          runbook: >-
+            The old secret gives access until the last step.
+            See runbooks.md#change-the-secret in the manual.
+
+      - alert: ChickadeeBackupsStopped
+        expr: >-
+          time() - max by (cluster) (chickadee_last_export_timestamp_seconds{kind="backup"} > 0) > 26 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.cluster }} is {{ $value | humanizeDuration }} old"
+          runbook: >-
+            A restore would lose all writes since then.
+            See runbooks.md#backups-have-stopped in the manual.
 
       - alert: ChickadeeLogBlocked
         expr: >-

@@ -92,9 +92,11 @@ fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
 #[test]
 fn every_alert_fires_for_its_cause_and_is_silent_in_health() {
     let path = |name| deployed(name).display().to_string();
-    for arguments in
-        [["check", "rules", &path("rules.yml")], ["test", "rules", &path("rules_test.yml")]]
-    {
+    for arguments in [
+        ["check", "rules", &path("rules.yml")],
+        ["test", "rules", &path("rules_test.yml")],
+        ["test", "rules", &path("daily_rules_test.yml")],
+    ] {
         if let Some((succeeded, words)) = promtool(&arguments, "") {
             assert!(succeeded, "{words}");
         }
@@ -104,7 +106,9 @@ fn every_alert_fires_for_its_cause_and_is_silent_in_health() {
 #[test]
 fn every_alert_has_a_runbook_and_is_expected_to_fire() {
     let rules = fs::read_to_string(deployed("rules.yml")).unwrap();
-    let tests = fs::read_to_string(deployed("rules_test.yml")).unwrap();
+    let tests = ["rules_test.yml", "daily_rules_test.yml"]
+        .map(|name| fs::read_to_string(deployed(name)).unwrap())
+        .concat();
     let alerts: Vec<&str> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(alerts.len() > 15, "{alerts:?}");
