@@ -10,6 +10,7 @@
 //! | [`ring`] | key → slot → replica set |
 //! | [`resp`] | the protocol of Redis clients |
 //! | [`config`], [`limits`] | the settings, and the fixed limits that several crates share |
+//! | [`sources`] | reads the file, the variables and the host's properties for the settings |
 //! | [`metrics`], [`log`], [`audit`] | the metric catalog, and log events |
 //! | [`runtime`] | the only access to clocks, sockets, tasks and randomness |
 //! | [`tls`], [`pending_connections`] | secrets and certificates; the bound on unauthenticated connections |
@@ -26,5 +27,6 @@ pub mod pending_connections;
 pub mod resp;
 pub mod ring;
 pub mod runtime;
+pub mod sources;
 pub mod tls;
 pub mod types;

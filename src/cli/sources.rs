@@ -1,13 +1,12 @@
 //! Reads the sources of settings: the file, the environment, the flags and the machine.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chickadee_base::config::load::{
     FileText, Flag, HOME_VARIABLE, Loaded, Machine, Sources, load, service_variables,
 };
-use chickadee_base::runtime::input_file::InputFile;
-use chickadee_node::persist::machine::{Folders, this_machine};
+pub(super) use chickadee_base::sources::{CREDENTIALS_VARIABLE, STATE_VARIABLE, machine};
+use chickadee_base::sources::{environment, machine_with, read_settings};
 use zeroize::Zeroizing;
 
 use crate::cli::failure::Failure;
@@ -15,36 +14,9 @@ use crate::cli::failure::Failure;
 /// The settings file that is read if it exists and no other is named.
 const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
 
-/// The largest settings file.
-const FILE_MAX: usize = 1 << 20;
-
-/// The variable that names the folder of *credentials*: private copies of secret files, which
-/// systemd passes to a service.
-pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
-
-/// The variable that names the data folder of a service or a container.
-pub(super) const STATE_VARIABLE: &str = "STATE_DIRECTORY";
-
 /// The folder from which the systemd units load the credentials. Each file has the name of its
 /// credential.
 const UNIT_FILES: &str = "/etc/chickadee";
-
-/// Returns the properties of this machine, including the user's folders and the folder of this
-/// process's credentials.
-pub(super) fn machine() -> Machine {
-    machine_with(std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from))
-}
-
-fn machine_with(credentials: Option<PathBuf>) -> Machine {
-    let folder = |name| std::env::var_os(name).map(PathBuf::from);
-    this_machine(&Folders {
-        state: folder(STATE_VARIABLE),
-        runtime: folder("RUNTIME_DIRECTORY"),
-        state_home: folder("XDG_STATE_HOME"),
-        home: folder("HOME"),
-        credentials,
-    })
-}
 
 /// Loads settings as `serve` does.
 pub(super) fn settings(file: Option<&Path>, flags: &[Flag], form: bool) -> Result<Loaded, Failure> {
@@ -89,11 +61,6 @@ fn load_on(
     load(&sources).map_err(|error| Failure::Usage(error.to_string()))
 }
 
-fn environment() -> BTreeMap<String, String> {
-    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-    std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
-}
-
 /// Returns the names of the environment variables that start with `CHICKADEE_`, but are ignored
 /// because Kubernetes set them to describe a service. Returns `None` if there are none.
 pub(super) fn ignored_variables() -> Option<String> {
@@ -103,9 +70,5 @@ pub(super) fn ignored_variables() -> Option<String> {
 }
 
 fn read(path: &Path) -> Result<Zeroizing<String>, Failure> {
-    let fault = |why: String| {
-        Failure::Usage(format!("cannot read the settings file {}: {why}", path.display()))
-    };
-    let file = InputFile::read(path, FILE_MAX).map_err(|error| fault(error.to_string()))?;
-    file.text().map_err(|error| fault(format!("it {error}")))
+    read_settings(path).map_err(|error| Failure::Usage(error.to_string()))
 }

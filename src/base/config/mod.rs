@@ -6,6 +6,7 @@
 //! | [`settings`] | the table, which defines every setting once |
 //! | [`load`](mod@load) | builds a [`Config`] from a file, the environment and flags |
 //! | `relations` | checks the rules between settings |
+//! | `embedded`, `validate` | load and check the settings of an embedded node |
 //! | `facts` | compares the settings with those of the cluster |
 //! | [`describe`] | generates the example file and the manual pages |
 //! | [`keys`], [`log_filter`] | names of settings for other modules; the parser of `log.level` |
@@ -37,6 +38,7 @@
 //! send and store those, so a new one needs new encodings, behind a cluster level.
 
 pub mod describe;
+pub(crate) mod embedded;
 mod facts;
 pub mod keys;
 pub mod load;
@@ -45,6 +47,7 @@ mod relations;
 pub mod setting;
 pub mod settings;
 pub mod tunables;
+mod validate;
 pub mod value;
 
 pub use facts::IgnoredFact;
@@ -65,7 +68,7 @@ use crate::types::{
 /// All settings of a node, by section. The settings page of the manual
 /// describes each.
 ///
-/// Start from [`Config::on_loopback`], or use [`load::load`] to read a file and the environment.
+/// Start from [`Config::for_service`], [`Config::from_file`] or [`Config::on_loopback`].
 ///
 /// # Examples
 ///
@@ -85,6 +88,9 @@ use crate::types::{
 pub struct Config {
     /// Section `node`.
     pub node: NodeConfig,
+    /// A folder that the node removes when it stops, if it is `node.data_dir`.
+    #[doc(hidden)]
+    pub temporary_dir: Option<PathBuf>,
     /// Section `cluster`.
     pub cluster: ClusterConfig,
     /// Section `security`.
@@ -201,8 +207,7 @@ impl Config {
     }
 
     /// Returns settings for a node on loopback, with free ports and a memory budget of 64 MiB.
-    /// Everything else has its default. This is the starting point for embedding programs and
-    /// tests.
+    /// Everything else has its default. It reads no variables, which suits tests.
     pub fn on_loopback(name: NodeName, data_dir: impl Into<PathBuf>) -> Self {
         let data_dir = data_dir.into();
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -416,7 +421,7 @@ pub enum ReadPolicy {
 /// The ports for clients.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// `client.listen`.
+    /// `client.listen`; empty = off.
     pub listen: Vec<SocketAddr>,
     /// `client.unix_socket`.
     pub unix_socket: Option<PathBuf>,
@@ -516,7 +521,7 @@ impl SentinelConfig {
 /// The admin interfaces.
 #[derive(Clone, Debug)]
 pub struct AdminConfig {
-    /// `admin.listen`.
+    /// `admin.listen`; empty = off.
     pub listen: Vec<SocketAddr>,
     /// `admin.socket`.
     pub socket: PathBuf,

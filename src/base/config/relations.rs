@@ -13,66 +13,69 @@ const METRIC_PREFIXES_MAX: usize = 32;
 
 /// Checks every rule, and returns the first violation.
 pub(super) fn check(loaded: &Loaded) -> Result<(), ConfigError> {
-    let Config {
-        node: _,
-        cluster,
-        security,
-        gossip,
-        peer,
-        client,
-        host_names: _,
-        sentinel,
-        admin,
-        metric_prefixes,
-        memory: _,
-        protected_prefixes: _,
-        script: _,
-        snapshot: _,
-        log: _,
-    } = &loaded.config;
-    let files = [&security.cert_file, &security.key_file, &security.ca_file];
-    let fault = |key: &'static str, message: String| {
-        let value = find(key).map(|row| row.show(&loaded.config)).unwrap_or_default();
-        Err(ConfigError::Relation { origin: loaded.origin(key), key, value, message })
-    };
+    let config = &loaded.config;
+    let conflict = fatal_conflict(config).or_else(|| minor_conflicts(config).into_iter().next());
+    conflict.map_or(Ok(()), |(key, message)| Err(violation(loaded, key, message)))
+}
+
+/// Checks the rule that only the program has: its command line needs a client port.
+pub(super) fn require_client_port(loaded: &Loaded) -> Result<(), ConfigError> {
+    if loaded.config.client.listen.is_empty() {
+        return Err(violation(
+            loaded,
+            "client.listen",
+            "at least one address is needed".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+fn violation(loaded: &Loaded, key: &'static str, message: String) -> ConfigError {
+    let value = find(key).map(|row| row.show(&loaded.config)).unwrap_or_default();
+    ConfigError::Relation { origin: loaded.origin(key), key, value, message }
+}
+
+/// Returns the setting and the message of the first conflict that is unsafe, or cannot work.
+pub(super) fn fatal_conflict(config: &Config) -> Option<(&'static str, String)> {
+    let Config { security, gossip, peer, client, sentinel, admin, .. } = config;
     for (key, address) in [("gossip.listen", gossip.listen), ("peer.listen", peer.listen)] {
         if beyond_loopback(address) && security.secret_file.is_none() {
-            return fault(key, NEEDS_SECRET.to_owned());
+            return Some((key, NEEDS_SECRET.to_owned()));
         }
     }
+    if gossip.listen == peer.listen && gossip.listen.port() != 0 {
+        return Some(("gossip.listen", "must differ from peer.listen: both are UDP".to_owned()));
+    }
+    trust_of_clients(client)
+        .map(|(key, message)| (key, message.to_owned()))
+        .or_else(|| masters_of_sentinels(sentinel, client))
+        .or_else(|| unusable_socket(client, admin))
+}
+
+/// Returns the setting and the message of each conflict with which a node still works.
+pub(super) fn minor_conflicts(config: &Config) -> Vec<(&'static str, String)> {
+    let Config { cluster, security, peer, client, metric_prefixes, .. } = config;
+    let mut conflicts = Vec::new();
     if metric_prefixes.len() > METRIC_PREFIXES_MAX {
         let message = format!("list at most {METRIC_PREFIXES_MAX} prefixes");
-        return fault("admin.metric_prefixes", message);
+        conflicts.push(("admin.metric_prefixes", message));
     }
+    let files = [&security.cert_file, &security.key_file, &security.ca_file];
     if files.iter().any(|file| file.is_some()) && files.contains(&&None) {
-        return fault("security.cert_file", NEEDS_ALL_THREE.to_owned());
-    }
-    let untrusted = trust_of_clients(client).map(|(key, message)| (key, message.to_owned()));
-    if let Some((key, message)) = untrusted.or_else(|| masters_of_sentinels(sentinel, client)) {
-        return fault(key, message);
-    }
-    if client.listen.is_empty() {
-        return fault("client.listen", "at least one address is needed".to_owned());
-    }
-    if gossip.listen == peer.listen && gossip.listen.port() != 0 {
-        return fault("gossip.listen", "must differ from peer.listen: both are UDP".to_owned());
+        conflicts.push(("security.cert_file", NEEDS_ALL_THREE.to_owned()));
     }
     if client.op_timeout <= peer.call_timeout {
         let call = format_span(peer.call_timeout);
         let message = format!("must be longer than peer.call_timeout ({call})");
-        return fault("client.op_timeout", message);
+        conflicts.push(("client.op_timeout", message));
     }
-    if let Some((key, message)) =
-        too_small_buffer(client).or_else(|| unusable_socket(client, admin))
-    {
-        return fault(key, message);
-    }
+    conflicts.extend(too_small_buffer(client));
     if cluster.tombstone_grace <= cluster.ring_grace {
         let ring = format_span(cluster.ring_grace);
         let message = format!("must be longer than cluster.ring_grace ({ring})");
-        return fault("cluster.tombstone_grace", message);
+        conflicts.push(("cluster.tombstone_grace", message));
     }
-    Ok(())
+    conflicts
 }
 
 /// Returns the setting and the error message if a limit on client buffers is too small for

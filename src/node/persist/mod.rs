@@ -7,11 +7,9 @@
 //! - `snapshot_file`: the node's data, saved for a warm restart.
 //! - `metered`: files that report their progress.
 //! - `aside`: renaming of files that could not be used.
-//! - `machine`: the properties of the host that determine default settings.
 
 pub mod aside;
 pub(crate) mod files;
-pub mod machine;
 mod metered;
 pub mod node_file;
 pub mod snapshot_file;

@@ -101,6 +101,22 @@ pub enum ConfigError {
         /// The violated rule, and how to fix it.
         message: String,
     },
+    /// The file is missing, too large or not text, or this user may not read it.
+    #[error("cannot read the settings file {path}: {message}")]
+    Unreadable {
+        /// The path as it was given.
+        path: String,
+        /// The cause.
+        message: String,
+    },
+    /// A value that a program has set is unsafe, or cannot work.
+    #[error("{key}: {message}")]
+    Invalid {
+        /// The setting.
+        key: &'static str,
+        /// The problem with the value.
+        message: String,
+    },
 }
 
 fn suggestion(nearest: Option<&str>) -> String {
@@ -195,6 +211,14 @@ pub const SOURCE_PASSWORD_VARIABLE: &str = "CHICKADEE_SOURCE_PASSWORD";
 
 /// Loads the settings. Returns the first error found.
 pub fn load(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
+    let loaded = assemble(sources)?;
+    relations::check(&loaded)?;
+    relations::require_client_port(&loaded)?;
+    Ok(loaded)
+}
+
+/// Like [`load`], without the rules between settings.
+pub(super) fn assemble(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
     let machine = sources.machine;
     let mut loaded = Loaded { config: blank(machine, sources.form), origins: BTreeMap::new() };
     for row in SETTINGS.iter().filter(|row| !row.default.is_empty()) {
@@ -231,7 +255,6 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
         let least = client.max_value_size.0.saturating_mul(2);
         client.buffers_limit = ByteSize((memory.limit.0 / 4).max(least).min(BUFFERS_MAX));
     }
-    relations::check(&loaded)?;
     Ok(loaded)
 }
 
@@ -282,6 +305,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             threads: 0,
             data_dir: machine.data_dir.clone(),
         },
+        temporary_dir: None,
         cluster: ClusterConfig {
             name: fallback_name().as_str().parse().expect("a plain word is a name"),
             join: Vec::new(),

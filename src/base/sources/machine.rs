@@ -6,10 +6,10 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use chickadee_base::config::load::Machine;
-use chickadee_base::config::settings::SETTINGS;
-use chickadee_base::runtime::platform::total_memory;
-use chickadee_base::types::node::NAME_MAX;
+use crate::config::load::Machine;
+use crate::config::settings::SETTINGS;
+use crate::runtime::platform::total_memory;
+use crate::types::node::NAME_MAX;
 
 /// The number of bytes that are read to decide whether a credential is blank.
 const BLANK_CHECK_BYTES: u64 = 4096;
@@ -18,21 +18,21 @@ const SYSTEM_DATA_DIR: &str = "/var/lib/chickadee";
 
 /// The folders that are named by environment variables.
 #[derive(Clone, Debug, Default)]
-pub struct Folders {
+pub(super) struct Folders {
     /// `$STATE_DIRECTORY`: the service manager's folder for the node's data.
-    pub state: Option<PathBuf>,
+    pub(super) state: Option<PathBuf>,
     /// `$RUNTIME_DIRECTORY`: the service manager's folder for the node's sockets.
-    pub runtime: Option<PathBuf>,
+    pub(super) runtime: Option<PathBuf>,
     /// `$XDG_STATE_HOME`.
-    pub state_home: Option<PathBuf>,
+    pub(super) state_home: Option<PathBuf>,
     /// `$HOME`.
-    pub home: Option<PathBuf>,
+    pub(super) home: Option<PathBuf>,
     /// `$CREDENTIALS_DIRECTORY`.
-    pub credentials: Option<PathBuf>,
+    pub(super) credentials: Option<PathBuf>,
 }
 
 /// Inspects the host.
-pub fn this_machine(folders: &Folders) -> Machine {
+pub(super) fn this_machine(folders: &Folders) -> Machine {
     let Folders { state, runtime, state_home, home, credentials: folder } = folders;
     let given = |folder: &Option<PathBuf>| folder.clone().filter(|folder| folder.is_absolute());
     let system = rustix::system::uname();
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn a_machine_has_a_name_and_memory() {
         let machine = this_machine(&Folders::default());
-        assert!(machine.host_name.parse::<chickadee_base::types::NodeName>().is_ok());
+        assert!(machine.host_name.parse::<crate::types::NodeName>().is_ok());
         assert!(machine.total_memory.0 > 1 << 20);
     }
 
