@@ -63,6 +63,10 @@ impl ClientPort {
     ) -> Result<(Self, Connection), Failure> {
         let address = SocketAddr::deserialize(&status["addresses"]["client"]);
         let address = address.map_err(|error| admin_client.unreadable(&error))?;
+        if address.port() == 0 {
+            let advice = "the node has no client port: set its client.listen, or ask another node";
+            return Err(Failure::Failed(advice.to_owned()));
+        }
         let endpoint = Endpoint {
             host: address.ip().to_string(),
             port: address.port(),

@@ -27,6 +27,7 @@ use crate::call::bundle::{Bundles, ReplySink, SentBundle};
 use crate::call::outcome::{finish, unknown_outcome};
 use crate::call::plan::Port;
 use crate::call::{CommandCall, StartResult};
+use crate::coordinator::lookup::KeyLookup;
 use crate::coordinator::multi::Transaction;
 use crate::coordinator::watch::WatchedKey;
 use crate::keyspace::explain::CopyFacts;
@@ -856,6 +857,13 @@ impl ClusterHandle {
     /// `StartResult` says.
     pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
         self.services.dispatcher.start(call, out)
+    }
+
+    /// Answers a lookup from this node's copy, if possible. Any thread may call this; `thread` is
+    /// that of this handle.
+    #[doc(hidden)]
+    pub fn answer_here(&self, lookup: KeyLookup<'_>, thread: &Executor, out: &mut Vec<u8>) -> bool {
+        self.services.coordinator.answer_here(lookup, thread, out)
     }
 
     /// Like [`Self::start`], for a command with a context.

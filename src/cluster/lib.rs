@@ -151,6 +151,7 @@ pub use chickadee_store::Access;
 /// command.
 pub use chickadee_store::KeyPlace;
 pub use context::{ClusterOptions, MemberPort};
+pub use coordinator::lookup::KeyLookup;
 pub use coordinator::multi::{Queued, Transaction};
 pub use coordinator::watch::WatchedKey;
 pub use keyspace::explain::CopyFacts;

@@ -17,6 +17,7 @@ use chickadee_peer::usage::Audience;
 use tokio::sync::watch;
 
 use super::NodeState;
+use super::ports::if_open;
 use crate::admin::slow_log::SlowCommands;
 use crate::admin::status::{
     ClusterLevel, Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus,
@@ -192,8 +193,8 @@ impl AdminSource for NodeSource {
                     since: Stamp(member.since),
                     gossip: identity.gossip,
                     peer: meta.map(|meta| meta.peer),
-                    client: meta.map(|meta| meta.client),
-                    cluster: meta.map(|meta| meta.cluster),
+                    client: meta.and_then(|meta| if_open(meta.client)),
+                    cluster: meta.and_then(|meta| if_open(meta.cluster)),
                     admin: own_admin.or_else(|| meta?.admin),
                     zone: meta.and_then(|meta| meta.zone.as_ref()).map(ToString::to_string),
                     weight: identity.weight.get(),

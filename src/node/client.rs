@@ -1,26 +1,29 @@
 //! The cache API for programs that embed a node.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::resp::{Proto, Reply, errors};
+use chickadee_base::resp::{Proto, Reply};
+use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::runtime::rng::Randomness;
-use chickadee_base::runtime::tasks::{Executor, TaskGroup};
+use chickadee_base::runtime::tasks::TaskGroup;
 use chickadee_base::types::Db;
-use chickadee_cluster::{self as cluster, CommandCall, Port, Queued, Transaction, WatchedKey};
-use chickadee_command::{self as command, CommandSpec, Runs};
+use chickadee_cluster::{
+    self as cluster, KeyLookup, Port, Queued, ReadScope, Transaction, WatchedKey,
+};
+use chickadee_command::{self as command, CommandSpec, Id, Runs};
 use chickadee_peer::pubsub::KeyEvents;
-use futures_util::FutureExt;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::task::coop::consume_budget;
 
+use super::calls::{LibraryCalls, LibraryCommand};
 use super::loader::flights::Flights;
 use super::loader::lease_key::lease_key;
-use super::minority::MinorityGuard;
 use super::{Error, NodeState};
 
 /// The most keys that a call on many keys has in flight, so that it delays no other command.
@@ -30,6 +33,15 @@ const BATCH_KEYS: usize = 512;
 ///
 /// Clones are cheap and share the node. Keys and values are arbitrary bytes; the `*_value` methods
 /// encode values with postcard.
+///
+/// Reads follow `client.reads`. If this node's copy can answer [`get`](Self::get),
+/// [`exists`](Self::exists) or [`ttl`](Self::ttl), it does so on the caller's thread. Once the node
+/// has stopped, calls fail with [`Error::Stopped`].
+///
+/// # Cancel safety
+///
+/// Every future may be dropped. A write that has been polled may still take effect, even after a
+/// later call. Each method has the details.
 ///
 /// # Examples
 ///
@@ -46,28 +58,28 @@ const BATCH_KEYS: usize = 512;
 /// ```
 #[derive(Clone)]
 pub struct Cache {
-    shards: Arc<[ShardHandle]>,
-    minority: Arc<MinorityGuard>,
-    next: Arc<AtomicUsize>,
+    calls: Arc<LibraryCalls>,
+    scope: ReadScope,
     tasks: TaskGroup,
     pub(super) flights: Arc<Flights>,
     pub(super) rng: Randomness,
     pub(super) db: Db,
 }
 
-/// A shard thread and its handle to the cluster layer.
-#[derive(Clone)]
-pub(super) struct ShardHandle {
-    pub(super) executor: Executor,
-    pub(super) cache: cluster::ClusterHandle,
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cache")
+            .field("db", &self.db.get())
+            .field("is_stopped", &self.calls.is_closed())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Cache {
     pub(super) fn new(node: &NodeState) -> Self {
         Self {
-            shards: Arc::clone(&node.shards),
-            minority: Arc::clone(&node.minority),
-            next: Arc::default(),
+            calls: Arc::clone(&node.calls),
+            scope: ReadScope::Single,
             tasks: node.tasks.clone(),
             flights: Arc::clone(&node.flights),
             rng: node.rng.clone(),
@@ -81,17 +93,54 @@ impl Cache {
         Self { db, ..self.clone() }
     }
 
+    /// Returns a handle whose reads only the primary answers, as the lease of a loader needs.
+    pub(super) fn at_primary(&self) -> Self {
+        Self { scope: ReadScope::Primary, ..self.clone() }
+    }
+
     /// Returns the value of a key, or `None` if it does not exist.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
-        bytes_or_none(self.command(&[b"GET", key.as_ref()]).await?)
+        // A loop of local hits must not starve the caller's other tasks.
+        consume_budget().await;
+        if let Some(found) = self.get_here(key.as_ref()) {
+            return found;
+        }
+        bytes_or_none(self.send(Id::Get.row(), &[b"GET", key.as_ref()]).await?)
+    }
+
+    /// Runs `GET` on this thread, if this node's copy can answer.
+    fn get_here(&self, key: &[u8]) -> Option<Result<Option<Bytes>, Error>> {
+        let reply = self.look_up(Id::Get, key)?;
+        let bulk = reply.strip_prefix(b"$").and_then(|rest| rest.strip_suffix(b"\r\n"));
+        Some(match bulk.and_then(|bulk| bulk.splitn(2, |byte| *byte == b'\n').nth(1)) {
+            Some(value) => Ok(Some(Bytes::copy_from_slice(value))),
+            None => decode(&reply).and_then(bytes_or_none),
+        })
+    }
+
+    fn look_up(&self, command: Id, key: &[u8]) -> Option<PooledBuffer> {
+        let accepts_replica = self.scope != ReadScope::Primary;
+        self.calls.look_up(KeyLookup { command, db: self.db, key, accepts_replica })
     }
 
     /// Sets a key, without an expiry.
+    ///
+    /// # Cancel safety
+    ///
+    /// A dropped call may still set the key, but never to a part of the value.
     pub async fn set(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), Error> {
         done(self.command(&[b"SET", key.as_ref(), value.as_ref()]).await?)
     }
 
     /// Sets a key that expires after `ttl`, which is raised to at least a millisecond.
+    ///
+    /// # Cancel safety
+    ///
+    /// A dropped call may still set the key, but never to a part of the value.
     pub async fn set_for(
         &self,
         key: impl AsRef<[u8]>,
@@ -105,6 +154,10 @@ impl Cache {
 
     /// Returns the values of keys in any slots, in their order. A key that is missing or is not a
     /// string yields `None`. The values need not be from one instant.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn get_many<K: AsRef<[u8]>>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -113,9 +166,22 @@ impl Cache {
         let mut values = Vec::with_capacity(keys.len());
         for batch in keys.chunks(BATCH_KEYS) {
             let mut args: Vec<&[u8]> = vec![b"MGET"];
-            args.extend(batch.iter().map(K::as_ref));
-            for reply in array(self.command(&args).await?)? {
-                values.push(bytes_or_none(reply)?);
+            let mut positions = Vec::new();
+            for key in batch {
+                consume_budget().await;
+                // `MGET` also decides what an error of `GET` means.
+                let found = self.get_here(key.as_ref()).and_then(Result::ok);
+                if found.is_none() {
+                    args.push(key.as_ref());
+                    positions.push(values.len());
+                }
+                values.push(found.flatten());
+            }
+            if !positions.is_empty() {
+                let replies = array(self.command(&args).await?)?;
+                for (position, reply) in positions.into_iter().zip(replies) {
+                    values[position] = bytes_or_none(reply)?;
+                }
             }
         }
         Ok(values)
@@ -126,6 +192,10 @@ impl Cache {
     ///
     /// The call is not atomic: after an error, some keys may be set, whatever its
     /// [outcome](Error::outcome).
+    ///
+    /// # Cancel safety
+    ///
+    /// A dropped call may still set any of the keys.
     pub async fn set_many<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         entries: impl IntoIterator<Item = (K, V)>,
@@ -157,6 +227,11 @@ impl Cache {
     }
 
     /// Sets a key unless it exists. Returns whether it was set.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe: a dropped call may still set the key, and its result is
+    /// lost.
     pub async fn set_if_absent(
         &self,
         key: impl AsRef<[u8]>,
@@ -169,11 +244,15 @@ impl Cache {
     /// Deletes a key. Returns whether it existed.
     ///
     /// A loader of [`Cache::get_or_load`] that is running for the key will not store its result.
+    ///
+    /// # Cancel safety
+    ///
+    /// A dropped call may or may not delete the key. Repeat it to be sure.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let lease = lease_key(key.as_ref());
         // Deleting a missing lease would leave a second tombstone. A lease that is taken after
         // this check belongs to a loader that starts after this call.
-        if !self.exists(&lease).await? {
+        if !self.at_primary().exists(&lease).await? {
             return Ok(number(self.command(&[b"DEL", key.as_ref()]).await?)? > 0);
         }
         let replies =
@@ -182,22 +261,38 @@ impl Cache {
     }
 
     /// Returns whether a key exists.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn exists(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         Ok(number(self.command(&[b"EXISTS", key.as_ref()]).await?)? > 0)
     }
 
     /// Adds `by` to the integer at a key, and returns the new value. A missing key counts as 0.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe: a dropped call may still add, so a retry can count twice.
     pub async fn increment(&self, key: impl AsRef<[u8]>, by: i64) -> Result<i64, Error> {
         number(self.command(&[b"INCRBY", key.as_ref(), by.to_string().as_bytes()]).await?)
     }
 
     /// Returns the time until a key expires, or `None` if it does not exist or has no expiry.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, Error> {
         let millis = number(self.command(&[b"PTTL", key.as_ref()]).await?)?;
         Ok(u64::try_from(millis).ok().map(Duration::from_millis))
     }
 
     /// Returns the decoded value of a key that was set by [`Cache::set_value`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn get_value<T: DeserializeOwned>(
         &self,
         key: impl AsRef<[u8]>,
@@ -207,6 +302,10 @@ impl Cache {
     }
 
     /// Sets a key to a serializable value. `ttl` works as in [`Cache::set_for`].
+    ///
+    /// # Cancel safety
+    ///
+    /// A dropped call may still set the key, but never to a part of the value.
     pub async fn set_value<T: Serialize + Sync>(
         &self,
         key: impl AsRef<[u8]>,
@@ -246,7 +345,7 @@ impl Cache {
     ///
     /// [`KeyEvent::Missed`]: chickadee_peer::pubsub::KeyEvent::Missed
     pub fn events(&self) -> KeyEvents {
-        self.shards[0].cache.shared().channels().events()
+        self.calls.next_shard().cache.shared().channels().events()
     }
 
     /// Runs any Redis command that operates on keys. An error reply becomes [`Error::Command`].
@@ -261,10 +360,30 @@ impl Cache {
     ///     cache.command(&[b"LPUSH", b"jobs", job]).await
     /// }
     /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping a blocking command such as `BLPOP` withdraws it, as closing a connection does: it
+    /// takes no later item. An item that it has already taken is lost, so prefer the command's own
+    /// timeout, or `BLMOVE`. Any other command that has started runs to its end.
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
-        let args = owned(args);
-        let db = self.db;
-        decode(&self.on_shard(move |cache| async move { run(&cache, db, &args).await }).await??)
+        let row = resolve(args)?;
+        if matches!(row.runs, Runs::Connection | Runs::Node | Runs::Transaction) {
+            return Err(Error::Command(format!("{} does not run on keys", row.name)));
+        }
+        consume_budget().await;
+        if let [_, key] = args
+            && let Some(reply) = self.look_up(row.id, key)
+        {
+            return decode(&reply);
+        }
+        self.send(row, args).await
+    }
+
+    /// Runs a command on a shard thread.
+    async fn send(&self, row: &'static CommandSpec, args: &[&[u8]]) -> Result<Reply, Error> {
+        let command = LibraryCommand { row, db: self.db, args: owned(args), scope: self.scope };
+        decode(&self.calls.execute(command).await?)
     }
 
     /// Returns the current state of a key, for [`Self::transact`].
@@ -274,7 +393,7 @@ impl Cache {
         let watch = move |cache: cluster::ClusterHandle| async move {
             cache.watch(Port::Client, db, Proto::Resp3, names).await
         };
-        self.on_shard(watch).await?.or_else(|refusal| Err(unexpected(&decode(&refusal)?)))
+        self.calls.run(watch).await?.or_else(|refusal| Err(unexpected(&decode(&refusal)?)))
     }
 
     /// Runs commands as `EXEC` does. Returns their replies, or `None` if a watched key has changed.
@@ -296,7 +415,7 @@ impl Cache {
             order: Arc::default(),
         };
         let encoded =
-            self.on_shard(move |cache| async move { cache.transact(transaction).await }).await?;
+            self.calls.run(move |cache| async move { cache.transact(transaction).await }).await?;
         match decode(&encoded)? {
             Reply::Null | Reply::NullArray => Ok(None),
             replies => array(replies)?.into_iter().map(|it| successful(it).map(Some)).collect(),
@@ -311,35 +430,9 @@ impl Cache {
     ) {
         let mut stop = self.tasks.stop_signal();
         let task = Box::pin(task);
-        self.tasks.spawn_on(&self.next_shard().executor, name, async move {
+        self.tasks.spawn_on(&self.calls.next_shard().executor, name, async move {
             stop.until(task).await;
         });
-    }
-
-    fn next_shard(&self) -> &ShardHandle {
-        &self.shards[self.next.fetch_add(1, Ordering::Relaxed) % self.shards.len()]
-    }
-
-    async fn on_shard<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
-        &self,
-        work: impl FnOnce(cluster::ClusterHandle) -> F,
-    ) -> Result<T, Error> {
-        if self.minority.is_refusing() {
-            return Err(Error::Command(errors::MINORITY.to_owned()));
-        }
-        let shard = self.next_shard();
-        let state = Arc::clone(shard.cache.shared());
-        // The application stalls with its node, and may resume before the node's timer does.
-        let check = async move { state.fence_if_stalled() };
-        let work = work(shard.cache.clone());
-        let work = check.then(|()| work);
-        match &shard.executor {
-            // Already on the node's runtime: no need to change tasks.
-            Executor::Caller => Ok(work.await),
-            there @ Executor::Thread(_) => {
-                there.run("embedded command", work).await.ok_or(Error::Stopped)
-            }
-        }
     }
 }
 
@@ -354,22 +447,6 @@ fn owned(args: &[&[u8]]) -> Vec<Bytes> {
 
 fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, Error> {
     command::table::parse::resolve(args).map_err(|error| Error::Command(error.to_string()))
-}
-
-async fn run(cache: &cluster::ClusterHandle, db: Db, args: &[Bytes]) -> Result<Bytes, Error> {
-    let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let row = resolve(&args)?;
-    if matches!(row.runs, Runs::Connection | Runs::Node | Runs::Transaction) {
-        return Err(Error::Command(format!("{} does not run on keys", row.name)));
-    }
-    let proto = Proto::Resp3;
-    let now = cache.shared().wall();
-    let order = Arc::default();
-    let alone = CommandCall::standalone(row, &args, &order, now);
-    let call = CommandCall { db, proto, ..alone };
-    let mut out = Vec::new();
-    let started = cache.start(&call, &mut out);
-    Ok(cache.finish(started, out, proto).await)
 }
 
 fn decode(encoded: &[u8]) -> Result<Reply, Error> {

@@ -1,5 +1,6 @@
 //! The errors of an embedded node, and of the command line that runs one.
 
+use chickadee_base::config::load::ConfigError;
 use chickadee_base::tls::{PemError, SecretError};
 use chickadee_peer::quic::TransportError;
 use thiserror::Error;
@@ -14,7 +15,7 @@ use crate::server::UsersError;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The settings contradict each other. Nothing was started; correct them.
+    /// The settings are unsafe or cannot work. Nothing was started or changed; correct them.
     #[error("{0}")]
     Settings(String),
     /// The secret file cannot be used. Nothing was started.
@@ -76,6 +77,12 @@ pub enum Error {
     /// [`Cache::get_or_load`](crate::Cache::get_or_load) waited. Its own loader did not run.
     #[error("other callers failed to load the value")]
     LoadFailed,
+}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Self {
+        Self::Settings(error.to_string())
+    }
 }
 
 /// The effect of a failed command, which determines whether it is safe to retry.

@@ -15,7 +15,7 @@
 //!
 //! | files | purpose |
 //! |---|---|
-//! | `client`, `loader`, `error`, `stats` | the API for embedding programs |
+//! | `client`, `calls`, `loader`, `error`, `stats` | the API for embedding programs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
 //! | `peer_check` | checks that a node answers before clients are sent to it |
@@ -36,6 +36,7 @@ pub mod admin;
 mod admin_source;
 mod backend;
 mod bootstrap;
+mod calls;
 mod certificates;
 mod checked_file;
 mod client;
@@ -85,12 +86,14 @@ mod vitals;
 mod warm_start;
 mod work_timeout;
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use admin_source::NodeSource;
 use arc_swap::ArcSwap;
+use calls::{LibraryCalls, ShardHandle};
 use chickadee_base::config::Config;
 use chickadee_base::metrics::Metrics;
 use chickadee_base::metrics::commands::{Durations, render};
@@ -98,7 +101,7 @@ use chickadee_base::metrics::striped::StripedMetrics;
 use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::net::Net;
 use chickadee_base::runtime::rng::Randomness;
-use chickadee_base::runtime::tasks::{Executor, Latch, TaskGroup};
+use chickadee_base::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
 use chickadee_base::types::{ByteSize, Generation, Instant, NodeId, Phase, WallMillis};
 use chickadee_cluster as cluster;
 use chickadee_cluster::overview::{Observer, hot_spots};
@@ -107,7 +110,6 @@ use chickadee_peer::quic::Transport;
 use chickadee_peer::vitals::Vitals;
 use chickadee_peer::wire::hello::Protocols;
 pub use client::Cache;
-use client::ShardHandle;
 use descriptors::Descriptors;
 pub use descriptors::files_for;
 use disk::Disk;
@@ -130,7 +132,7 @@ pub use work_timeout::WorkTimeout;
 
 use crate::admin::status::{Addresses, Member, Status};
 use crate::admin::{AdminSource, OverviewSnapshot};
-use crate::persist::{DirectoryStorage, Storage};
+use crate::persist::{DirectoryStorage, Storage, StorageGuard};
 use crate::server::Server;
 pub use crate::server::UsersError;
 use crate::server::stats::BUCKETS;
@@ -154,7 +156,10 @@ pub struct Seams {
 /// A running node.
 ///
 /// Stop it with [`Node::shutdown`] or [`Node::leave`]. Dropping it does not notify the other nodes,
-/// so they treat it as a crash.
+/// so they treat it as a crash. In each case, calls then fail with [`Error::Stopped`], event
+/// streams end, and the ports and the data folder are free.
+///
+/// The node has its own threads, so its methods work with any executor.
 ///
 /// # Examples
 ///
@@ -172,8 +177,20 @@ pub struct Seams {
 /// ```
 pub struct Node {
     inner: Arc<NodeState>,
-    /// Declared last, so that the runtimes are dropped after everything that uses them.
-    _threads: Threads,
+    /// Dropped after everything that uses the runtimes.
+    threads: Threads,
+    /// Dropped last, when no thread can write to the folder.
+    _storage: Option<StorageGuard>,
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node")
+            .field("name", &self.inner.config.node.name.as_str())
+            .field("peer", &self.inner.addresses.peer)
+            .field("is_stopping", &self.is_stopping())
+            .finish_non_exhaustive()
+    }
 }
 
 /// The state that the parts of a running node share.
@@ -218,6 +235,7 @@ pub(crate) struct NodeState {
     control_thread: Executor,
     descriptors: Descriptors,
     shards: Arc<[ShardHandle]>,
+    calls: Arc<LibraryCalls>,
     activities: Arc<Activities>,
     /// The calls of [`Cache::get_or_load`] that wait for a value.
     flights: Arc<Flights>,
@@ -241,6 +259,8 @@ pub(crate) struct NodeState {
     stopping: Latch,
     /// Whether `withdraw_or_stay` has begun a leave and has not cancelled it.
     is_leaving: AtomicBool,
+    /// The number of slots that a leave did not hand over.
+    abandoned_slots: AtomicUsize,
     /// Opens when the node has stopped.
     stopped: Latch,
 }
@@ -253,19 +273,34 @@ impl Node {
     ///
     /// This raises the process's limit of open files to the hard limit, because every client needs
     /// a file descriptor.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Config::validate`] does, or if a file or a port cannot be used.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future is like dropping the node: it frees the ports and the data folder.
     pub async fn start(config: Config) -> Result<Self, Error> {
-        let storage = DirectoryStorage::open(&config.node.data_dir)?;
+        let config = reload::checked(config)?;
+        let storage = DirectoryStorage::open(&config.node.data_dir)?
+            .temporary_if(config.temporary_dir.is_some());
         Box::pin(start::on_threads(config, Arc::new(storage))).await
     }
 
     /// Starts a node on the caller's single-threaded runtime, with the network, clock and storage
-    /// of `seams`.
+    /// of `seams`. This is for simulations: the settings are not checked, and commands and stops
+    /// run in the futures of their callers, which must not be dropped.
     pub async fn start_in(config: Config, seams: Seams) -> Result<Self, Error> {
         start::on_caller(config, seams).await
     }
 
     /// Waits until the node is ready: it has joined its cluster, all its slots are in sync, and
     /// `reasons` reports no other obstacle. Fails if the node starts to stop first.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn ready(&self) -> Result<(), Error> {
         loop {
             if self.inner.stopping.is_open() {
@@ -274,7 +309,7 @@ impl Node {
             if self.inner.reasons().is_empty() {
                 return Ok(());
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            self.inner.control_thread.timer(Duration::from_millis(20)).await;
         }
     }
 
@@ -284,6 +319,10 @@ impl Node {
     }
 
     /// Waits until the node starts to stop.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn told_to_stop(&self) {
         self.inner.stopping.opened().await;
     }
@@ -300,14 +339,19 @@ impl Node {
 
     /// Applies the settings that can change at run time: client limits, users and passwords,
     /// certificates, keyspace notifications, the sync rate, `peer.compression` and
-    /// `cluster.minority`. The caller must leave all other settings in `config` unchanged; this
-    /// method does not check that.
+    /// `cluster.minority`. All other settings keep their values until the next start.
     ///
     /// # Errors
     ///
-    /// Fails if a file that the settings name cannot be used. Nothing is changed then.
+    /// Fails if a file that the settings name cannot be used, or if [`Config::validate`] refuses
+    /// `config` or its mix with the settings that stay. Nothing is changed then.
     pub fn reload(&self, config: &Config) -> Result<(), Error> {
-        self.inner.apply_settings(config)
+        if self.inner.stopped.is_open() {
+            return Err(Error::Stopped);
+        }
+        config.validate()?;
+        let merged = self.inner.reloaded_config.load().with_reloadable(config);
+        self.inner.apply_settings(&reload::checked(merged)?)
     }
 
     /// Records in the metrics whether the last reload of the settings succeeded.
@@ -364,8 +408,14 @@ impl Node {
     ///
     /// Returns the number of slots that were not handed over: those of which this node was still
     /// the primary or had an in-sync copy. Other nodes may have copies of them too.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Once polled, the stop continues for as long as the `Node`
+    /// exists, and a further call waits for its end.
     pub async fn leave(&self) -> usize {
-        Arc::clone(&self.inner).leave(None).await
+        let left = self.run_to_end(Box::pin(Arc::clone(&self.inner).leave(None))).await;
+        left.unwrap_or_else(|| self.inner.shared.own_held())
     }
 
     /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
@@ -373,6 +423,11 @@ impl Node {
     /// anyway.
     ///
     /// If `cluster.on_stop` is `leave`, the node leaves instead, if other nodes take its slots.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Once polled, the stop continues for as long as the `Node`
+    /// exists, and a further call waits for its end.
     pub async fn shutdown(&self) {
         let _failure_is_logged = self.stop().await;
     }
@@ -380,10 +435,25 @@ impl Node {
     /// Like [`Node::shutdown`], but fails if the node stopped without its snapshot.
     #[doc(hidden)]
     pub async fn stop(&self) -> Result<(), PauseError> {
-        self.inner.stop().await
+        let node = Arc::clone(&self.inner);
+        let stopped = self.run_to_end(Box::pin(async move { node.stop().await })).await;
+        stopped.unwrap_or_else(|| Err(PauseError::panicked()))
+    }
+
+    /// Runs a stop on the control thread, where it outlives its caller and cannot race with another
+    /// stop. Returns `None` if it has panicked.
+    async fn run_to_end<T: Send + 'static>(&self, stop: BoxFuture<'static, T>) -> Option<T> {
+        match &self.inner.control_thread {
+            Executor::Caller => Some(stop.await),
+            there @ Executor::Thread(_) => there.run("stop", stop).await,
+        }
     }
 
     /// Waits until the node has stopped, whether by a method call or by an admin action.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn stopped(&self) {
         self.inner.stopped.opened().await;
     }
@@ -391,6 +461,8 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        self.inner.calls.close();
+        self.inner.shared.channels().close_event_streams();
         self.inner.listeners.abort();
         self.inner.cluster_listeners.abort();
         self.inner.admin_tasks.abort();

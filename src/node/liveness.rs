@@ -4,10 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::tasks::Executor;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::client::ShardHandle;
+use super::calls::ShardHandle;
 use super::{Node, NodeState};
 
 /// A part of a node that did not respond in time.
@@ -41,9 +42,20 @@ impl Node {
     ///
     /// Returns the first part that has ended, or the part whose response was awaited when `timeout`
     /// ran out. The timeout covers the whole check.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn pulse(&self, timeout: Duration) -> Result<(), Stuck> {
         let mut at = Stuck::Shard(0);
-        let passed = within(timeout, self.pass_through(&mut at)).await.flatten();
+        // Prefer the caller's timer, because any thread of the node may be the one that hangs.
+        let timers = Handle::try_current()
+            .map_or_else(|_| self.threads.executors().gossip, Executor::Thread);
+        let passed = tokio::select! {
+            biased;
+            passed = self.pass_through(&mut at) => passed,
+            () = timers.timer(timeout) => None,
+        };
         passed.ok_or(at)
     }
 

@@ -24,6 +24,14 @@ use crate::server::{ClientSocket, ListenerKind, Port};
 /// limit, a lookup would take ten seconds or more to fail if the name server does not answer.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The address of a client or cluster port that is off. Messages and the status must have one.
+const OFF: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// Returns the advertised address of a client or cluster port, unless that port is off.
+pub(super) fn if_open(address: SocketAddr) -> Option<SocketAddr> {
+    (address.port() != 0).then_some(address)
+}
+
 /// Ports that are bound but not served yet. The transport binds the peer port itself.
 pub(super) struct Ports {
     /// The listeners for clients.
@@ -95,11 +103,9 @@ impl Ports {
             let found = found.map(|(listener, _)| listener.local_addr());
             found.map(|address| bound(address, what, config.gossip.listen)).transpose()
         };
-        let missing = |what: &str| Error::Settings(format!("{what} names no address"));
-        let client = first(ListenerKind::plain(Port::Client), keys::CLIENT_LISTEN)?
-            .ok_or_else(|| missing(keys::CLIENT_LISTEN))?;
-        let cluster = first(ListenerKind::plain(Port::Cluster), keys::CLUSTER_LISTEN)?
-            .ok_or_else(|| missing(keys::CLUSTER_LISTEN))?;
+        let client = first(ListenerKind::plain(Port::Client), keys::CLIENT_LISTEN)?.unwrap_or(OFF);
+        let cluster =
+            first(ListenerKind::plain(Port::Cluster), keys::CLUSTER_LISTEN)?.unwrap_or(OFF);
         let client_tls = first(ListenerKind::tls(Port::Client), keys::TLS_LISTEN)?;
         let cluster_tls = first(ListenerKind::tls(Port::Cluster), keys::CLUSTER_TLS_LISTEN)?;
         let sentinel = first(ListenerKind::SENTINEL, keys::SENTINEL_LISTEN)?;
@@ -309,11 +315,12 @@ fn cluster_listen(config: &Config, client: &[TcpListener]) -> Result<Vec<SocketA
 
 /// Binds the Unix socket for clients, if the settings name one.
 fn bind_unix(config: &Config, client: &[TcpListener]) -> Result<Option<ClientSocket>, Error> {
-    let Some((path, port)) = config.client.unix_socket.as_ref().zip(client.first()) else {
+    let Some(path) = &config.client.unix_socket else {
         return Ok(None);
     };
     let mode = config.client.unix_socket_mode;
-    let socket = port.local_addr().and_then(|port| ClientSocket::bind_unix(path, mode, port));
+    let port = client.first().map_or(Ok(OFF), TcpListener::local_addr);
+    let socket = port.and_then(|port| ClientSocket::bind_unix(path, mode, port));
     socket
         .map(Some)
         .map_err(|source| Error::UnixSocket { path: path.display().to_string(), source })

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chickadee_base::config::Config;
+use chickadee_base::log;
 use chickadee_base::runtime::tasks::{lock, run_blocking};
 use tokio::sync::{mpsc, oneshot};
 
@@ -12,6 +13,15 @@ use crate::admin::status::ReloadReport;
 
 /// A request to read the settings again. It takes the result.
 pub(crate) type ReloadRequest = oneshot::Sender<Result<ReloadReport, String>>;
+
+/// Refuses or warns of wrong settings, and returns those to run with.
+pub(super) fn checked(config: Config) -> Result<Config, Error> {
+    config.validate()?;
+    for (setting, problem) in config.warnings() {
+        log::warn!(setting, problem, "a setting has an unsupported value");
+    }
+    Ok(config.normalized())
+}
 
 impl Node {
     /// Returns the reloads that the admin socket requests from now on.

@@ -12,7 +12,7 @@ use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::registry::Subject;
 
 use super::NodeState;
-use super::ports::{is_reachable, optional_ports};
+use super::ports::{if_open, is_reachable, optional_ports};
 use crate::server::{Availability, ClientGroup, Generations, Masters, SentinelNode, SentinelView};
 
 /// How long a master waits for another node's assignments before it names itself.
@@ -34,7 +34,7 @@ fn sentinel_node(member: &MemberInfo, names: &HostNameTable) -> Option<SentinelN
         sentinel: reachable(member.ports.sentinel),
         sentinel_tls: reachable(member.ports.sentinel_tls),
     });
-    Some(SentinelNode { id: member.identity.node, client: reachable(Some(meta.client)), ports })
+    Some(SentinelNode { id: member.identity.node, client: reachable(if_open(meta.client)), ports })
 }
 
 impl NodeState {
@@ -58,7 +58,7 @@ impl NodeState {
             service: name.unwrap_or_else(|| self.config.cluster.name.to_string()),
             me: SentinelNode {
                 id: self.me,
-                client: Some(self.addresses.client),
+                client: if_open(self.addresses.client),
                 ports: Some(optional_ports(&self.addresses)),
             },
             availability,

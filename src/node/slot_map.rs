@@ -29,6 +29,7 @@ use chickadee_cluster::{ClusterHandle, ClusterState, View};
 use chickadee_peer::wire::registry::Subject;
 
 use super::NodeState;
+use super::ports::if_open;
 use crate::server::{SlotRange, Topology, TopologyNode};
 
 /// How long a client waits for the check of the nodes.
@@ -158,14 +159,14 @@ impl SlotMap {
             || node.shared.is_mapped(slot)
             || !node.is_new && has_forgotten_maps();
         let meta = view.table.get(master).filter(|_| is_outdated)?.meta.as_ref()?;
-        let address = if tls { meta.cluster_tls? } else { meta.cluster };
+        let address = if tls { meta.cluster_tls? } else { if_open(meta.cluster)? };
         Some(node.server.host_names().of(master).for_cluster(address, tls).to_string().into())
     }
 }
 
 /// Builds the topology that cluster clients are shown.
 fn topology(shared: &ClusterState, view: &View, ready: bool) -> Topology {
-    let nodes: Vec<TopologyNode> = view
+    let mut nodes: Vec<TopologyNode> = view
         .table
         .members
         .iter()
@@ -189,6 +190,8 @@ fn topology(shared: &ClusterState, view: &View, ready: bool) -> Topology {
             })
         })
         .collect();
+    let known = nodes.len();
+    nodes.retain(|it| it.id == view.me || if_open(it.cluster).or(it.cluster_tls).is_some());
     let mut ranges: Vec<SlotRange> = Vec::new();
     for slot in Slot::all() {
         let set: Vec<usize> = view
@@ -201,7 +204,8 @@ fn topology(shared: &ClusterState, view: &View, ready: bool) -> Topology {
             _ => ranges.push(SlotRange { first: slot, last: slot, nodes: set }),
         }
     }
-    ranges.retain(|range| !range.nodes.is_empty());
+    // Other nodes stand in for those without a cluster port.
+    ranges.retain(|range| !range.nodes.is_empty() || nodes.len() < known);
     let me = view.me;
     let placement_id = view.placement.id().get();
     Topology { me, nodes, ranges, ready, placement_id }

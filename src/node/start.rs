@@ -30,7 +30,7 @@ use chickadee_peer::{Directory, Peers};
 
 use super::backend::FrontEnd;
 use super::bootstrap::Bootstrap;
-use super::client::ShardHandle;
+use super::calls::{LibraryCalls, ShardHandle};
 use super::descriptors::Descriptors;
 use super::disk::Disk;
 use super::member_tables::follow_members;
@@ -42,7 +42,7 @@ use super::secret_watch::{SecretFile, SecretWatch};
 use super::shards::{Executors, Threads, shards_of};
 use super::vitals::{attach_threads, watch_shards};
 use super::{Error, Node, NodeState, Seams};
-use crate::persist::Storage;
+use crate::persist::{Storage, StorageGuard};
 use crate::server::{ClientSocket, ListenerKind, Server};
 
 /// How often the node file is checked for changes to write.
@@ -50,6 +50,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts a node on its own threads, with its files in `storage`.
 pub(super) async fn on_threads(config: Config, storage: Arc<dyn Storage>) -> Result<Node, Error> {
+    let guard = StorageGuard(Arc::clone(&storage));
     let threads = Threads::own(shards_of(&config.node))?;
     let executors = threads.executors();
     let descriptors = Descriptors::claim(executors.shards.len());
@@ -68,14 +69,14 @@ pub(super) async fn on_threads(config: Config, storage: Arc<dyn Storage>) -> Res
         })
         .await
         .ok_or(Error::Stopped)??;
-    Ok(Node { inner, _threads: threads })
+    Ok(Node { inner, threads, _storage: Some(guard) })
 }
 
 /// Starts a node on the caller's runtime.
 pub(super) async fn on_caller(config: Config, seams: Seams) -> Result<Node, Error> {
     let threads = Threads::Caller;
     let inner = start(config, seams, threads.executors(), Descriptors::UNLIMITED).await?;
-    Ok(Node { inner, _threads: threads })
+    Ok(Node { inner, threads, _storage: None })
 }
 
 /// Erases the type of the future. The code of an `async fn` is generated in each crate that awaits
@@ -139,6 +140,7 @@ async fn start_parts(
     let options = descriptors.fit(&config.client);
     let server =
         Server::new(options, admission, Arc::clone(&clock), rng.clone(), metrics.server.clone());
+    let minority = Arc::new(MinorityGuard::new(config.cluster.minority));
     let inner = Arc::new(NodeState {
         me: file.node,
         generation: file.generation,
@@ -157,6 +159,7 @@ async fn start_parts(
         control: cluster::ClusterHandle::new(Arc::clone(&shared), control_peers),
         control_thread: control.clone(),
         descriptors,
+        calls: LibraryCalls::new(&handles, &minority, &metrics),
         shards: handles.into(),
         activities: Arc::default(),
         flights: Arc::default(),
@@ -170,9 +173,10 @@ async fn start_parts(
         net,
         observer: std::sync::Mutex::default(),
         overview: tokio::sync::watch::Sender::default(),
-        minority: Arc::new(MinorityGuard::new(config.cluster.minority)),
+        minority,
         stopping: Latch::new(),
         is_leaving: false.into(),
+        abandoned_slots: 0.into(),
         is_overloaded: false.into(),
         stalled_millis: 0.into(),
         has_joined: false.into(),

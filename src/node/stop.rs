@@ -16,13 +16,14 @@ use std::time::Duration;
 use chickadee_base::config::StopPolicy;
 use chickadee_base::log;
 use chickadee_base::runtime::clock::within;
-use chickadee_base::runtime::tasks::lock;
+use chickadee_base::runtime::tasks::{Executor, lock};
 use chickadee_base::types::{Instant, MemberState, Phase};
 use chickadee_cluster::Port;
 use chickadee_cluster::limits::RESIGN_WAIT;
 use thiserror::Error;
 
 use super::NodeState;
+use super::ports::if_open;
 use super::snapshots::SnapshotError;
 use super::work_timeout::WorkTimeout;
 use crate::admin::status::ActivityKind;
@@ -50,6 +51,12 @@ const TASK_GRACE: Duration = Duration::from_secs(2);
 #[error("the node stopped without a snapshot: {cause}. Keys that no other node has may be lost")]
 pub struct PauseError {
     cause: String,
+}
+
+impl PauseError {
+    pub(super) fn panicked() -> Self {
+        Self { cause: "BUG: the stop has panicked".to_owned() }
+    }
 }
 
 impl NodeState {
@@ -196,7 +203,7 @@ impl NodeState {
     pub(super) async fn withdraw(&self, timeout: Option<Duration>) -> usize {
         if self.stopping.is_open() {
             self.stopped.opened().await;
-            return 0;
+            return self.abandoned_slots.load(Ordering::Relaxed);
         }
         self.stopping.open();
         log::info!("leaving: handing over slots");
@@ -206,6 +213,7 @@ impl NodeState {
         if held > 0 {
             log::warn!(slots = held, "slots were not handed over in time");
         }
+        self.abandoned_slots.store(held, Ordering::Relaxed);
         self.depart().await;
         held
     }
@@ -393,7 +401,7 @@ impl NodeState {
         let names = self.server.host_names();
         let targets = others.filter_map(|member| {
             Some(MovingTarget {
-                client: member.meta.as_ref()?.client,
+                client: if_open(member.meta.as_ref()?.client)?,
                 client_tls: member.ports.client_tls,
                 names: names.of(member.identity.node).clone(),
             })
@@ -426,8 +434,9 @@ impl NodeState {
         self.server.clients().close_on(Port::Client);
     }
 
-    /// Closes all clients once they have their replies.
+    /// Closes all clients once they have their replies. Each call of the library counts as one.
     async fn close_clients(&self) {
+        self.calls.close();
         self.server.clients().close_all();
         // Let running transactions finish, including scripts that run here for other nodes'
         // clients.
@@ -440,7 +449,7 @@ impl NodeState {
         let deadline = self.clock.now() + self.config.client.op_timeout;
         let clients = self
             .wait_until(deadline, |inner| {
-                let connected = inner.server.clients().count();
+                let connected = inner.server.clients().count() + inner.calls.in_flight();
                 (connected == 0, connected)
             })
             .await;
@@ -455,13 +464,22 @@ impl NodeState {
         self.tasks.stop_and_join(TASK_GRACE).await;
     }
 
-    /// Stops admin HTTP once it has sent its responses. Does nothing if the node has stopped.
+    /// Stops admin HTTP once it has sent its responses, and frees the peer port and the data
+    /// folder. Does nothing if the node has stopped.
     pub(super) async fn end(&self) {
         if self.stopped.is_open() {
             return;
         }
+        self.transport.release_port();
         self.admin_tasks.stop_and_join(TASK_GRACE).await;
-        self.stopped.open();
+        self.shared.channels().close_event_streams();
+        // The storage of a simulated node belongs to the simulation.
+        if matches!(self.control_thread, Executor::Thread(_))
+            && within(TASK_GRACE, self.disk.files.close()).await.is_none()
+        {
+            log::warn!("the data folder stays locked until the disk answers");
+        }
         log::info!("stopped");
+        self.stopped.open();
     }
 }

@@ -3,6 +3,7 @@
 mod commands_page;
 mod docker;
 mod embedded;
+mod library;
 mod links;
 mod manual;
 #[path = "../support/memory_backend.rs"]

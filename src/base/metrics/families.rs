@@ -359,6 +359,11 @@ family! {
             clients_cluster [kind = "cluster"] "Clients of the cluster port, without TLS.";
             clients_tls [kind = "tls"] "Clients of both kinds over TLS.";
         }
+        Counter "chickadee_library_calls_total" {
+            "Commands of the program that embeds this node, including those of its loaders."
+            library_on_caller [thread = "caller"] "Reads that this node's copy answered at once.";
+            library_on_node [thread = "node"] "All others.";
+        }
         Gauge "chickadee_clients_limit" {
             "The limit of client connections."
             clients_limit;

@@ -22,6 +22,8 @@ impl StripedMetrics {
         let handles = [
             &mut metrics.server.bytes_received,
             &mut metrics.server.bytes_sent,
+            &mut metrics.server.library_on_caller,
+            &mut metrics.server.library_on_node,
             &mut metrics.store.writes_client,
             &mut metrics.store.writes_replica,
             &mut metrics.store.evicted_memory,

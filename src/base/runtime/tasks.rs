@@ -227,6 +227,16 @@ impl Executor {
         }
     }
 
+    /// Returns a timer of this executor. Any thread may await it while the executor runs.
+    #[doc(hidden)]
+    pub fn timer(&self, span: Duration) -> tokio::time::Sleep {
+        let _context = match self {
+            Self::Caller => None,
+            Self::Thread(handle) => Some(handle.enter()),
+        };
+        tokio::time::sleep(span)
+    }
+
     /// Runs `future` on this executor and returns its output; `None` if the runtime has shut down.
     pub async fn run<T: Send + 'static>(
         &self,

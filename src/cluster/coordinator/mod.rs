@@ -20,6 +20,7 @@
 pub(super) mod bundle;
 mod delete_match;
 mod fanout;
+pub(super) mod lookup;
 pub(super) mod merge;
 pub(super) mod multi;
 mod pending_parts;

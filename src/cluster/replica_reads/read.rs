@@ -2,8 +2,8 @@
 //!
 //! The primary answers all reads if `cluster.acks` does not cover all copies. It also answers:
 //!
-//! - the library, clients with `WATCH` or `CLIENT TRACKING`, and those on the cluster port without
-//!   `READONLY`;
+//! - the leases of the library's loaders, clients with `WATCH` or `CLIENT TRACKING`, and those on
+//!   the cluster port without `READONLY`;
 //! - scripts, `MULTI`, `XREAD`, `SORT_RO`, scans of the keyspace, `OBJECT` and `MEMORY USAGE`;
 //! - reads within 350 ms of the key's expiry, or behind an unfinished transaction or pipelined
 //!   command on its slot;
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use chickadee_base::config::ReadPolicy;
-use chickadee_base::runtime::tasks::lock;
+use chickadee_base::runtime::tasks::{Executor, lock};
 use chickadee_base::types::Slot;
 use chickadee_command::table::parse::{keys, only_key};
 use chickadee_command::{CommandSpec, Flags, Property, Runs};
@@ -113,11 +113,22 @@ impl ReplicaReader {
         operation: Operation<'_, '_>,
         reply: ReplyTo<'_>,
     ) -> bool {
+        self.read_for(&Executor::Caller, operation, reply)
+    }
+
+    /// Like [`Self::read_if_leased`], on any thread. `thread` is the one that owns this reader.
+    #[inline]
+    pub(crate) fn read_for(
+        self: &Arc<Self>,
+        thread: &Executor,
+        operation: Operation<'_, '_>,
+        reply: ReplyTo<'_>,
+    ) -> bool {
         let slot = operation.run.slot;
         let terms = self.leases.terms(slot).filter(|_| self.may_use_lease(operation));
         let is_served = terms.is_some_and(|terms| self.read_under(terms, operation, reply));
         if is_served && self.leases.want(slot) {
-            self.start_renewals();
+            self.start_renewals(thread);
         }
         is_served
     }
@@ -131,7 +142,7 @@ impl ReplicaReader {
             && self.has_leases(view)
             && self.leases.want(slot)
         {
-            self.start_renewals();
+            self.start_renewals(&Executor::Caller);
         }
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::runtime::clock::within;
-use chickadee_base::runtime::tasks::{self, lock};
+use chickadee_base::runtime::tasks::{self, Executor, lock};
 use chickadee_base::types::{NodeId, SlotSet};
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::message::{Request, Response};
@@ -36,8 +36,8 @@ const READS_AT_ONCE: usize = 1_024;
 
 impl ReplicaReader {
     #[cold]
-    pub(super) fn start_renewals(self: &Arc<Self>) {
-        tasks::spawn("read leases", Arc::clone(self).run_renewals());
+    pub(super) fn start_renewals(self: &Arc<Self>, thread: &Executor) {
+        thread.spawn("read leases", Arc::clone(self).run_renewals());
     }
 
     async fn run_renewals(self: Arc<Self>) {

@@ -191,6 +191,16 @@ impl Roles {
         self.stalls()
     }
 
+    /// Returns whether [`Self::wake`] could find a stall now. It reads only the rough clock.
+    #[inline]
+    pub(crate) fn may_have_stalled(&self) -> bool {
+        /// More than the rough clock can lag.
+        const MARGIN_MILLIS: u64 = 20;
+        let now = span(self.context.clock.roughly()) + MARGIN_MILLIS;
+        now.saturating_sub(self.fence.last_tick.load(Ordering::SeqCst))
+            > span(TICK_LATE_AMONG_PEERS)
+    }
+
     /// Like [`Self::wake`], without checking for a new stall.
     pub(crate) fn stalls(&self) -> u64 {
         self.fence.stalls.load(Ordering::SeqCst)

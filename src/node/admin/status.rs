@@ -320,9 +320,9 @@ pub struct StoreStatus {
 /// The addresses of a node, with the actual ports even if the settings say 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// The address for ordinary Redis clients.
+    /// The address for ordinary Redis clients. Its port is 0 if it is off.
     pub client: SocketAddr,
-    /// The address for Redis Cluster clients.
+    /// The address for Redis Cluster clients. Its port is 0 if it is off.
     pub cluster: SocketAddr,
     /// The TLS address for ordinary Redis clients, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]

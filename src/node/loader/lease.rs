@@ -71,7 +71,7 @@ pub(super) async fn claim(
     may_wait: bool,
 ) -> Result<Claim, Error> {
     let token = format!("{:016x}", cache.rng.next_u64());
-    let lease = Lease { cache: cache.clone(), name: lease_key(&key), token, key, ttl };
+    let lease = Lease { cache: cache.at_primary(), name: lease_key(&key), token, key, ttl };
     let (caller, claim) = oneshot::channel();
     cache.spawn("loader lease", lease.run(caller, may_wait));
     claim.await.map_err(|_| Error::Stopped)?

@@ -31,6 +31,18 @@ impl Files {
         Self { storage, thread, turn: Arc::new(Semaphore::new(1)), waiting }
     }
 
+    /// Releases the storage after all earlier calls, even if the caller stops waiting. Later calls
+    /// fail.
+    pub(crate) async fn close(&self) {
+        let Self { storage, turn, .. } = self.clone();
+        let closed = self.thread.run("close files", async move {
+            let _last_turn = turn.acquire().await;
+            turn.close();
+            storage.release();
+        });
+        closed.await;
+    }
+
     /// Runs `work` after all earlier calls. Once its turn has come, `work` completes even if the
     /// caller stops waiting.
     pub(crate) async fn run<T, E>(
@@ -42,7 +54,8 @@ impl Files {
         E: From<StorageError> + Send + 'static,
     {
         let _waits = GaugeGuard::new(&self.waiting);
-        let turn = Arc::clone(&self.turn).acquire_owned().await;
+        let turn =
+            Arc::clone(&self.turn).acquire_owned().await.map_err(|_| StorageError::Stopped)?;
         let storage = Arc::clone(&self.storage);
         let done = self.thread.run("files", async move {
             let _turn = turn;

@@ -20,5 +20,5 @@ pub(crate) use files::Files;
 pub(crate) use node_file::Owner;
 pub use node_file::{NodeFile, NodeFileError, Seed};
 pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
-pub(crate) use storage::read_in;
 pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError, available_in};
+pub(crate) use storage::{StorageGuard, read_in};

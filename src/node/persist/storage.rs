@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use chickadee_base::log;
+use chickadee_base::runtime::tasks::lock;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use thiserror::Error;
 
@@ -102,6 +104,19 @@ pub trait Storage: Send + Sync + 'static {
     fn stall(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// Lets another node use the storage. Only the first call has an effect.
+    #[doc(hidden)]
+    fn release(&self) {}
+}
+
+/// Releases a storage when it is dropped, whoever else still refers to that storage.
+pub(crate) struct StorageGuard(pub(crate) Arc<dyn Storage>);
+
+impl Drop for StorageGuard {
+    fn drop(&mut self) {
+        self.0.release();
+    }
 }
 
 /// A file that is being written. An old file of the same name stays until the commit. Dropping the
@@ -131,7 +146,8 @@ pub trait NewFile: Send {
 pub struct DirectoryStorage {
     folder: PathBuf,
     /// The lock file. The system releases its lock when the process ends, even by a crash.
-    _lock: File,
+    lock: Mutex<Option<File>>,
+    is_temporary: bool,
 }
 
 const LOCK_FILE: &str = "lock";
@@ -152,13 +168,22 @@ impl DirectoryStorage {
         let lock = lock.map_err(fault("cannot write to the folder"))?;
         match lock.try_lock() {
             Ok(()) => {
-                let storage = Self { folder: folder.to_owned(), _lock: lock };
+                let storage = Self {
+                    folder: folder.to_owned(),
+                    lock: Some(lock).into(),
+                    is_temporary: false,
+                };
                 storage.clear_unfinished().map_err(fault("cannot clear the folder"))?;
                 Ok(storage)
             }
             Err(TryLockError::WouldBlock) => Err(StorageError::InUse(folder.display().to_string())),
             Err(TryLockError::Error(error)) => Err(fault("cannot lock the folder")(error)),
         }
+    }
+
+    /// Sets whether [`Storage::release`] removes the folder.
+    pub(crate) fn temporary_if(self, is_temporary: bool) -> Self {
+        Self { is_temporary, ..self }
     }
 
     /// Removes the temporary files of a process that died while writing. They could fill the disk.
@@ -277,6 +302,16 @@ impl Storage for DirectoryStorage {
 
     fn describe(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
+    }
+
+    fn release(&self) {
+        let Some(file) = lock(&self.lock).take() else { return };
+        let removed = if self.is_temporary { fs::remove_dir_all(&self.folder) } else { Ok(()) };
+        // Closing is not enough while a child process that is starting shares the descriptor.
+        let unlocked = file.unlock();
+        if let Err(error) = removed.and(unlocked) {
+            log::warn!(%error, path = %self.folder.display(), "data folder was not released");
+        }
     }
 }
 

@@ -1,15 +1,23 @@
 //! Key events for a program that embeds the node.
 
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::task::{Context, Poll};
+
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::{Db, Event};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::broadcast::{self};
 
 use crate::limits::KEY_EVENT_QUEUE_MAX;
 
-/// Broadcasts key events to all subscribers in this process.
+/// Broadcasts key events to all subscribers in this process, until it is closed.
 #[derive(Debug)]
-pub(super) struct KeyEventSender(broadcast::Sender<KeyEvent>);
+pub(super) struct KeyEventSender(ArcSwapOption<broadcast::Sender<KeyEvent>>);
 
 /// An item of [`KeyEvents`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,46 +38,82 @@ pub enum KeyEvent {
 }
 
 /// The events of all keys in the cluster. Each is delivered at most once, and the events of one key
-/// arrive in order.
-#[derive(Debug)]
-pub struct KeyEvents(broadcast::Receiver<KeyEvent>);
+/// arrive in order. It is also a [`Stream`].
+pub struct KeyEvents(
+    /// The mutex only makes the type `Sync`.
+    Mutex<BoxStream<'static, KeyEvent>>,
+);
 
 impl KeyEvents {
     /// Waits for the next event. Returns `None` once the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe: a dropped call has taken no event.
     pub async fn next(&mut self) -> Option<KeyEvent> {
-        match self.0.recv().await {
-            Ok(event) => Some(event),
-            Err(RecvError::Lagged(_)) => Some(KeyEvent::Missed),
-            Err(RecvError::Closed) => None,
-        }
+        StreamExt::next(self).await
+    }
+}
+
+impl Stream for KeyEvents {
+    type Item = KeyEvent;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<KeyEvent>> {
+        lock(&self.0).poll_next_unpin(context)
+    }
+}
+
+impl fmt::Debug for KeyEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyEvents").finish_non_exhaustive()
     }
 }
 
 impl Default for KeyEventSender {
     fn default() -> Self {
-        Self(broadcast::Sender::new(KEY_EVENT_QUEUE_MAX))
+        Self(ArcSwapOption::from_pointee(broadcast::Sender::new(KEY_EVENT_QUEUE_MAX)))
     }
 }
 
 impl KeyEventSender {
     pub(super) fn subscribe(&self) -> KeyEvents {
-        KeyEvents(self.0.subscribe())
+        let receiver = self.0.load().as_deref().map(broadcast::Sender::subscribe);
+        let events = stream::unfold(receiver, |mut receiver| async move {
+            let event = match receiver.as_mut()?.recv().await {
+                Ok(event) => event,
+                Err(RecvError::Lagged(_)) => KeyEvent::Missed,
+                Err(RecvError::Closed) => return None,
+            };
+            Some((event, receiver))
+        });
+        KeyEvents(Mutex::new(events.fuse().boxed()))
+    }
+
+    /// Ends the streams of all subscribers, also of later ones.
+    pub(super) fn close(&self) {
+        self.0.store(None);
     }
 
     /// Returns whether there is any subscriber.
     pub(super) fn has_subscribers(&self) -> bool {
-        self.0.receiver_count() > 0
+        self.0.load().as_ref().is_some_and(|sender| sender.receiver_count() > 0)
     }
 
     pub(super) fn send(&self, event: Event, db: Db, name: &[u8]) {
         if self.has_subscribers() {
             let key = Bytes::copy_from_slice(name);
-            let _the_last_may_have_gone = self.0.send(KeyEvent::Happened { event, db, key });
+            self.broadcast(KeyEvent::Happened { event, db, key });
         }
     }
 
     pub(super) fn send_missed(&self) {
-        let _nobody_may_read = self.0.send(KeyEvent::Missed);
+        self.broadcast(KeyEvent::Missed);
+    }
+
+    fn broadcast(&self, event: KeyEvent) {
+        if let Some(sender) = &*self.0.load() {
+            let _nobody_may_read = sender.send(event);
+        }
     }
 }
 

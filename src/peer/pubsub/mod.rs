@@ -282,6 +282,12 @@ impl Channels {
         events
     }
 
+    /// Ends the streams of [`Self::events`].
+    #[doc(hidden)]
+    pub fn close_event_streams(&self) {
+        self.feed.close();
+    }
+
     /// Waits until this node has a consumer of key events.
     pub async fn events_wanted(&self) {
         while !self.want_events() {

@@ -439,6 +439,12 @@ impl Transport {
             tokio::time::timeout(CLOSE_GRACE, self.port.endpoint.wait_idle()).await;
     }
 
+    /// Frees the peer port after [`Self::close`], so that another node of the process can bind it.
+    #[doc(hidden)]
+    pub fn release_port(&self) {
+        self.port.endpoint.release();
+    }
+
     /// Adapts the number of lanes to the size of the cluster.
     fn adapt_lanes(&self) {
         let has_changed = lock(&self.lane_table).take_change();

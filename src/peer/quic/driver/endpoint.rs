@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use arc_swap::ArcSwapOption;
 use chickadee_base::runtime::clock::timer_now;
 use chickadee_base::runtime::tasks::{AbortOnDrop, lock};
 use quinn::AsyncUdpSocket;
@@ -46,6 +47,7 @@ impl Endpoint {
             })
         });
         let tables = tables.collect();
+        let socket = ArcSwapOption::from_pointee(socket);
         let router =
             Arc::new(Router { socket, tables, reader: OnceLock::new(), changed: Notify::new() });
         router.reader.get_or_init(|| reader::read_port(&router));
@@ -58,7 +60,7 @@ impl Endpoint {
     }
 
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.socket.local_addr()
+        self.0.socket.load().as_ref().ok_or(io::ErrorKind::NotConnected)?.local_addr()
     }
 
     pub(crate) fn set_server_config(&self, config: ServerConfig) {
@@ -140,6 +142,18 @@ impl Endpoint {
         self.0.changed.notify_waiters();
         for connection in connections {
             lock(&connection).close(code, reason);
+        }
+    }
+
+    /// Frees the port, although handles and connections remain.
+    pub(crate) fn release(&self) {
+        self.0.socket.store(None);
+        let mut connections = Vec::new();
+        for routes in self.0.all_routes() {
+            connections.extend(routes.connections.values().cloned());
+        }
+        for connection in connections {
+            lock(&connection).detach();
         }
     }
 

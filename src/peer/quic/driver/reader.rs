@@ -38,7 +38,9 @@ pub(super) fn read_port(router: &Arc<Router>) -> AbortOnDrop {
     let router = Arc::downgrade(router);
     let read = poll_fn(move |context| {
         let Some(router) = router.upgrade() else { return Poll::Ready(()) };
-        BUFFER.with_borrow_mut(|buffer| poll_socket(context, &*router.socket, &router, buffer))
+        let socket = router.socket.load();
+        let Some(socket) = socket.as_deref() else { return Poll::Ready(()) };
+        BUFFER.with_borrow_mut(|buffer| poll_socket(context, &**socket, &router, buffer))
     });
     AbortOnDrop(tasks::spawn("peer socket", read))
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
+use arc_swap::ArcSwapOption;
 use bytes::BytesMut;
 use chickadee_base::runtime::tasks::{AbortOnDrop, lock};
 use quinn::AsyncUdpSocket;
@@ -17,7 +18,8 @@ use super::tables::table_of;
 
 /// A port. It stays open while it has a handle or a connection.
 pub(super) struct Router {
-    pub(super) socket: Arc<dyn AsyncUdpSocket>,
+    /// `None` once the port is released.
+    pub(super) socket: ArcSwapOption<Arc<dyn AsyncUdpSocket>>,
     pub(super) tables: Box<[Mutex<Routes>]>,
     pub(super) reader: OnceLock<AbortOnDrop>,
     /// Notified when a connection arrives or is removed, and when the port closes.
@@ -89,7 +91,9 @@ impl Router {
 
     /// Answers a datagram that has no connection.
     pub(super) fn respond(&self, transmit: &Transmit, buffer: &[u8]) {
-        let _the_sender_retries = send_datagrams(&*self.socket, transmit, buffer);
+        if let Some(socket) = self.socket.load().as_deref() {
+            let _the_sender_retries = send_datagrams(&**socket, transmit, buffer);
+        }
     }
 }
 

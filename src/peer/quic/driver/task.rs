@@ -73,7 +73,7 @@ impl Driver {
     ) -> Option<SharedConnection> {
         let permit = self.arrivals.try_reserve().ok()?;
         let key = self.next_key.fetch_add(1, Ordering::Relaxed);
-        let sender = PacketSender::new(Arc::clone(&router.socket));
+        let sender = PacketSender::new(Arc::clone(router.socket.load().as_deref()?));
         let state =
             Arc::new(Mutex::new(ConnectionState::new(protocol, sender, &self.schedule, key)));
         permit.send(DrivenConnection {

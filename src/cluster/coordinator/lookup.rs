@@ -1,0 +1,63 @@
+//! Answers a lookup from this node's copy on any thread, such as one of an embedding program.
+//!
+//! That thread may have no runtime, or one whose clock is paused. It is also outside the
+//! quarantine, so only the simplest reads run here.
+
+use chickadee_base::runtime::tasks::Executor;
+use chickadee_base::types::Db;
+use chickadee_command::Id;
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::NO_CONTEXT;
+use chickadee_peer::wire::raw::Args;
+
+use super::Coordinator;
+use crate::call::operation::{ExecutionResult, Operation};
+
+/// A read of one key.
+#[derive(Clone, Copy)]
+pub struct KeyLookup<'a> {
+    /// The command. Only `GET`, `EXISTS` and `PTTL` are answered.
+    pub command: Id,
+    /// The database of the key.
+    pub db: Db,
+    /// The key.
+    pub key: &'a [u8],
+    /// Whether a replica may answer, if `client.reads` allows it.
+    pub accepts_replica: bool,
+}
+
+impl Coordinator {
+    /// Appends the RESP3 reply, or returns `false` if the read must be started on `thread`, the
+    /// thread of this coordinator.
+    pub(crate) fn answer_here(
+        &self,
+        KeyLookup { command, db, key, accepts_replica }: KeyLookup<'_>,
+        thread: &Executor,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        if !matches!(command, Id::Get | Id::Exists | Id::PTtl) || self.roles.may_have_stalled() {
+            return false;
+        }
+        let row = command.row();
+        let place = self.context.store.place(db, key);
+        let args = [row.name.as_bytes(), key];
+        let run = SlotOperation {
+            command: command.wire(),
+            db,
+            resp3: true,
+            failover: false,
+            term: 0,
+            slot: place.slot(),
+            reply_limit: u64::MAX,
+            args: Args::Borrowed(&args),
+        };
+        let now = self.context.wall();
+        let operation =
+            Operation { row, run: &run, context: &NO_CONTEXT, now, place: Some(&place) };
+        if self.roles.hints().is_own(run.slot) {
+            matches!(self.executor.execute_locally(operation, out.into()), ExecutionResult::Done)
+        } else {
+            accepts_replica && self.executor.replica_reader.read_for(thread, operation, out.into())
+        }
+    }
+}
