@@ -15,7 +15,7 @@ use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::runtime::tasks::{BoxFuture, Executor, Latch};
 use chickadee_base::types::Db;
 use chickadee_cluster::{ClusterHandle, CommandCall, CommandOrder, KeyLookup, ReadScope};
-use chickadee_command::{CommandSpec, blocking};
+use chickadee_command::{CommandSpec, Id, blocking};
 use metrics::Counter;
 use tokio::sync::oneshot;
 
@@ -95,7 +95,9 @@ impl LibraryCalls {
 
     /// Returns the encoded reply, if this node's copy can give it now.
     pub(super) fn look_up(&self, lookup: KeyLookup<'_>) -> Option<PooledBuffer> {
-        if self.is_closed() || self.minority.is_refusing() {
+        // The caller's thread is outside the quarantine, so only the simplest reads run on it.
+        let is_simple = matches!(lookup.command, Id::Get | Id::Exists | Id::PTtl);
+        if !is_simple || self.is_closed() || self.minority.is_refusing() {
             return None;
         }
         let shard = self.shards.first()?;

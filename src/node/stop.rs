@@ -16,16 +16,16 @@ use std::time::Duration;
 use chickadee_base::config::StopPolicy;
 use chickadee_base::log;
 use chickadee_base::runtime::clock::within;
-use chickadee_base::runtime::tasks::{Executor, lock};
+use chickadee_base::runtime::tasks::{BoxFuture, Executor, lock};
 use chickadee_base::types::{Instant, MemberState, Phase};
 use chickadee_cluster::Port;
 use chickadee_cluster::limits::RESIGN_WAIT;
 use thiserror::Error;
 
-use super::NodeState;
 use super::ports::if_open;
 use super::snapshots::SnapshotError;
 use super::work_timeout::WorkTimeout;
+use super::{Node, NodeState};
 use crate::admin::status::ActivityKind;
 use crate::limits::STALL_TIMEOUT;
 use crate::server::MovingTarget;
@@ -53,9 +53,52 @@ pub struct PauseError {
     cause: String,
 }
 
-impl PauseError {
-    pub(super) fn panicked() -> Self {
-        Self { cause: "BUG: the stop has panicked".to_owned() }
+impl Node {
+    /// Leaves the cluster permanently and stops. Handing the data over continues while it makes
+    /// progress, or for `cluster.leave_timeout` if that is set.
+    ///
+    /// Returns the number of slots that were not handed over: those of which this node was still
+    /// the primary or had an in-sync copy. Other nodes may have copies of them too.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Once polled, the stop continues for as long as the `Node`
+    /// exists, and a further call waits for its end.
+    pub async fn leave(&self) -> usize {
+        let left = self.run_to_end(Box::pin(Arc::clone(&self.inner).leave(None))).await;
+        left.unwrap_or_else(|| self.inner.shared.own_held())
+    }
+
+    /// Stops the node for a restart. It hands its primary roles over, writes its snapshot, and
+    /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops
+    /// anyway.
+    ///
+    /// If `cluster.on_stop` is `leave`, the node leaves instead, if other nodes take its slots.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Once polled, the stop continues for as long as the `Node`
+    /// exists, and a further call waits for its end.
+    pub async fn shutdown(&self) {
+        let _failure_is_logged = self.stop().await;
+    }
+
+    /// Like [`Node::shutdown`], but fails if the node stopped without its snapshot.
+    #[doc(hidden)]
+    pub async fn stop(&self) -> Result<(), PauseError> {
+        let node = Arc::clone(&self.inner);
+        let stopped = self.run_to_end(Box::pin(async move { node.stop().await })).await;
+        stopped
+            .unwrap_or_else(|| Err(PauseError { cause: "BUG: the stop has panicked".to_owned() }))
+    }
+
+    /// Runs a stop on the control thread, where it outlives its caller and cannot race with another
+    /// stop. Returns `None` if it has panicked.
+    async fn run_to_end<T: Send + 'static>(&self, stop: BoxFuture<'static, T>) -> Option<T> {
+        match &self.inner.control_thread {
+            Executor::Caller => Some(stop.await),
+            there @ Executor::Thread(_) => there.run("stop", stop).await,
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Answers a lookup from this node's copy on any thread, such as one of an embedding program.
 //!
-//! That thread may have no runtime, or one whose clock is paused. It is also outside the
-//! quarantine, so only the simplest reads run here.
+//! That thread may have no runtime, or one whose clock is paused.
 
 use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::types::Db;
@@ -16,7 +15,7 @@ use crate::call::operation::{ExecutionResult, Operation};
 /// A read of one key.
 #[derive(Clone, Copy)]
 pub struct KeyLookup<'a> {
-    /// The command. Only `GET`, `EXISTS` and `PTTL` are answered.
+    /// A read-only command whose only argument is the key.
     pub command: Id,
     /// The database of the key.
     pub db: Db,
@@ -35,7 +34,7 @@ impl Coordinator {
         thread: &Executor,
         out: &mut Vec<u8>,
     ) -> bool {
-        if !matches!(command, Id::Get | Id::Exists | Id::PTtl) || self.roles.may_have_stalled() {
+        if self.roles.may_have_stalled() {
             return false;
         }
         let row = command.row();

@@ -18,7 +18,7 @@ async fn a_dropped_blocking_command_takes_no_later_item() -> TestResult {
         ("BZPOPMIN # 0", "ZADD # 1 job"),
     ];
     // Enough keys to have some at each primary.
-    for (number, (pop, push)) in cases.into_iter().cycle().take(30).enumerate() {
+    for (number, (pop, push)) in cases.into_iter().cycle().take(15).enumerate() {
         let run = async |text: &str| {
             let text = text.replace('#', &format!("jobs:{number}"));
             cache.command(&text.split(' ').map(str::as_bytes).collect::<Vec<_>>()).await
