@@ -9,9 +9,11 @@ import re
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from threading import Barrier
 from types import ModuleType
 from typing import Any
 
@@ -77,6 +79,42 @@ def check_page_cache(recipe: ModuleType, cluster: Cluster) -> None:
     assert recipe.cached_page("/b", lambda _: "uncached") == "uncached"
 
 
+def check_query_cache(recipe: ModuleType, cluster: Cluster) -> None:
+    clients = Barrier(8, timeout=TIMEOUT_SECONDS)
+    queries: list[int] = []
+
+    def request(client: int) -> Any:
+        def slow_query() -> int:
+            queries.append(client)
+            cluster.ask("status", "--wait", "replicated")
+            return client
+
+        clients.wait()
+        return recipe.get_or_load("busy", slow_query, lease_seconds=HOUR)
+
+    with ThreadPoolExecutor(clients.parties) as pool:
+        assert list(pool.map(request, range(clients.parties))) == queries * clients.parties
+    assert 0 < recipe.cache.ttl("busy") <= 300
+
+    def overtaken_query() -> str:
+        recipe.invalidate("user")
+        assert recipe.get_or_load("user", lambda: "new") == "new"
+        return "outdated"
+
+    assert recipe.get_or_load("user", overtaken_query) == "outdated"
+    recipe.get_or_load("deleted", lambda: recipe.invalidate("deleted"))
+    with suppress(SystemExit):
+        recipe.get_or_load("failed", sys.exit)
+    assert recipe.cache.exists("deleted", "failed") == 0
+    recipe.cache.set("orphan", "loading:of a dead client", px=200)
+    assert recipe.get_or_load("orphan", lambda: None) is None
+    cluster.kill_primary("user")
+    assert recipe.get_or_load("user", lambda: "again") == "new"
+    for node in cluster.nodes.values():
+        os.kill(node["pid"], signal.SIGKILL)
+    assert recipe.get_or_load("user", lambda: "uncached") == "uncached"
+
+
 def check_sessions(recipe: ModuleType, cluster: Cluster) -> None:
     token = recipe.log_in({"name": "Ada"})
     key = f"session:{token}"
@@ -128,6 +166,7 @@ def check_job_queue(recipe: ModuleType, cluster: Cluster) -> None:
 
 CHECKS = {
     "A page cache": check_page_cache,
+    "A query cache": check_query_cache,
     "Sessions": check_sessions,
     "A lock": check_lock,
     "A rate limiter": check_rate_limiter,
