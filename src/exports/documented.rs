@@ -1,14 +1,17 @@
-//! The modules that the documentation shows.
+//! The modules that the documentation shows. It lists only the types that the settings and the
+//! status of a node consist of. The hidden items keep their released paths.
 
-/// The admin HTTP interface: read-only over TCP, and with actions over a Unix socket.
+/// The status of a node, as its admin interface reports it.
 pub mod admin {
+    pub use chickadee_node::admin::AdminError;
+    #[doc(hidden)]
     pub use chickadee_node::admin::{
-        Actions, AdminError, AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot,
-        ServeOptions,
+        Actions, AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions,
     };
 
     /// The values that `chickadee stats` shows, derived from a node's metrics. They are called
     /// *figures* here, but are not the figures that nodes exchange in rounds.
+    #[doc(hidden)]
     pub mod stats {
         pub use chickadee_node::admin::stats::{Sample, samples};
     }
@@ -17,16 +20,20 @@ pub mod admin {
     /// line.
     pub mod status {
         pub use chickadee_node::admin::status::{
-            Activity, ActivityKind, Addresses, ClusterLevel, Convergence, Copy, Explained, Facts,
-            KeyChanged, KeyRow, LargestValue, Left, Located, Member, MemberCounts, NodeStatus,
-            Peer, Refusal, ReloadReport, Replica, Ring, RingNode, RingStatus, Role, SdTarget,
-            SlotFilter, SlotRow, Slots, StalledIntent, Stamp, Status, StoreStatus, WorkProgress,
-            sd_targets,
+            Activity, ActivityKind, Addresses, ClusterLevel, Member, MemberCounts, NodeStatus,
+            RingStatus, StalledIntent, Stamp, Status, StoreStatus, WorkProgress,
+        };
+        #[doc(hidden)]
+        pub use chickadee_node::admin::status::{
+            Convergence, Copy, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located,
+            Peer, Refusal, ReloadReport, Replica, Ring, RingNode, Role, SdTarget, SlotFilter,
+            SlotRow, Slots, sd_targets,
         };
     }
 
     /// The JSON of `/v1/usage` and `/v1/hotkeys`. All figures are estimates from samples, and count
     /// each key once, at its primary.
+    #[doc(hidden)]
     pub mod usage {
         pub use chickadee_node::admin::usage::{
             COUNT_DEFAULT, COUNT_MAX, Coverage, CurvePoint, DEPTH_MAX, HitRatioCurve, HotKey,
@@ -40,18 +47,22 @@ pub mod config {
     pub use chickadee_base::config::{
         Acks, AcksShortfall, AdminConfig, ClientConfig, ClusterCommands, ClusterConfig,
         ClusterEvents, Compression, Config, GossipConfig, GossipProfile, LogConfig, LogFormat,
-        MemoryConfig, MemoryPolicy, MinorityPolicy, NodeConfig, PeerConfig, ReadPolicy, Reloaded,
-        ScriptConfig, SecurityConfig, SentinelConfig, SnapshotConfig, StopPolicy, seed_address,
+        MemoryConfig, MemoryPolicy, MinorityPolicy, NodeConfig, PeerConfig, ReadPolicy,
+        ScriptConfig, SecurityConfig, SentinelConfig, SnapshotConfig, StopPolicy,
     };
+    #[doc(hidden)]
+    pub use chickadee_base::config::{Reloaded, seed_address};
 
     /// Documentation generated from the table of settings: the example file, the manual page and
     /// chickadee.toml(5).
+    #[doc(hidden)]
     pub mod describe {
         pub use chickadee_base::config::describe::{Example, ManPage, Manual, NO_DATE, Shown};
     }
 
     /// The names (`section.key`) of the settings that other modules mention, for example in error
     /// messages.
+    #[doc(hidden)]
     pub mod keys {
         pub use chickadee_base::config::keys::{
             ACL_FILE, ADMIN_HOSTS, ADMIN_LISTEN, ADMIN_SOCKET, CA_FILE, CERT_FILE,
@@ -67,6 +78,7 @@ pub mod config {
     /// Loads a `Config`. Each source overrides the ones before it: defaults, credential files from
     /// a service manager such as systemd, the settings file, environment variables, flags. An error
     /// names the source of the wrong value.
+    #[doc(hidden)]
     pub mod load {
         pub use chickadee_base::config::load::{
             ConfigError, FileText, Flag, Loaded, Machine, OTHER_VARIABLES, Origin,
@@ -77,48 +89,58 @@ pub mod config {
 
     /// The value of `log.level`: a default level, and optionally other levels for some log targets
     /// (module paths).
+    #[doc(hidden)]
     pub mod log_filter {
         pub use chickadee_base::config::log_filter::parse;
     }
 
     /// One row of the table of settings.
+    #[doc(hidden)]
     pub mod setting {
         pub use chickadee_base::config::setting::{Change, Setting};
     }
 
     /// The table of settings: each setting's key, type, range, default, help text and field in
     /// `Config`.
+    #[doc(hidden)]
     pub mod settings {
         pub use chickadee_base::config::settings::{SETTINGS, find};
     }
 
     /// Converts between the text of a setting and a typed, range-checked value.
+    #[doc(hidden)]
     pub mod value {
         pub use chickadee_base::config::value::{Kind, Raw, Value};
     }
 }
 
-/// The overview of a cluster: a verdict, the nodes, their copies, and the last ten minutes.
+/// The verdict on a cluster's health.
 pub mod overview {
+    #[doc(hidden)]
     pub use chickadee_cluster::overview::{
-        Event, Kind, Level, Member, Minority, Move, Observer, Overview, Past, Present, Row,
-        RowFigures, SPANS, Scene, Share, SlotsShort, SnapshotState, Verdict, pending_upgrade,
+        Event, Kind, Member, Minority, Move, Observer, Overview, Past, Present, Row, RowFigures,
+        SPANS, Scene, Share, SlotsShort, SnapshotState, pending_upgrade,
     };
+    pub use chickadee_cluster::overview::{Level, Verdict};
 }
 
-/// Plain value types that all layers share.
+/// The plain values in settings, statuses and events.
 pub mod types {
+    #[doc(hidden)]
     pub use chickadee_base::types::{
-        BLOCK, Blocks, BlocksMut, BlocksRef, Body, BodyRef, ByteSize, CACHE_LINE, CallId,
-        ChangeRef, ClusterFacts, ClusterId, ClusterName, Damaged, Db, Event, FigureId, Figures,
-        Generation, Identity, Instant, Key, Kind, LEDGER_PREFIX, Layer, LayerMut, LevelReport,
-        MemberRecord, MemberState, NodeId, NodeMeta, NodeName, Notices, OptionalPorts, OwnBlocks,
-        PartRef, Phase, Quorum, Receipt, Record, RecordRef, RenameRef, SLOTS, SPAN_SECONDS, Slot,
-        SlotSet, Span, Splice, Splices, Term, Trailer, Version, WallMillis, Weight, WriteId,
-        WriterTag, Zone, ledger_key, ledger_slot, put_block,
+        BLOCK, Blocks, BlocksMut, BlocksRef, Body, BodyRef, CACHE_LINE, CallId, ChangeRef,
+        ClusterFacts, ClusterId, Damaged, FigureId, Figures, Generation, Identity, Instant, Key,
+        Kind, LEDGER_PREFIX, Layer, LayerMut, LevelReport, MemberRecord, NodeId, NodeMeta,
+        OptionalPorts, OwnBlocks, PartRef, Quorum, Receipt, Record, RecordRef, RenameRef, SLOTS,
+        SPAN_SECONDS, Slot, SlotSet, Span, Splice, Splices, Term, Trailer, Version, WallMillis,
+        WriteId, WriterTag, ledger_key, ledger_slot, put_block,
+    };
+    pub use chickadee_base::types::{
+        ByteSize, ClusterName, Db, Event, MemberState, NodeName, Notices, Phase, Weight, Zone,
     };
 
     /// Collection types, and the storage of a collection as numbered blocks of bytes.
+    #[doc(hidden)]
     pub mod blocks {
         pub use chickadee_base::types::blocks::{
             BLOCK, BlockPatch, Blocks, BlocksMut, BlocksRef, CACHE_LINE, Damaged, Kind, Layer,
@@ -127,11 +149,13 @@ pub mod types {
     }
 
     /// Channels: the names under which messages are published.
+    #[doc(hidden)]
     pub mod channel {
         pub use chickadee_base::types::channel::{ByKind, ChannelKind};
     }
 
     /// Key events, as reported to clients.
+    #[doc(hidden)]
     pub mod event {
         pub use chickadee_base::types::event::{Event, WriterTag};
     }
@@ -142,21 +166,25 @@ pub mod types {
     }
 
     /// Statistics that a node sends to its peers with each slot report.
+    #[doc(hidden)]
     pub mod figures {
         pub use chickadee_base::types::figures::{FigureId, Figures, SPAN_SECONDS, Span};
     }
 
     /// Stored keys, which include the database number.
+    #[doc(hidden)]
     pub mod key {
         pub use chickadee_base::types::key::{Db, Key, LEDGER_PREFIX, ledger_key, ledger_slot};
     }
 
     /// The cluster level as one node sees it.
+    #[doc(hidden)]
     pub mod level {
         pub use chickadee_base::types::level::{FIRST_LEVEL, LevelReport};
     }
 
     /// The data that nodes exchange about members: identities, states, metadata and cluster facts.
+    #[doc(hidden)]
     pub mod member {
         pub use chickadee_base::types::member::{
             ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase,
@@ -165,6 +193,7 @@ pub mod types {
     }
 
     /// The identity of a node: its id, name, generation, zone and weight.
+    #[doc(hidden)]
     pub mod node {
         pub use chickadee_base::types::node::{
             ClusterName, Generation, NAME_MAX, NameError, NodeId, NodeName, Weight, Zone,
@@ -173,16 +202,19 @@ pub mod types {
 
     /// Keyspace notifications: which events are published, and under which names. See
     /// <https://redis.io/docs/latest/develop/pubsub/keyspace-notifications/>.
+    #[doc(hidden)]
     pub mod notices {
         pub use chickadee_base::types::notices::Notices;
     }
 
     /// The identity of a write that a coordinator sends, and the record of its execution.
+    #[doc(hidden)]
     pub mod receipt {
         pub use chickadee_base::types::receipt::{CallId, Receipt, WriteId};
     }
 
     /// Records: entries in the form in which they are sent between nodes and written to snapshots.
+    #[doc(hidden)]
     pub mod record {
         pub use chickadee_base::types::record::{
             Body, BodyRef, ChangeRef, PartRef, Record, RecordRef, RenameRef,
@@ -190,18 +222,21 @@ pub mod types {
     }
 
     /// Slots: the 16,384 parts of the key space, and sets of them.
+    #[doc(hidden)]
     pub mod slot {
         pub use chickadee_base::types::slot::{SLOTS, Slot, SlotSet};
     }
 
     /// Sanitizing of untrusted text that people will read: in the log, in `/readyz`, on a terminal.
+    #[doc(hidden)]
     pub mod text {
-        #[doc(hidden)]
-        pub use chickadee_base::types::text::heard;
-        pub use chickadee_base::types::text::{deserialize_heard, escape_and_truncate, escaped};
+        pub use chickadee_base::types::text::{
+            deserialize_heard, escape_and_truncate, escaped, heard,
+        };
     }
 
     /// Text files as editors and shells save them: settings, passwords, users and certificates.
+    #[doc(hidden)]
     pub mod text_file {
         pub use chickadee_base::types::text_file::{
             BYTE_ORDER_MARK, EncodingError, decode, entries, hidden_character, is_wide, lines,
@@ -209,21 +244,25 @@ pub mod types {
     }
 
     /// Points in time: monotonic for timers, wall for expiry and versions.
+    #[doc(hidden)]
     pub mod time {
         pub use chickadee_base::types::time::{Instant, WallMillis};
     }
 
     /// Optional data after the last field of a message whose format an earlier release has fixed.
+    #[doc(hidden)]
     pub mod trailer {
         pub use chickadee_base::types::trailer::Trailer;
     }
 
     /// Sizes and durations in human-readable form: `512MiB`, `250ms`.
+    #[doc(hidden)]
     pub mod units {
         pub use chickadee_base::types::units::{ByteSize, UnitError, format_span, parse_span};
     }
 
     /// Versions order the writes of a key; terms order the primaries of a slot.
+    #[doc(hidden)]
     pub mod version {
         pub use chickadee_base::types::version::{Term, Version};
     }

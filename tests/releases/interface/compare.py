@@ -23,6 +23,8 @@ OPEN_ENUMS = ("chickadee::command::table::Id", "chickadee::cluster::fault_inject
 TYPES = ("struct", "enum", "trait", "type_alias")
 # The compiler implements further traits by itself, which programs do not rely on.
 AUTO_TRAITS = ("Send", "Sync", "Unpin")
+# The text of `+ ?Sized`.
+UNSIZED_BOUND = ", core::Sized maybe"
 
 
 def tagged(value: Json) -> tuple[str, Json]:
@@ -290,7 +292,9 @@ class Library:
         trait = block["trait"]
         if trait is None:
             for item in self.members(block["items"]):
-                yield from self.member(f"{path}::{item['name']}", item)
+                for promise in self.member(f"{path}::{item['name']}", item):
+                    # A method that takes unsized types takes the sized ones too.
+                    yield from (promise, promise.replace(UNSIZED_BOUND, ""))
         elif self.is_internal(trait) or self.is_internal(block["for"]):
             return
         elif not (block["blanket_impl"] or block["is_negative"]) and (

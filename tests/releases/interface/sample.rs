@@ -18,6 +18,16 @@ pub mod compatible {
         pub new: u8,
     }
 
+    impl Grows {
+        #[cfg(released)]
+        pub fn relaxed<T: Sync>(_: &T) {}
+        #[cfg(not(released))]
+        pub fn relaxed<T: Sync + ?Sized>(_: &T) {}
+    }
+
+    #[cfg_attr(not(released), doc(hidden))]
+    pub use self::Grows as NowHidden;
+
     #[non_exhaustive]
     pub enum Open {
         Old,
@@ -34,6 +44,10 @@ pub mod elsewhere {
 #[cfg(released)]
 #[doc(hidden)]
 pub mod hidden {}
+
+#[cfg(released)]
+#[doc(hidden)]
+pub use compatible::Grows as HiddenAndThenRemoved;
 
 pub enum Closed {
     Old,
@@ -56,6 +70,10 @@ impl Shrinks {
     pub fn changed(_: Option<u8>) {}
     #[cfg(not(released))]
     pub fn changed(_: Option<u16>) {}
+    #[cfg(released)]
+    pub fn narrowed<T: Sync + ?Sized>(_: &T) {}
+    #[cfg(not(released))]
+    pub fn narrowed<T: Sync>(_: &T) {}
 }
 
 pub trait Demands {
