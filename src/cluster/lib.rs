@@ -162,6 +162,7 @@ pub use ownership::agreement::{Agreement, MemberProblem};
 pub use ownership::progress::Progress;
 use ownership::reconcile;
 pub use program::group::GROUP_PROGRAMS_MAX;
+pub use primary::lease_key::lease_key;
 pub use recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use recovery::repair;
 pub use recovery::snapshot::Loaded;

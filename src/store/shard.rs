@@ -11,6 +11,7 @@ use std::mem;
 use std::sync::Arc;
 
 use chickadee_base::hlc::{self, Hlc};
+use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{
     BodyRef, Db, Draws, OwnBlocks, RecordRef, Slot, Version, WallMillis, ledger_key, ledger_slot,
 };
@@ -206,13 +207,14 @@ impl Shard {
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the caller decodes the same entry")]
     pub fn get(&mut self, place: &KeyPlace, now: WallMillis) -> Option<EntryRef<'_>> {
+        let reads = u64::from(!place.stored().get(1..).is_some_and(is_loader_key));
         let found = self.find_at(place);
         let Some(handle) = found.filter(|handle| self.log.entry(*handle).is_live(now)) else {
-            self.reads.misses += 1;
+            self.reads.misses += reads;
             self.note_miss(place.hash());
             return None;
         };
-        self.reads.hits += 1;
+        self.reads.hits += reads;
         self.log.touch(handle);
         Some(self.log.entry(handle))
     }

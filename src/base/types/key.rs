@@ -28,6 +28,15 @@ pub const fn ledger_slot(stored_key: &[u8]) -> Option<Slot> {
     }
 }
 
+/// The prefix of the keys that coordinate the loaders of embedded nodes.
+pub const LOADER_PREFIX: &[u8] = b"chickadee:loading:";
+
+/// Returns whether a key coordinates loaders. Hits, misses and events leave such keys out.
+#[inline]
+pub fn is_loader_key(name: &[u8]) -> bool {
+    name.starts_with(LOADER_PREFIX)
+}
+
 /// A database number, 0 to 15.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

@@ -19,6 +19,7 @@
 pub(super) mod eviction;
 pub(super) mod execute;
 pub(super) mod keyspace;
+pub(super) mod lease_key;
 mod nomination;
 mod peer_operations;
 pub(super) mod watch;
@@ -58,6 +59,7 @@ impl Primary {
         usage: &Arc<Usage>,
         key_locks: &Arc<KeyLocks>,
     ) -> Arc<Self> {
+        lease_key::prepare_tags();
         Arc::new(Self {
             context: Arc::clone(context),
             observers: Arc::clone(observers),

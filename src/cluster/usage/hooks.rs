@@ -4,6 +4,7 @@
 //! memory sizes is simulated.
 
 use chickadee_base::limits::READ_AHEAD_MAX;
+use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{Db, Draws, Key, Slot, WallMillis};
 use chickadee_command::table::parse;
 use chickadee_command::{CommandSpec, Flags, Property, transaction};
@@ -129,7 +130,7 @@ impl Usage {
         let place = shard.place(slot, db, name);
         let fingerprint = fingerprint(place.hash());
         let is_tracked = self.recorder.tracks(fingerprint);
-        if weight.is_none() && !is_tracked {
+        if weight.is_none() && !is_tracked || is_loader_key(name) {
             return;
         }
         let entry = shard.look(&place).filter(|entry| is_visible(*entry, now));

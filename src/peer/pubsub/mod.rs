@@ -23,6 +23,7 @@ use bytes::Bytes;
 use chickadee_base::resp::{Encoder, Proto};
 use chickadee_base::runtime::tasks::lock;
 use chickadee_base::types::channel::{ByKind, ChannelKind};
+use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{Db, Event, Instant, Notices, WriterTag};
 use chickadee_command::glob;
 use key_events::KeyEventSender;
@@ -312,6 +313,9 @@ impl Channels {
         writer: Option<WriterTag>,
     ) {
         self.tracked.invalidate(name, writer, &|other, names| self.send_redirected(other, names));
+        if is_loader_key(name) {
+            return;
+        }
         for (channel, message) in self.notices().of(event, db, name) {
             let wants = |mailbox: &Mailbox| is_own || !mailbox.skips_remote_events();
             self.deliver_if(ChannelKind::Plain, &channel, &message, wants);

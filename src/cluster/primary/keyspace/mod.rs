@@ -19,6 +19,7 @@ use change::ChangeOutcome;
 use chickadee_base::hlc::wall_of;
 use chickadee_base::limits::REPLY_LIMIT_MIN;
 use chickadee_base::resp::Encoder;
+use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{
     BlocksMut, BlocksRef, BodyRef, ChangeRef, Db, Event, Kind, OwnBlocks, RecordRef, Slot, Term,
     Version, WallMillis, WriterTag,
@@ -44,6 +45,7 @@ use crate::fault_injection::{Rule, inject_into};
 use crate::link::group::Group;
 use crate::locks::snapshot_read::ledger_age;
 use crate::observers::field_expiry::is_visible;
+use crate::primary::lease_key::lease_key_in;
 use crate::roles::watermarks;
 use crate::transient_memory::MemoryPermit;
 use crate::view::View;
@@ -784,6 +786,7 @@ impl Keyspace for SlotKeyspace<'_> {
         let found = self.look(name).filter(|_| self.shortage.is_none());
         let is_kept = found.is_some_and(|entry| entry.is_live(self.now));
         let was_live = found.is_some_and(|entry| is_visible(entry, self.now));
+        let is_collection = was_live && found.and_then(EntryRef::kind).is_some();
         // The background sweep uses `HDEL` to remove a hash whose last field has expired. Like an
         // expired key, such a hash needs a tombstone only if the cluster has other members.
         let is_swept = is_kept && !was_live && self.command == DROP_EXPIRED_FIELDS.id;
@@ -803,6 +806,12 @@ impl Keyspace for SlotKeyspace<'_> {
                 self.announce(name);
             }
             self.notify(self.command.removal_event(), name);
+        }
+        if !is_collection && !is_loader_key(name) {
+            let lease = lease_key_in(self.slot, name);
+            if self.live(&lease).is_some() {
+                self.remove(&lease)?;
+            }
         }
         Ok(was_live)
     }
