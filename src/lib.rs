@@ -37,8 +37,9 @@
 //! assert_eq!(got.as_deref(), Some(&b"chick-a-dee-dee"[..]));
 //!
 //! let bird = Bird { name: "Ada".to_owned(), seeds: 80_000 };
-//! nodes[1].cache().set_value("bird", &bird, Some(Duration::from_mins(10))).await?;
-//! assert_eq!(nodes[2].cache().get_value("bird").await?, Some(bird));
+//! let birds = |node: &Node| node.cache().typed::<Bird>("bird:", Duration::from_mins(10));
+//! birds(&nodes[1]).set(7, &bird).await?;
+//! assert_eq!(birds(&nodes[2]).get(7).await?, Some(bird));
 //! assert_eq!(nodes[2].members().len(), 3);
 //!
 //! // One node leaves permanently and hands its slots over. No key is lost.
@@ -58,6 +59,7 @@
 //! |---|---|
 //! | [`Config`] | the settings of a node |
 //! | [`Node`] | starts, inspects and stops a node |
+//! | [`TypedCache`] | caches values of one type, and loads each once for the whole cluster |
 //! | [`Cache`] | runs commands on the keys of the whole cluster |
 //! | [`KeyEvents`] | a stream of changes to keys |
 //! | [`Error`], [`LoadError`], [`Outcome`] | why a call failed, and whether it is safe to retry |
@@ -65,24 +67,30 @@
 //! The API consists of the crate root and the types that are reachable from it. Other items
 //! exist for the program and the tests, and may change with any release.
 //!
+//! The default feature `cli` builds the program. Set `default-features = false` to omit its
+//! dependencies.
+//!
 //! # Structure
 //!
 //! This crate has the command line (`cli`) and the library's public paths (`exports`). It may use
 //! all internal crates of the workspace, which have the rest. Start reading at the
 //! [architecture](manual::architecture) page of the [manual].
 
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
 mod exports;
 pub mod manual;
 
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use chickadee_base::config::Config;
 pub use chickadee_base::resp::Reply;
 pub use chickadee_base::types::{Db, Event, NodeName};
 #[doc(hidden)]
 pub use chickadee_node::Seams;
 pub use chickadee_node::admin::status::{Addresses, Member, Status};
-pub use chickadee_node::{Cache, Error, LoadError, Node, Outcome, Stats};
+pub use chickadee_node::{Cache, Error, LoadError, Node, Outcome, Stats, TypedCache};
 pub use chickadee_peer::pubsub::{KeyEvent, KeyEvents};
 
 pub use crate::exports::documented::{admin, config, overview, types};

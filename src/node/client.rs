@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, Reply};
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
+use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::rng::Randomness;
-use chickadee_base::runtime::tasks::TaskGroup;
+use chickadee_base::runtime::tasks::{Latch, TaskGroup};
 use chickadee_base::types::Db;
 use chickadee_cluster::{
-    self as cluster, KeyLookup, Port, Queued, ReadScope, Transaction, WatchedKey,
+    self as cluster, KeyLookup, Port, Queued, ReadScope, Transaction, WatchedKey, lease_key,
 };
 use chickadee_command::{self as command, CommandSpec, Id, Runs};
 use chickadee_peer::pubsub::KeyEvents;
@@ -22,8 +23,8 @@ use serde::de::DeserializeOwned;
 use tokio::task::coop::consume_budget;
 
 use super::calls::{LibraryCalls, LibraryCommand};
-use super::loader::flights::Flights;
-use super::loader::lease_key::lease_key;
+use super::expiry::Expiry;
+use super::loader::Loaders;
 use super::{Error, NodeState};
 
 /// The most keys that a call on many keys has in flight, so that it delays no other command.
@@ -31,8 +32,8 @@ const BATCH_KEYS: usize = 512;
 
 /// A handle to the keys of the whole cluster, returned by [`Node::cache`](crate::Node::cache).
 ///
-/// Clones are cheap and share the node. Keys and values are arbitrary bytes; the `*_value` methods
-/// encode values with postcard.
+/// Clones are cheap and share the node. Keys and values are arbitrary bytes; [`Cache::typed`]
+/// stores your own types.
 ///
 /// Reads follow `client.reads`. If this node's copy can answer [`get`](Self::get),
 /// [`exists`](Self::exists) or [`ttl`](Self::ttl), it does so on the caller's thread. Once the node
@@ -61,7 +62,10 @@ pub struct Cache {
     calls: Arc<LibraryCalls>,
     scope: ReadScope,
     tasks: TaskGroup,
-    pub(super) flights: Arc<Flights>,
+    pub(super) loaders: Arc<Loaders>,
+    pub(super) state: Arc<cluster::ClusterState>,
+    pub(super) clock: SharedClock,
+    pub(super) stopping: Latch,
     pub(super) rng: Randomness,
     pub(super) db: Db,
 }
@@ -81,7 +85,10 @@ impl Cache {
             calls: Arc::clone(&node.calls),
             scope: ReadScope::Single,
             tasks: node.tasks.clone(),
-            flights: Arc::clone(&node.flights),
+            loaders: Arc::clone(&node.loaders),
+            state: Arc::clone(&node.shared),
+            clock: Arc::clone(&node.clock),
+            stopping: node.stopping.clone(),
             rng: node.rng.clone(),
             db: Db::default(),
         }
@@ -136,7 +143,8 @@ impl Cache {
         done(self.command(&[b"SET", key.as_ref(), value.as_ref()]).await?)
     }
 
-    /// Sets a key that expires after `ttl`, which is raised to at least a millisecond.
+    /// Sets a key that expires after `ttl`, which is raised to at least a millisecond. A `ttl` that
+    /// is too long to end, such as [`Duration::MAX`], means no expiry.
     ///
     /// # Cancel safety
     ///
@@ -147,9 +155,7 @@ impl Cache {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<(), Error> {
-        let millis = ttl_millis(ttl);
-        let args: [&[u8]; 5] = [b"SET", key.as_ref(), value.as_ref(), b"PX", &millis];
-        done(self.command(&args).await?)
+        done(self.command(&Expiry::after(ttl).set_command(key.as_ref(), value.as_ref())).await?)
     }
 
     /// Returns the values of keys in any slots, in their order. A key that is missing or is not a
@@ -250,6 +256,7 @@ impl Cache {
     /// A dropped call may or may not delete the key. Repeat it to be sure.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let lease = lease_key(key.as_ref());
+        // A primary of release 0.5.0 does not delete the lease together with its key.
         // Deleting a missing lease would leave a second tombstone. A lease that is taken after
         // this check belongs to a loader that starts after this call.
         if !self.at_primary().exists(&lease).await? {
@@ -290,6 +297,10 @@ impl Cache {
 
     /// Returns the decoded value of a key that was set by [`Cache::set_value`].
     ///
+    /// **Prefer [`Cache::typed`].** This format, postcard, has no names. After a field or a variant
+    /// is added, removed or moved, an old value can be read as a wrong one, without an error. Nor
+    /// can it read `serde_json::Value`, untagged enums or fields with `skip_serializing_if`.
+    ///
     /// # Cancel safety
     ///
     /// This method is cancel safe.
@@ -303,10 +314,12 @@ impl Cache {
 
     /// Sets a key to a serializable value. `ttl` works as in [`Cache::set_for`].
     ///
+    /// **Prefer [`Cache::typed`]**, for the reasons that [`Cache::get_value`] gives.
+    ///
     /// # Cancel safety
     ///
     /// A dropped call may still set the key, but never to a part of the value.
-    pub async fn set_value<T: Serialize + Sync>(
+    pub async fn set_value<T: Serialize + Sync + ?Sized>(
         &self,
         key: impl AsRef<[u8]>,
         value: &T,
@@ -434,11 +447,6 @@ impl Cache {
             stop.until(task).await;
         });
     }
-}
-
-/// Returns the argument of `PX` for a TTL.
-pub(super) fn ttl_millis(ttl: Duration) -> Vec<u8> {
-    ttl.as_millis().max(1).to_string().into_bytes()
 }
 
 fn owned(args: &[&[u8]]) -> Vec<Bytes> {

@@ -77,6 +77,14 @@ pub enum Error {
     /// [`Cache::get_or_load`](crate::Cache::get_or_load) waited. Its own loader did not run.
     #[error("other callers failed to load the value")]
     LoadFailed,
+    /// The loader ran for the whole [`load_timeout`](crate::TypedCache::load_timeout), and was
+    /// dropped. Nothing was stored.
+    #[error("the loader did not finish within its load_timeout")]
+    LoadTimedOut,
+    /// A value of a [`TypedCache`](crate::TypedCache) has no JSON form, for example a map whose
+    /// keys are tuples. Nothing was stored; change the type.
+    #[error("the value cannot be encoded as JSON: {0}")]
+    Json(#[source] serde_json::Error),
 }
 
 impl From<ConfigError> for Error {
@@ -149,6 +157,8 @@ impl Error {
             | Self::Admin(_)
             | Self::Thread(_)
             | Self::LoadFailed
+            | Self::LoadTimedOut
+            | Self::Json(_)
             | Self::Value(_) => Outcome::Other,
         }
     }

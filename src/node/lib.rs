@@ -16,6 +16,7 @@
 //! | files | purpose |
 //! |---|---|
 //! | `client`, `calls`, `loader`, `error`, `stats` | the API for embedding programs |
+//! | `typed`, `conditional`, `expiry` | its typed caches, conditional writes and TTLs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
 //! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
 //! | `peer_check` | checks that a node answers before clients are sent to it |
@@ -40,11 +41,13 @@ mod calls;
 mod certificates;
 mod checked_file;
 mod client;
+mod conditional;
 mod descriptors;
 mod disk;
 mod disk_health;
 mod error;
 mod export_times;
+mod expiry;
 mod file_check;
 #[cfg(test)]
 mod golden;
@@ -81,6 +84,7 @@ mod stop;
 mod symptoms;
 #[cfg(test)]
 mod tests;
+mod typed;
 mod usage;
 mod vitals;
 mod warm_start;
@@ -117,7 +121,7 @@ pub use error::{Error, Outcome};
 pub use file_check::{FileGroup, allows_anonymous};
 pub use liveness::Stuck;
 pub use loader::LoadError;
-use loader::flights::Flights;
+use loader::Loaders;
 use metrics_exporter_prometheus::PrometheusHandle;
 use minority::MinorityGuard;
 use node_file_writer::NodeFileWriter;
@@ -128,6 +132,7 @@ use shards::Threads;
 pub use stats::Stats;
 pub use stop::PauseError;
 use tokio::sync::{mpsc, watch};
+pub use typed::TypedCache;
 pub use work_timeout::WorkTimeout;
 
 use crate::admin::status::{Addresses, Member, Status};
@@ -238,7 +243,7 @@ pub(crate) struct NodeState {
     calls: Arc<LibraryCalls>,
     activities: Arc<Activities>,
     /// The calls of [`Cache::get_or_load`] that wait for a value.
-    flights: Arc<Flights>,
+    loaders: Arc<Loaders>,
     rng: Randomness,
     server: Arc<Server>,
     tasks: TaskGroup,

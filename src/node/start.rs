@@ -33,6 +33,7 @@ use super::bootstrap::Bootstrap;
 use super::calls::{LibraryCalls, ShardHandle};
 use super::descriptors::Descriptors;
 use super::disk::Disk;
+use super::loader::Loaders;
 use super::member_tables::follow_members;
 use super::minority::MinorityGuard;
 use super::overrides::Overrides;
@@ -162,7 +163,7 @@ async fn start_parts(
         calls: LibraryCalls::new(&handles, &minority, &metrics),
         shards: handles.into(),
         activities: Arc::default(),
-        flights: Arc::default(),
+        loaders: Arc::new(Loaders::new(metrics.library.clone())),
         rng,
         server,
         users_digest,

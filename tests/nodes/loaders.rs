@@ -5,11 +5,12 @@
 use std::cell::Cell;
 use std::future::{pending, ready};
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee::types::ByteSize;
-use chickadee::{Cache, Config, Db, LoadError, Node, Reply};
+use chickadee::{Cache, Config, Db, KeyEvent, LoadError, Node, Reply};
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use tempfile::TempDir;
@@ -20,10 +21,13 @@ use crate::support::WAIT_TIMEOUT;
 
 const TTL: Duration = Duration::from_hours(1);
 
+/// A value beyond the memory limit of these nodes.
+static TOO_LARGE: LazyLock<String> = LazyLock::new(|| "x".repeat(20 << 20));
+
 type Loaded = Result<&'static str, &'static str>;
 type Call<'a> = LocalBoxFuture<'a, Result<Bytes, LoadError<&'static str>>>;
 
-async fn cluster() -> (TempDir, Vec<Node>, [Cache; 3]) {
+pub(crate) async fn cluster() -> (TempDir, Vec<Node>, [Cache; 3]) {
     let folder = tempfile::tempdir().unwrap();
     let mut nodes: Vec<Node> = Vec::new();
     for name in ["a", "b", "c"] {
@@ -46,11 +50,11 @@ async fn cluster() -> (TempDir, Vec<Node>, [Cache; 3]) {
 }
 
 /// Shows that a multi-threaded runtime can run `call`.
-fn sendable<F: Send>(call: F) -> F {
+pub(crate) fn sendable<F: Send>(call: F) -> F {
     call
 }
 
-async fn until(condition: impl AsyncFn() -> bool) {
+pub(crate) async fn until(condition: impl AsyncFn() -> bool) {
     let met = async {
         while !condition().await {
             sleep(Duration::from_millis(5)).await;
@@ -170,8 +174,8 @@ async fn a_loader_undoes_no_newer_write_or_deletion() {
     let (later, own) = join(load(&a, "deleted", "new"), call).await;
     assert_eq!([own.unwrap(), later], ["stale", "new"]);
 
-    let unstorable = a.get_or_load("key", Duration::MAX, || ready(Loaded::Ok("value"))).await;
-    assert_eq!(unstorable.unwrap(), "value");
+    let unstorable = a.get_or_load("key", TTL, || ready(Loaded::Ok(&TOO_LARGE))).await;
+    assert!(unstorable.unwrap() == *TOO_LARGE);
     assert_eq!(load(&b, "key", "next").await, "next");
 }
 
@@ -189,13 +193,13 @@ async fn many_keys_are_set_and_read_in_one_call() {
         a.set_many([("", ""); 0], ttl).await.unwrap();
     }
     assert!(b.get_many([""; 0]).await.unwrap().is_empty());
-    assert!(a.set_many([("key", "value")], Some(Duration::MAX)).await.is_err());
+    assert!(a.set_many([("key", &*TOO_LARGE)], Some(TTL)).await.is_err());
 }
 
 #[tokio::test]
 async fn callers_share_failures_and_values_that_cannot_be_stored() {
     let (_folder, _nodes, caches) = cluster().await;
-    for (key, outcome) in [("fails", Err("down")), ("unstorable", Ok("value"))] {
+    for (key, outcome) in [("fails", Err("down")), ("unstorable", Ok(TOO_LARGE.as_str()))] {
         let runs = Cell::new(0);
         let loader = || async {
             runs.set(runs.get() + 1);
@@ -203,12 +207,12 @@ async fn callers_share_failures_and_values_that_cannot_be_stored() {
             outcome
         };
         let callers = caches.iter().cycle().take(150);
-        for result in join_all(callers.map(|it| it.get_or_load(key, Duration::MAX, loader))).await {
+        for result in join_all(callers.map(|it| it.get_or_load(key, TTL, loader))).await {
             let result = result.map_err(|error| match error {
                 LoadError::Loader(_) | LoadError::Cache(chickadee::Error::LoadFailed) => "down",
                 LoadError::Cache(error) => unreachable!("{error}"),
             });
-            assert_eq!(result, outcome.map(Bytes::from));
+            assert_eq!(result.map(|value| value.len()), outcome.map(str::len));
         }
         // A node loads at most twice for the callers that arrive together. Some may arrive late.
         assert!(runs.get() <= 15, "{key}: {runs:?}");
@@ -216,4 +220,105 @@ async fn callers_share_failures_and_values_that_cannot_be_stored() {
     }
     let local_error = || async { Err::<&str, _>(std::rc::Rc::new(())) };
     assert!(sendable(caches[0].get_or_load("other", TTL, local_error)).await.is_err());
+}
+
+/// Returns the value of a series whose name continues `chickadee_library_`.
+pub(crate) fn metric(node: &Node, series: &str) -> u64 {
+    let start = format!("chickadee_library_{series} ");
+    node.metrics().lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
+}
+
+/// Runs a call for long enough to join the waiting callers, and checks that it does not end.
+async fn waiting<F: Future + Unpin>(mut call: F) -> F {
+    assert!(timeout(Duration::from_millis(300), &mut call).await.is_err(), "it did not wait");
+    call
+}
+
+#[tokio::test]
+async fn the_newest_caller_loads_after_a_cancellation() {
+    let (_folder, nodes, [a, b, _]) = cluster().await;
+    for (key, next) in [("same node", &a), ("other node", &b)] {
+        let hung = begin(&a, key, pending()).await;
+        let oldest = waiting(load(next, key, "oldest").boxed_local()).await;
+        let newest = waiting(load(next, key, "newest").boxed_local()).await;
+        drop(hung);
+        assert_eq!(join_all([oldest, newest]).await, ["newest"; 2]);
+    }
+    assert_eq!(metric(&nodes[0], r#"loads_total{result="cancelled"}"#), 2);
+    assert_eq!(metric(&nodes[1], r#"loads_total{result="ok"}"#), 1);
+    assert_eq!(metric(&nodes[1], "load_waits_total"), 1);
+}
+
+#[tokio::test]
+async fn a_write_or_a_deletion_ends_the_wait_for_a_hung_loader() {
+    let (_folder, _nodes, [a, b, c]) = cluster().await;
+    let changes: [(&[&[u8]], &str); 2] =
+        [(&[b"SET", b"key", b"written"], "written"), (&[b"DEL", b"key"], "loaded")];
+    for (change, expected) in changes {
+        for next in [&a, &b] {
+            let _hung = begin(&a, "key", pending()).await;
+            let waiter = waiting(load(next, "key", "loaded").boxed_local()).await;
+            c.command(change).await.unwrap();
+            assert_eq!(waiter.await, expected);
+            assert!(c.delete("key").await.unwrap());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_leaves_releases_its_leases() {
+    let (_folder, nodes, [a, b, _]) = cluster().await;
+    let _hung = begin(&a, "{7}a", pending()).await;
+    assert!(b.exists("chickadee:loading:{7}{7}a").await.unwrap());
+    nodes[0].leave().await;
+    assert!(!b.exists("chickadee:loading:{7}{7}a").await.unwrap());
+}
+
+#[tokio::test]
+async fn leases_appear_in_neither_hits_nor_events() {
+    let (_folder, nodes, [a, ..]) = cluster().await;
+    let mut events = a.events();
+    for _ in &nodes {
+        assert_eq!(events.next().await, Some(KeyEvent::Missed));
+    }
+    assert!(a.get_or_load("key", TTL, || ready(Loaded::Err("down"))).await.is_err());
+    load(&a, "key", "value").await;
+    let event = events.next().await;
+    assert!(matches!(&event, Some(KeyEvent::Happened { key, .. }) if key == "key"), "{event:?}");
+    assert_eq!(nodes.iter().map(|node| node.stats().hits).sum::<u64>(), 0);
+    assert_eq!(nodes.iter().map(|node| node.stats().misses).sum::<u64>(), 2);
+}
+
+#[tokio::test]
+async fn a_ttl_that_is_too_long_means_no_expiry() {
+    let (_folder, _nodes, [a, ..]) = cluster().await;
+    for ttl in [Duration::MAX, Duration::from_millis(u64::MAX / 2)] {
+        a.get_or_load("1", ttl, || ready(Loaded::Ok(""))).await.unwrap();
+        a.set_for("2", "", ttl).await.unwrap();
+        a.set_many([("3", "")], Some(ttl)).await.unwrap();
+        a.set_value("4", "an unsized value", Some(ttl)).await.unwrap();
+        assert!(a.set_if_absent_for("5", "", ttl).await.unwrap());
+        a.set_for("6", "", TTL).await.unwrap();
+        for key in ["5", "6", "missing"] {
+            assert_eq!(a.expire(key, ttl).await.unwrap(), key != "missing");
+        }
+        for key in ["1", "2", "3", "4", "5", "6"] {
+            assert!(a.ttl(key).await.unwrap().is_none() && a.delete(key).await.unwrap(), "{key}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lock_is_taken_extended_and_released() {
+    let (_folder, _nodes, [a, b, _]) = cluster().await;
+    assert!(sendable(a.set_if_absent_for("lock", "a", TTL)).await.unwrap());
+    assert!(!b.set_if_absent_for("lock", "b", 3 * TTL).await.unwrap());
+    assert!(b.ttl("lock").await.unwrap().unwrap() < 2 * TTL);
+    assert!(sendable(a.expire("lock", 3 * TTL)).await.unwrap());
+    assert!(b.ttl("lock").await.unwrap().unwrap() > 2 * TTL);
+    assert!(!sendable(b.delete_if_equal("lock", "b")).await.unwrap());
+    assert!(a.delete_if_equal("lock", "a").await.unwrap());
+    assert!(!a.expire("lock", TTL).await.unwrap());
+    assert!(b.set_if_absent_for("lock", "b", TTL).await.unwrap());
+    assert!(b.expire("lock", Duration::ZERO).await.unwrap() && !b.exists("lock").await.unwrap());
 }

@@ -61,6 +61,7 @@ mod support;
 #[path = "../support/tls.rs"]
 mod tls;
 mod transactions;
+mod typed_cache;
 mod unix_socket;
 mod usage;
 mod users;

@@ -644,6 +644,36 @@ family! {
 }
 
 family! {
+    /// The loaders and typed caches of a program that embeds the node.
+    LibraryMetrics {
+        Counter "chickadee_library_typed_reads_total" {
+            "Reads of the typed caches of an embedding program, by result."
+            typed_hits [result = "hit"] "Found a value.";
+            typed_misses [result = "miss"] "Found no value, or one that could not be decoded.";
+            typed_unavailable [result = "unavailable"] "Bypassed the unavailable cluster.";
+        }
+        Counter "chickadee_library_undecodable_values_total" {
+            "Misses of typed caches that found a value of another type."
+            undecodable;
+        }
+        Counter "chickadee_library_loads_total" {
+            "Loaders of `get_or_load` that ran at this node, including refreshes, by result."
+            loads_ok [result = "ok"] "Returned a value.";
+            loads_failed [result = "failed"] "Returned an error, panicked or timed out.";
+            loads_cancelled [result = "cancelled"] "Was dropped before its end.";
+        }
+        Counter "chickadee_library_load_waits_total" {
+            "Waits of `get_or_load` for the loader of another caller."
+            load_waits;
+        }
+        Counter "chickadee_library_refreshes_total" {
+            "Loads that began in the background because a value was older than `refresh_after`."
+            refreshes;
+        }
+    }
+}
+
+family! {
     /// Transactions and key locks.
     TransactionMetrics {
         Counter "chickadee_transactions_total" {

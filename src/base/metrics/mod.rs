@@ -21,7 +21,7 @@ pub mod rendered;
 pub mod striped;
 
 pub use families::{
-    ClusterMetrics, GossipMetrics, ServerMetrics, StoreMetrics, TransactionMetrics,
+    ClusterMetrics, GossipMetrics, LibraryMetrics, ServerMetrics, StoreMetrics, TransactionMetrics,
     TransportMetrics, ViewMetrics,
 };
 use metrics::{Counter, Gauge, Key, KeyName, Level, Metadata, Recorder, SharedString, Unit};
@@ -85,6 +85,7 @@ impl Row {
             (ViewMetrics::ROWS, ViewMetrics::DESCRIPTIONS),
             (StoreMetrics::ROWS, StoreMetrics::DESCRIPTIONS),
             (ServerMetrics::ROWS, ServerMetrics::DESCRIPTIONS),
+            (LibraryMetrics::ROWS, LibraryMetrics::DESCRIPTIONS),
             (ClusterMetrics::ROWS, ClusterMetrics::DESCRIPTIONS),
             (TransactionMetrics::ROWS, TransactionMetrics::DESCRIPTIONS),
             (TransportMetrics::ROWS, TransportMetrics::DESCRIPTIONS),
@@ -139,6 +140,9 @@ pub struct Metrics {
     pub store: StoreMetrics,
     /// Clients.
     pub server: ServerMetrics,
+    /// An embedding program.
+    #[doc(hidden)]
+    pub library: LibraryMetrics,
     /// Cluster operations.
     pub cluster: ClusterMetrics,
     /// Transactions and key locks.
@@ -157,6 +161,7 @@ impl Metrics {
             view: ViewMetrics::register(&recorder),
             store: StoreMetrics::register(&recorder),
             server: ServerMetrics::register(&recorder),
+            library: LibraryMetrics::register(&recorder),
             cluster: ClusterMetrics::register(&recorder),
             transactions: TransactionMetrics::register(&recorder),
             transport: TransportMetrics::register(&recorder),
@@ -171,6 +176,7 @@ impl Metrics {
             view: ViewMetrics::unregistered(),
             store: StoreMetrics::unregistered(),
             server: ServerMetrics::unregistered(),
+            library: LibraryMetrics::unregistered(),
             cluster: ClusterMetrics::unregistered(),
             transactions: TransactionMetrics::unregistered(),
             transport: TransportMetrics::unregistered(),
@@ -184,6 +190,7 @@ impl Metrics {
             ViewMetrics::ROWS,
             StoreMetrics::ROWS,
             ServerMetrics::ROWS,
+            LibraryMetrics::ROWS,
             ClusterMetrics::ROWS,
             TransactionMetrics::ROWS,
             TransportMetrics::ROWS,
