@@ -2,7 +2,9 @@
 //! time. If the settings or a file that they name are invalid, nothing changes. Other threads read
 //! the files, so that a hung file system delays neither the watchdog nor a stop.
 
-use std::path::PathBuf;
+use std::os::unix::fs::symlink;
+use std::path::{self, Path, PathBuf};
+use std::{fs, io};
 
 use chickadee_base::config::load::{Flag, Origin};
 use chickadee_base::config::{Config, keys};
@@ -27,12 +29,18 @@ pub(super) struct Reload {
     config: Config,
     level: Level,
     hangups: Signal,
+    /// The default path of the admin socket under a service manager.
+    unit_socket: Option<PathBuf>,
 }
 
 impl Reload {
     /// Registers for SIGHUP. `config` and `level` are the settings and the log filter in effect.
     pub(super) fn new(args: &ServeArgs, config: Config, level: Level) -> Result<Self, Failure> {
         let fault = |error| Failure::Failed(format!("cannot receive signals: {error}"));
+        let unit_socket = sources::machine().runtime_dir.map(|folder| folder.join("admin.sock"));
+        if let Some(Err(error)) = unit_socket.as_ref().filter(|it| it.is_symlink()).map(fs::remove_file) {
+            warn!(%error, "the link to an earlier admin socket was not removed");
+        }
         Ok(Self {
             file: args.config.clone(),
             flags: args.settings.0.clone(),
@@ -40,12 +48,18 @@ impl Reload {
             config,
             level,
             hangups: signal(SignalKind::hangup()).map_err(fault)?,
+            unit_socket,
         })
     }
 
     /// Reloads the settings at each SIGHUP and each request. Never returns.
     pub(super) async fn follow(mut self, node: &Node, manager: &ServiceManager) {
         let mut requests = node.reload_requests();
+        if let Some(link) = &self.unit_socket
+            && let Err(error) = link_socket(&self.config.admin.socket, link)
+        {
+            warn!(%error, "the admin socket was not linked, so `systemctl reload` will fail");
+        }
         node.watch_secret(secret_change::source_of(&self.config)).await;
         loop {
             let request = tokio::select! {
@@ -106,4 +120,10 @@ impl Reload {
         report.needs_restart = owned(reloaded.waiting);
         Ok(report)
     }
+}
+
+/// Makes the admin socket reachable at `link`, where the unit's reload command expects it. That
+/// command cannot take the path from the settings, which may have changed or be invalid.
+fn link_socket(socket: &Path, link: &Path) -> io::Result<()> {
+    if link.try_exists()? { Ok(()) } else { symlink(path::absolute(socket)?, link) }
 }
