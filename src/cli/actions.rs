@@ -100,6 +100,8 @@ pub(super) async fn reload(admin_client: &AdminClient, output: Output) -> Result
     let mut rows = vec![vec!["reloaded".to_owned()]];
     rows.extend(report.changed.iter().map(|key| vec![format!("{key} has changed")]));
     rows.extend(report.needs_restart.iter().map(|key| vec![format!("{key} needs a restart")]));
+    let overridden = |key| format!("{key} is overridden: `CONFIG SET PARAMETER default` ends that");
+    rows.extend(report.overridden.iter().map(|key| vec![overridden(key)]));
     if report.needs_restart.iter().any(|key| key == keys::SECRET_FILE) {
         output::note(
             "Another secret can lock the node out: run `chickadee doctor` before a restart.",

@@ -180,6 +180,7 @@ impl Plan<'_> {
         // Only `dev` itself may notify a service manager such as systemd, so its nodes must not
         // inherit this variable.
         command.env_remove(service::NOTIFY_VARIABLE);
+        command.env_remove("RUNTIME_DIRECTORY");
         // This variable names a service manager's folder of credentials. The nodes must not read
         // another cluster's secret and password from there.
         command.env_remove(CREDENTIALS_VARIABLE);

@@ -38,7 +38,9 @@ impl Reload {
     pub(super) fn new(args: &ServeArgs, config: Config, level: Level) -> Result<Self, Failure> {
         let fault = |error| Failure::Failed(format!("cannot receive signals: {error}"));
         let unit_socket = sources::machine().runtime_dir.map(|folder| folder.join("admin.sock"));
-        if let Some(Err(error)) = unit_socket.as_ref().filter(|it| it.is_symlink()).map(fs::remove_file) {
+        if let Some(Err(error)) =
+            unit_socket.as_ref().filter(|it| it.is_symlink()).map(fs::remove_file)
+        {
             warn!(%error, "the link to an earlier admin socket was not removed");
         }
         Ok(Self {
@@ -98,6 +100,11 @@ impl Reload {
             .map_err(|error| error.to_string())?;
         self.level.set(&config.log);
         self.config = config;
+        let overridden = node.overridden_settings();
+        reloaded.changed.retain(|key| !overridden.contains(key));
+        if !overridden.is_empty() {
+            warn!(settings = overridden.join(" "), "CONFIG SET overrides these settings");
+        }
         info!(changed = reloaded.changed.join(" "), "settings were read again");
         if node.watch_secret(secret_change::source_of(&loaded.config)).await
             && !reloaded.waiting.contains(&keys::SECRET_FILE)
@@ -118,6 +125,7 @@ impl Reload {
         let mut report = ReloadReport::default();
         report.changed = owned(reloaded.changed);
         report.needs_restart = owned(reloaded.waiting);
+        report.overridden = owned(overridden);
         Ok(report)
     }
 }

@@ -105,6 +105,13 @@ impl ClusterState {
         self.recovery.set_sync_rate(rate);
     }
 
+    /// Changes the memory budget of the store, and that of the commands in flight with it.
+    #[doc(hidden)]
+    pub fn set_memory_limit(&self, limit: ByteSize) {
+        self.context.store.resize(limit);
+        self.context.transient_memory.resize(limit.0, &self.context.metrics.cluster);
+    }
+
     /// Sets the time limit of the scripts that start from now on.
     #[doc(hidden)]
     pub fn set_script_time_limit(&self, limit: Duration) {

@@ -36,7 +36,7 @@ pub(super) struct MemoryBusy;
 #[derive(Debug)]
 pub(super) struct TransientMemory {
     reserved: AtomicUsize,
-    limit: usize,
+    limit: AtomicUsize,
     gauge: Gauge,
 }
 
@@ -56,10 +56,18 @@ struct PermittedBuffer {
 impl TransientMemory {
     /// Creates the budget of a node whose store is limited to `memory_limit` bytes.
     pub(super) fn new(memory_limit: u64, metrics: &ClusterMetrics) -> Arc<Self> {
+        let gauge = metrics.workspace.clone();
+        let budget = Self { reserved: AtomicUsize::new(0), limit: AtomicUsize::new(0), gauge };
+        budget.resize(memory_limit, metrics);
+        budget.into()
+    }
+
+    /// Adapts the budget to a new limit of the store. Existing permits stay valid.
+    pub(super) fn resize(&self, memory_limit: u64, metrics: &ClusterMetrics) {
         let limit = usize::try_from(memory_limit / TRANSIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX);
         let limit = limit.max(TRANSIENT_MEMORY_MIN);
         metrics.workspace_limit.set(level(limit));
-        Self { reserved: AtomicUsize::new(0), limit, gauge: metrics.workspace.clone() }.into()
+        self.limit.store(limit, Ordering::Relaxed);
     }
 
     /// Returns a permit for zero bytes, which can grow.
@@ -108,8 +116,8 @@ impl TransientMemory {
 
     /// Returns the budget of all commands together, in bytes. `charge` and `fits` describe when it
     /// can be exceeded.
-    pub(super) const fn limit(&self) -> usize {
-        self.limit
+    pub(super) fn limit(&self) -> usize {
+        self.limit.load(Ordering::Relaxed)
     }
 
     /// Returns whether no bytes are reserved.
@@ -124,8 +132,9 @@ impl TransientMemory {
 
     /// Returns whether `bytes` may be reserved while other permits hold `others`. If those permits
     /// hold little, any size is allowed, so that even the largest value makes progress.
-    const fn fits(&self, bytes: usize, others: usize) -> bool {
-        others <= self.limit / LOW_USAGE_DIVISOR || bytes.saturating_add(others) <= self.limit
+    fn fits(&self, bytes: usize, others: usize) -> bool {
+        let limit = self.limit();
+        others <= limit / LOW_USAGE_DIVISOR || bytes.saturating_add(others) <= limit
     }
 }
 
@@ -329,7 +338,7 @@ mod tests {
     #[test]
     fn commands_share_one_limit_and_the_largest_makes_progress() {
         let transient_memory = TransientMemory::new(0, &ClusterMetrics::unregistered());
-        assert_eq!(transient_memory.limit, TRANSIENT_MEMORY_MIN);
+        assert_eq!(transient_memory.limit(), TRANSIENT_MEMORY_MIN);
         let half =
             transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("no permit exists yet");
         let mut rest = transient_memory.try_reserve(TRANSIENT_MEMORY_MIN / 2).expect("it fits");

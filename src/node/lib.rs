@@ -343,8 +343,8 @@ impl Node {
     }
 
     /// Applies the settings that can change at run time: client limits, users and passwords,
-    /// certificates, keyspace notifications, the sync rate, `peer.compression` and
-    /// `cluster.minority`. All other settings keep their values until the next start.
+    /// certificates, keyspace notifications, the sync rate, section `memory`, `peer.compression`
+    /// and `cluster.minority`. All other settings keep their values until the next start.
     ///
     /// # Errors
     ///

@@ -25,6 +25,8 @@ pub(super) struct Overrides(Mutex<Sources>);
 struct Sources {
     /// The values in the node's settings.
     configured: Tunables,
+    /// `memory.protect`, which is applied together with the policy.
+    protected: Arc<[Vec<u8>]>,
     local: BTreeMap<&'static str, LocalValue>,
     /// The values in effect.
     effective: Tunables,
@@ -38,9 +40,14 @@ struct LocalValue {
 }
 
 impl Overrides {
-    pub(super) const fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let configured = Tunables::of(config);
-        Self(Mutex::new(Sources { configured, local: BTreeMap::new(), effective: configured }))
+        Self(Mutex::new(Sources {
+            configured,
+            protected: protected_prefixes(config),
+            local: BTreeMap::new(),
+            effective: configured,
+        }))
     }
 
     /// Returns the values in effect.
@@ -67,6 +74,10 @@ impl Sources {
         }
         resolved
     }
+}
+
+fn protected_prefixes(config: &Config) -> Arc<[Vec<u8>]> {
+    config.protected_prefixes.iter().map(|prefix| prefix.as_bytes().to_vec()).collect()
 }
 
 pub(super) const fn store_policy(policy: MemoryPolicy) -> Policy {
@@ -118,12 +129,17 @@ impl NodeState {
         }))
     }
 
-    /// Adopts `notices` and `idle_timeout` from reloaded settings, and forgets the values for this
-    /// node alone.
+    /// Returns the settings with the values of `CONFIG SET`.
+    pub(super) fn effective_config(&self) -> Config {
+        self.overrides.effective().applied_to(&self.reloaded_config.load())
+    }
+
+    /// Adopts reloaded settings, and forgets the values for this node alone.
     pub(super) fn reload_overrides(&self, config: &Config) {
         let mut sources = lock(&self.overrides.0);
-        sources.configured.notices = config.client.notices;
-        sources.configured.idle_timeout = config.client.idle_timeout;
+        let script_time = sources.configured.script_time;
+        sources.configured = Tunables { script_time, ..Tunables::of(config) };
+        sources.protected = protected_prefixes(config);
         sources.local.clear();
         self.apply_overrides(&mut sources);
     }
@@ -151,8 +167,8 @@ impl NodeState {
         self.shared.set_script_time_limit(values.script_time);
         self.server.set_idle_timeout(values.idle_timeout);
         // Set the policy before the limit: a lower limit must not evict what the new policy keeps.
-        self.shared.store().set_policy(store_policy(values.memory_policy));
-        self.shared.store().set_limit(values.memory_limit);
+        self.shared.store().set_exemptions(store_policy(values.memory_policy), &sources.protected);
+        self.shared.set_memory_limit(values.memory_limit);
         sources.effective = values;
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use chickadee_base::config::Config;
+use chickadee_base::config::settings::SETTINGS;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::{lock, run_blocking};
 use tokio::sync::{mpsc, oneshot};
@@ -30,6 +31,15 @@ impl Node {
         let (sender, requests) = mpsc::channel(1);
         *lock(&self.inner.reload_requests) = Some(sender);
         requests
+    }
+
+    /// Returns the settings to which `CONFIG SET` gives another value.
+    #[doc(hidden)]
+    pub fn overridden_settings(&self) -> Vec<&'static str> {
+        let configured = self.inner.reloaded_config.load();
+        let effective = self.inner.effective_config();
+        let differing = SETTINGS.iter().filter(|row| row.show(&configured) != row.show(&effective));
+        differing.map(|row| row.key).collect()
     }
 
     /// Like [`Node::reload`], but does not block the caller's thread while it reads the files.

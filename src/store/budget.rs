@@ -14,6 +14,7 @@
 //! Memory is reserved before it is used, so that concurrent shards cannot exceed the limit
 //! together. Far from the limit, a small write reserves only what it turns out to allocate.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -104,10 +105,28 @@ impl Budget {
 
     /// Changes the limit. The page size stays the one that suited the first limit.
     pub(super) fn set_limit(&self, limit: u64) {
+        self.enforce(limit);
+        self.soft.store(soft_limit(limit, self.reserve), Ordering::Relaxed);
+    }
+
+    /// Sets the limit to one reserve above the usage, but within `limits`, and lets eviction free
+    /// up to `step` bytes.
+    pub(super) fn follow_usage(&self, step: u64, limits: RangeInclusive<u64>) {
+        let (lowest, highest) = limits.into_inner();
+        let used = self.used();
+        let limit = (used + self.reserve).min(highest).max(lowest);
+        let soft = used.min(limit).saturating_sub(step).max(soft_limit(lowest, self.reserve));
+        self.enforce(limit);
+        self.soft.store(soft, Ordering::Relaxed);
+    }
+
+    fn enforce(&self, limit: u64) {
         if self.limit.swap(limit, Ordering::Relaxed) != limit {
             self.end_overdraft();
+            self.order.set_limit(limit);
+            // The margin of a higher limit could exceed this one.
+            self.set_margin(0);
         }
-        self.soft.store(soft_limit(limit, self.reserve), Ordering::Relaxed);
     }
 
     fn soft(&self) -> u64 {
@@ -122,7 +141,7 @@ impl Budget {
     }
 
     /// Returns the used bytes without those of nominated entries.
-    fn staying(&self) -> u64 {
+    pub(super) fn staying(&self) -> u64 {
         self.used().saturating_sub(self.nominations.credit())
     }
 

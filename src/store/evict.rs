@@ -22,6 +22,7 @@
 
 use std::mem;
 use std::ops::AddAssign;
+use std::sync::Arc;
 
 use chickadee_base::types::eviction::{Nominee, NomineeState};
 use chickadee_base::types::queue_share::{PROMOTING_USES, Tier};
@@ -237,11 +238,16 @@ impl Shard {
         }
     }
 
-    /// Changes the policy. If the new policy allows eviction, all entries of the retained queue
-    /// become candidates for eviction again. Eviction checks the exemption of each entry that it
-    /// reaches, so entries that are still exempt are kept.
-    pub(super) fn set_policy(&mut self, policy: Policy) {
-        if mem::replace(&mut self.policy, policy) == policy || policy == Policy::Refuse {
+    /// Changes the policy and the protected prefixes. If that may end an exemption, all entries of
+    /// the retained queue become candidates for eviction again. Eviction checks the exemption of
+    /// each entry that it reaches, so entries that are still or newly exempt are kept.
+    pub(super) fn set_exemptions(&mut self, policy: Policy, protected: &Arc<[Vec<u8>]>) {
+        let is_covered = |old: &Vec<u8>| protected.iter().any(|new| old.starts_with(new));
+        let keeps_all = (self.policy == policy || self.policy == Policy::Evict)
+            && self.protected.iter().all(is_covered);
+        self.policy = policy;
+        self.protected = Arc::clone(protected);
+        if keeps_all || policy == Policy::Refuse {
             return;
         }
         self.log.release_retained();
@@ -467,7 +473,9 @@ impl Shard {
         let move_to = |queue, uses| Fate::Move { target: Target::End(queue), uses };
         let is_primary = self.header(candidate.slot).copy.is_primary();
         if !is_primary && (step.scope != Scope::Replicas || victim.queue != Queue::Replica) {
-            return move_to(Queue::Replica, uses);
+            // An entry that has become exempt would otherwise be nominated in vain for ever.
+            let is_exempt = self.exemption(candidate, None).is_some();
+            return move_to(if is_exempt { Queue::Retained } else { Queue::Replica }, uses);
         }
         // A step that evicts entries of replica slots must keep those of primary slots, because its
         // caller may be unable to notify other nodes of an eviction.

@@ -3,7 +3,7 @@
 //! # Decision: exempt entries have their own queue
 //!
 //! Eviction never visits the keys that `memory.policy` or `memory.protect` exempts. The price:
-//! `memory.protect` needs a restart.
+//! after a change of these settings, it copies the exempt keys once.
 //!
 //! *Rejected:* skipping them in turn. A store full of them would copy them all for each refused
 //! write.
@@ -18,8 +18,8 @@ use super::{LEDGER_HASH, Policy};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
     /// The entry is kept in a separate queue, `Queue::Retained`, from which eviction takes no
-    /// victims. The exemption is not checked again until the entry is rewritten or the policy
-    /// changes. So it may depend only on the entry's key and expiry, which change only by a write.
+    /// victims. The exemption is not checked again until the entry is rewritten or the settings
+    /// change. So it may depend only on the entry's key and expiry, which change only by a write.
     Lasting,
     /// The exemption can end at any time. The entry stays in its eviction queue, and is skipped
     /// when eviction reaches it.

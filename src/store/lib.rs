@@ -35,7 +35,7 @@
 //! | slots and lookups | `shard`, `header`, `copy`, `place`, `table`, `handle_set`, `digest`, `cursor`, `prefetch` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `rename`, `arrival`, `watches` |
-//! | eviction | `budget`, `reclaim`, `order`, `aging`, `evict`, `exempt`, `ghost` |
+//! | eviction | `budget`, `resize`, `reclaim`, `order`, `aging`, `evict`, `exempt`, `ghost` |
 //! | eviction among copies | `balance`, `nominations`, `use_counts` |
 //! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
 //! | statistics | `header_sums`, `tally`, `census` |
@@ -74,6 +74,7 @@ mod receipts;
 mod reclaim;
 mod removal;
 mod rename;
+mod resize;
 mod shard;
 mod shrink;
 mod slabs;
@@ -189,6 +190,8 @@ impl ShardLayout {
 pub struct Store {
     shards: Box<[Mutex<Shard>]>,
     budget: Arc<Budget>,
+    /// The limit that the budget has, or approaches. The lock orders the changes of the budget.
+    target_limit: Mutex<u64>,
     occupancy: Arc<Occupancy>,
     seeds: Seeds,
     slot_of: fn(&[u8]) -> Slot,
@@ -228,6 +231,7 @@ impl Store {
             slot_of: options.slot_of,
             evicts: AtomicBool::new(options.policy != Policy::Refuse),
             evicts_all: AtomicBool::new(options.policy == Policy::Evict),
+            target_limit: Mutex::new(options.limit.0),
             peak: AtomicU64::default(),
             balanced_at: AtomicU64::default(),
         }
@@ -347,16 +351,19 @@ impl Store {
 
     /// Changes the policy, also for the entries that are already stored.
     pub fn set_policy(&self, policy: Policy) {
+        let protected = Arc::clone(&self.lock_shard(0).protected);
+        self.set_exemptions(policy, &protected);
+    }
+
+    /// Changes the policy and the protected prefixes together, so that a key which is exempt before
+    /// and after the change is never evicted.
+    #[doc(hidden)]
+    pub fn set_exemptions(&self, policy: Policy, protected: &Arc<[Vec<u8>]>) {
         for index in 0..self.shards() {
-            self.lock_shard(index).set_policy(policy);
+            self.lock_shard(index).set_exemptions(policy, protected);
         }
         self.evicts.store(policy != Policy::Refuse, Ordering::Relaxed);
         self.evicts_all.store(policy == Policy::Evict, Ordering::Relaxed);
-    }
-
-    /// Changes the byte budget. An excess is evicted by later writes and by [`Store::relieve`].
-    pub fn set_limit(&self, limit: ByteSize) {
-        self.budget.set_limit(limit.0);
     }
 
     /// Returns the number of used bytes above the soft limit. Eviction begins at that limit.
@@ -396,7 +403,7 @@ impl Store {
         self.budget.used()
     }
 
-    /// Returns the byte budget.
+    /// Returns the byte budget that is enforced now.
     pub fn limit(&self) -> u64 {
         self.budget.limit()
     }
@@ -413,7 +420,7 @@ impl Store {
 
     /// Returns the sums over all shards as of `now`. Locks each shard briefly.
     pub fn totals(&self, now: WallMillis) -> Totals {
-        let mut totals = Totals { limit_bytes: self.budget.limit(), ..Totals::default() };
+        let mut totals = Totals { limit_bytes: self.target_limit(), ..Totals::default() };
         for index in 0..self.shards() {
             let mut shard = self.lock_shard(index);
             let largest = shard.largest().map_or(0, |(bytes, _)| bytes as u64);

@@ -233,7 +233,11 @@ pub(super) struct Order {
     pub(super) share: QueueShare,
     pub(super) aging: Aging,
     page_size: u64,
-    debt_per_use: u64,
+    debt_per_use: AtomicU64,
+}
+
+fn debt_per_use(limit: u64) -> u64 {
+    (limit / 2).clamp(1, DEBT_PER_USE_MAX)
 }
 
 impl Order {
@@ -252,8 +256,12 @@ impl Order {
             share: QueueShare::default(),
             aging: Aging::default(),
             page_size: page_size as u64,
-            debt_per_use: (limit / 2).clamp(1, DEBT_PER_USE_MAX),
+            debt_per_use: AtomicU64::new(debt_per_use(limit)),
         }
+    }
+
+    pub(super) fn set_limit(&self, limit: u64) {
+        self.debt_per_use.store(debt_per_use(limit), Relaxed);
     }
 
     /// Returns the clock of a queue.
@@ -310,13 +318,13 @@ impl Order {
     /// Returns whether one use promotes an entry of the small queue. The debt keeps a write from
     /// waiting for the promotion of a whole cache that was read once.
     pub(super) fn promotes_early(&self) -> bool {
-        self.share.promotes_early() && self.copied.get() < self.debt_per_use / 2
+        self.share.promotes_early() && self.copied.get() < self.debt_per_use.load(Relaxed) / 2
     }
 
     /// Returns the use count up to which an entry is not spared. This bounds the search for a
     /// victim when all entries are in use.
     pub(super) fn disregarded_uses(&self) -> u64 {
-        self.copied.get() / self.debt_per_use
+        self.copied.get() / self.debt_per_use.load(Relaxed)
     }
 
     pub(super) fn survey(&self) -> Survey {
@@ -367,6 +375,13 @@ impl Order {
             }
         };
         clean(survey.with_many_holes).or_else(evict).or_else(|| clean(survey.with_holes))
+    }
+
+    /// Like [`Self::choose`], for a policy that evicts nothing. The entries that an earlier policy
+    /// has left in the queues are not visited.
+    pub(super) fn choose_cleaning(&self) -> Option<(usize, Task)> {
+        let survey = self.survey();
+        survey.with_many_holes.or(survey.with_holes).map(|shard| (shard, Task::Clean))
     }
 
     /// Chooses between the small and the main queue.

@@ -71,7 +71,12 @@ impl<'a> Pass<'a> {
         }
         let busy = (started != 0).then_some((started.trailing_zeros() as usize, Task::Resume));
         let nominations = &store.budget.nominations;
-        let (index, task) = order.choose(self.scope, self.skipped, nominations).or(busy)?;
+        let chosen = if store.evicts() {
+            order.choose(self.scope, self.skipped, nominations)
+        } else {
+            order.choose_cleaning()
+        };
+        let (index, task) = chosen.or(busy)?;
         Some((store.lock_shard(index), task))
     }
 
@@ -189,7 +194,11 @@ impl Store {
 
     /// Returns whether at least one entry is evictable. It takes no lock.
     pub fn has_victims(&self) -> bool {
-        self.budget.order().survey().evictable() > 0
+        self.evictable_bytes() > 0
+    }
+
+    pub(super) fn evictable_bytes(&self) -> u64 {
+        if self.evicts() { self.budget.order().survey().evictable() } else { 0 }
     }
 
     /// Estimates whether `need` more bytes would fit in the budget after all possible evictions. A
@@ -203,14 +212,16 @@ impl Store {
     }
 
     fn would_fit(&self, bytes: u64) -> bool {
-        let reclaimable = self.budget.order().survey().reclaimable;
+        let survey = self.budget.order().survey();
+        let kept = if self.evicts() { 0 } else { survey.evictable() };
+        let reclaimable = survey.reclaimable.saturating_sub(kept);
         self.budget.used().saturating_sub(reclaimable).saturating_add(bytes) <= self.limit()
     }
 
     /// Returns the bytes of the pinned entries that are in evictable queues. The estimate of
     /// reclaimable bytes includes them, although they will not be evicted.
     fn pinned_bytes(&self, pins: &Pins) -> u64 {
-        let Some(slot) = pins.slot() else { return 0 };
+        let Some(slot) = pins.slot().filter(|_| self.evicts()) else { return 0 };
         let shard = self.lock(slot);
         let mut bytes = 0;
         for hash in pins.hashes() {

@@ -926,10 +926,12 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Memory { min: 4 * MIB },
         default: "60%",
         flag: Some("memory"),
+        change: Change::Reload,
         doc: "The memory budget of the store.",
         more: "A percentage refers to the memory of the machine, or to the lowest limit of its \
                control groups, including `memory.high`. \
-               Connections and buffers need additional memory.",
+               Connections and buffers need additional memory. After a reload with a lower \
+               limit, the node evicts the excess gradually.",
         put: |c, v| c.memory.limit = v.size(),
         get: |c| Value::Size(c.memory.limit),
         ..BLANK
@@ -938,6 +940,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "memory.policy",
         kind: Kind::Choice(&["evict", "evict-volatile", "refuse"]),
         default: "evict",
+        change: Change::Reload,
         doc: "The policy for a write when the budget is used up: `evict` removes other entries, \
               `evict-volatile` only those with an expiry, `refuse` answers OOM.",
         more: "`evict-volatile` answers OOM when no key with an expiry is left. Use it to keep \
@@ -951,6 +954,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "memory.protect",
         kind: Kind::Prefixes,
         fallback: "none",
+        change: Change::Reload,
         doc: "Prefixes of the keys that are never evicted, under any policy and in all databases.",
         more: "Such keys still expire. Writes are answered OOM when nothing else is left to \
                evict. A prefix is not a pattern, and cannot contain a comma or begin or end with \

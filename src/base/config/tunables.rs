@@ -62,6 +62,17 @@ impl Tunables {
         }
     }
 
+    /// Returns `config` with these values.
+    pub fn applied_to(&self, config: &Config) -> Config {
+        let mut config = config.clone();
+        config.client.notices = self.notices;
+        config.memory.limit = self.memory_limit;
+        config.memory.policy = self.memory_policy;
+        config.client.idle_timeout = self.idle_timeout;
+        config.script.time_limit = self.script_time;
+        config
+    }
+
     /// Overrides one value. On failure, changes nothing and returns the reason to show to the
     /// client.
     ///

@@ -65,6 +65,7 @@ impl Evictor {
     pub(crate) async fn maintain(self: &Arc<Self>) {
         self.context.store.enable_nominations();
         self.relieve().await;
+        self.context.store.continue_resize();
         self.send_nominees();
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn info(store: &Store, requested: &[&[u8]]) -> String {
                 usize::BITS
             ),
         ),
-        ("Memory", format!("used_memory:{}\r\nmaxmemory:{}", store.used(), store.limit())),
+        ("Memory", format!("used_memory:{}\r\nmaxmemory:{}", store.used(), store.target_limit())),
         ("Persistence", "loading:0\r\naof_enabled:0".to_owned()),
         ("Replication", "role:master\r\nconnected_slaves:0".to_owned()),
         ("Cluster", "cluster_enabled:0".to_owned()),

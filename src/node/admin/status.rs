@@ -650,6 +650,9 @@ pub struct ReloadReport {
     pub changed: Vec<String>,
     /// The settings whose new value takes effect at the next start.
     pub needs_restart: Vec<String>,
+    /// The settings whose value is not in effect, because `CONFIG SET` overrides it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overridden: Vec<String>,
 }
 
 /// The body of an error response.

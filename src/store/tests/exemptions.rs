@@ -53,6 +53,63 @@ fn a_new_policy_and_a_new_limit_apply_to_the_stored_entries() {
 }
 
 #[test]
+fn a_lower_limit_is_reached_in_steps_and_no_write_pays_for_it() {
+    for first_policy in [Policy::Evict, Policy::Refuse] {
+        let store = store(4, 4 * LIMIT, first_policy);
+        let mut writer = ColdWriter::of(300);
+        writer.write(&store, 3 * LIMIT);
+        store.resize(ByteSize(LIMIT));
+        assert_eq!(store.is_over_limit(), first_policy == Policy::Refuse);
+        store.set_policy(Policy::Evict);
+        store.resize(ByteSize(LIMIT));
+        assert_eq!(store.totals(WallMillis(0)).limit_bytes, LIMIT);
+        for _ in 0..100 {
+            let before = store.used();
+            writer.write(&store, 50_000);
+            while store.relieve(64, &Pins::default(), &mut ()) {}
+            store.continue_resize();
+            assert!(store.used() + LIMIT / 4 > before, "from {before} to {}", store.used());
+        }
+        assert_eq!(store.limit(), LIMIT);
+        assert!((LIMIT * 9 / 10..=LIMIT).contains(&store.used()));
+    }
+}
+
+#[test]
+fn new_prefixes_apply_to_stored_entries_at_primaries_and_replicas() {
+    let store = store(4, LIMIT, Policy::Evict);
+    store.enable_nominations();
+    let [own, theirs] = [2_000, 2_001].map(slot);
+    store.lock(theirs).header_mut(theirs).copy = SlotCopy::IN_SYNC;
+    for (of, number) in (0..1_000).flat_map(|number| [(own, number), (theirs, number)]) {
+        store.lock(of).merge(of, sized(&key_in(of, number), 1, 500).as_ref());
+    }
+    let keys_under = |prefix: &[u8]| {
+        store.set_exemptions(Policy::Evict, &[prefix.to_vec()].into());
+        store.resize(ByteSize(1));
+        for _ in 0..10 {
+            while store.relieve(64, &Pins::default(), &mut ()) {}
+            store.continue_resize();
+        }
+        assert!(store.limit() == 1 && store.take_nominees().is_none() && !store.has_victims());
+        [own, theirs].map(|of| keys_of(&store, of))
+    };
+    assert_eq!(keys_under(b"{200"), [1_000, 1_000]);
+    assert_eq!(keys_under(b"{2001}"), [0, 1_000]);
+}
+
+#[test]
+fn a_full_store_that_stops_evicting_refuses_without_copying_its_entries() {
+    let store = store(4, LIMIT, Policy::Evict);
+    let mut writer = ColdWriter::of(300);
+    writer.write(&store, 2 * LIMIT);
+    store.set_policy(Policy::Refuse);
+    while writer.try_write(&store) {}
+    assert!(!store.has_victims() && !store.could_fit(1 << 20));
+    assert!(store.totals(WallMillis(0)).eviction.moved_bytes < LIMIT / 8);
+}
+
+#[test]
 fn a_key_becomes_a_victim_with_its_expiry_and_ceases_to_be_one_without() {
     let store = store(4, LIMIT, Policy::EvictVolatile);
     let of = slot(2_000);
