@@ -391,6 +391,26 @@ groups:
             The nodes keep their own time meanwhile, and nothing expires too early.
             See runbooks.md#a-clock-is-wrong in the manual.
 
+      - alert: ChickadeeSettingsDiffer
+        expr: max by (cluster, namespace, setting, peer) (chickadee_setting_differs) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.setting }} on {{ $labels.peer }} differs from that on the other nodes"
+          runbook: >-
+            Give all nodes the same value.
+            See runbooks.md#settings-differ-between-nodes in the manual.
+
+      - alert: ChickadeeCopiesInOneZone
+        expr: max by (cluster, namespace) (chickadee_slots_in_one_zone) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the 16384 slots of {{ $labels.cluster }} would be lost with one zone"
+          runbook: >-
+            Add nodes or weight in the smaller zones.
+            See runbooks.md#one-zone-has-all-copies-of-some-keys in the manual.
+
       - alert: ChickadeeConfigReloadFailed
         expr: chickadee_config_last_reload_successful == 0
         for: 1m

@@ -43,6 +43,8 @@ tests:
       - {series: 'chickadee_gossip_packets_rejected_total{cluster="c",instance="a",reason="aead"}', values: '2x80'}
       - {series: 'chickadee_client_rejections_total{cluster="c",instance="a",reason="limit"}', values: '2x80'}
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-0.2x80'}
+      - {series: 'chickadee_setting_differs{cluster="c",instance="a",setting="memory.protect",peer="a"}', values: '0x59 1x20'}
+      - {series: 'chickadee_slots_in_one_zone{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_config_last_reload_successful{cluster="c",instance="a"}', values: '1x80'}
       - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="client"}', values: '700000x80'}
       - {series: 'chickadee_tls_renewal_failing{cluster="c",instance="a"}', values: '0x80'}
@@ -108,6 +110,8 @@ tests:
       - {series: 'chickadee_gossip_packets_rejected_total{cluster="c",instance="a",reason="aead"}', values: '0+20x80'}
       - {series: 'chickadee_client_rejections_total{cluster="c",instance="a",reason="limit"}', values: '0+2x80'}
       - {series: 'chickadee_peer_clock_offset_seconds{cluster="c",instance="a",peer="b"}', values: '-2x80'}
+      - {series: 'chickadee_setting_differs{cluster="c",instance="a",setting="memory.protect",peer="a"}', values: '1x80'}
+      - {series: 'chickadee_slots_in_one_zone{cluster="c",instance="a"}', values: '4369x80'}
       - {series: 'chickadee_config_last_reload_successful{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="client"}', values: '600000x80'}
       - {series: 'chickadee_tls_certificate_not_after_timestamp_seconds{cluster="c",instance="a",use="peer"}', values: '60x80'}
@@ -152,6 +156,8 @@ tests:
           - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="ChickadeeClockSkew"}', value: 1}
+          - {labels: '{alertname="ChickadeeSettingsDiffer"}', value: 1}
+          - {labels: '{alertname="ChickadeeCopiesInOneZone"}', value: 1}
           - {labels: '{alertname="ChickadeeConfigReloadFailed"}', value: 1}
           - {labels: '{alertname="ChickadeeCertificateEnds"}', value: 2}
           - {labels: '{alertname="ChickadeeCertificateExpired"}', value: 1}

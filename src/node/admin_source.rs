@@ -10,6 +10,7 @@ use chickadee_base::hlc;
 use chickadee_base::ring::slot_of;
 use chickadee_base::runtime::tasks::{BoxFuture, Executor};
 use chickadee_base::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
+use chickadee_cluster::overview::differing_members;
 use chickadee_cluster::{Agreement, MemberProblem};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::quic::PeerStats;
@@ -425,6 +426,12 @@ impl AdminSource for NodeSource {
 
     fn hot_keys(&self, count: u8) -> BoxFuture<'_, HotKeys> {
         Box::pin(self.cluster_hot_keys(count))
+    }
+
+    fn differing_settings(&self) -> BTreeMap<&'static str, Vec<String>> {
+        differing_members(&self.0.scene())
+            .map(|(key, members)| (key, members.iter().map(|it| it.name.clone()).collect()))
+            .collect()
     }
 
     fn replication_waits(&self) -> BTreeMap<String, f64> {

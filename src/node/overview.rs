@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use chickadee_base::config::compared;
 use chickadee_base::metrics::LogMessages;
 use chickadee_base::runtime::beat;
 use chickadee_base::runtime::tasks::{Executor, lock};
@@ -109,6 +110,9 @@ impl NodeState {
                     proxied: inner.shared.operations_for_peers(),
                 });
                 load.report(&mut figures);
+                for (id, digest) in compared::digests(inner.effective_config()) {
+                    figures.set(id, digest);
+                }
                 symptoms.record(inner.sample_symptoms());
                 symptoms.report(inner.me, &mut figures);
                 lock(&inner.observer).report_losses(&mut figures);
@@ -164,6 +168,7 @@ impl NodeState {
         let mut observer = lock(&self.observer);
         self.minority.record(self.shared.minority());
         let scene = self.scene();
+        self.metrics.view.in_one_zone.set(scene.exposed_zones.iter().map(|it| it.1).sum::<u32>());
         self.update_secret_gauge(&scene);
         self.adopt_exports(&scene);
         if self.overview.receiver_count() == 0 {

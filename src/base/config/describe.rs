@@ -64,6 +64,7 @@ begin with `~/` for `HOME`, unless the working folder has a folder named `~`, wh
 All settings take effect when the node starts. Those marked *reloads* also
 take effect on `chickadee reload` or SIGHUP (`systemctl reload`). Those marked *cluster fact* apply only when a
 cluster is formed; afterwards the cluster's own value applies.
+The nodes compare those marked *same on all nodes*, and `chickadee doctor` names any that differ.
 ";
 
 impl fmt::Display for Manual {
@@ -78,7 +79,7 @@ impl fmt::Display for Manual {
 }
 
 fn paragraph(f: &mut fmt::Formatter<'_>, row: &Setting) -> fmt::Result {
-    let mark = mark(row).map(|mark| format!(" · {mark}")).unwrap_or_default();
+    let mark = marks(row);
     writeln!(f, "\n### `{}`{mark}\n\n{}", row.key, row.doc)?;
     if !row.more.is_empty() {
         writeln!(f, "{}", row.more)?;
@@ -86,13 +87,14 @@ fn paragraph(f: &mut fmt::Formatter<'_>, row: &Setting) -> fmt::Result {
     writeln!(f, "\n{}", range_and_names(row))
 }
 
-/// Returns the label of a setting that does not simply take effect at the next start.
-const fn mark(row: &Setting) -> Option<&'static str> {
-    match row.change {
-        Change::Reload => Some("*reloads*"),
-        Change::Restart => None,
-        Change::Forming => Some("*cluster fact*"),
-    }
+/// Returns the labels that follow a setting's name.
+fn marks(row: &Setting) -> String {
+    let change = match row.change {
+        Change::Reload => " · *reloads*",
+        Change::Restart => "",
+        Change::Forming => " · *cluster fact*",
+    };
+    format!("{change}{}", row.compared_as.map_or("", |_| " · *same on all nodes*"))
 }
 
 fn range_and_names(row: &Setting) -> String {
@@ -143,7 +145,7 @@ impl fmt::Display for ManPage {
 
 fn entry(page: &mut Roff, row: &Setting) {
     let mut head = vec![bold(row.key)];
-    head.extend(mark(row).into_iter().flat_map(|mark| inlines(&format!(" · {mark}"))));
+    head.extend(inlines(&marks(row)));
     page.control("TP", []).text(head).text(inlines(row.doc));
     if !row.more.is_empty() {
         page.text(inlines(row.more));

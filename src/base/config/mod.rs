@@ -8,6 +8,7 @@
 //! | `relations` | checks the rules between settings |
 //! | `embedded`, `validate` | load and check the settings of an embedded node |
 //! | `facts` | compares the settings with those of the cluster |
+//! | [`compared`] | the digests of the settings that should be equal on all nodes |
 //! | [`describe`] | generates the example file and the manual pages |
 //! | [`keys`], [`log_filter`] | names of settings for other modules; the parser of `log.level` |
 //! | `tunables` | the settings that `CONFIG SET` overrides |
@@ -23,6 +24,7 @@
 //! 3. Add a row to `settings.rs`, among those of its section. It has either a `default`, spelled as
 //!    `config show` prints it, or a `fallback`. The environment variable, the flag, the example
 //!    file and the man page follow from the row. A rule between settings goes into `relations.rs`.
+//!    If all nodes should have the same value, give `compared_as` the next number.
 //! 4. Use the field. `server` reads section `client` from `live().config`. The other parts get
 //!    their options from `node`, most of them in `bootstrap.rs`. Code that needs the setting's name
 //!    takes it from a constant in `keys.rs`.
@@ -37,6 +39,7 @@
 //! A setting that all nodes share (`Change::Forming`) is also a field of [`ClusterFacts`]. Nodes
 //! send and store those, so a new one needs new encodings, behind a cluster level.
 
+pub mod compared;
 pub mod describe;
 pub(crate) mod embedded;
 mod facts;

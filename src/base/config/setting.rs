@@ -30,6 +30,9 @@ pub struct Setting {
     pub fallback: &'static str,
     /// When a change takes effect.
     pub change: Change,
+    /// Marks a setting that should be equal on all nodes, with the number under which they compare
+    /// it. A number is never changed or reused.
+    pub(super) compared_as: Option<u8>,
     /// A shorter name for its flag of `serve`, such as `join` for `--join`. The flag that is
     /// derived from the key works too.
     pub flag: Option<&'static str>,
@@ -102,6 +105,7 @@ pub(super) const BLANK: Setting = Setting {
     default: "",
     fallback: "",
     change: Change::Restart,
+    compared_as: None,
     flag: None,
     credential: None,
     doc: "",

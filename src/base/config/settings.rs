@@ -116,8 +116,10 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Name,
         fallback: "none",
         doc: "The failure domain: copies of a slot are kept in different zones where possible.",
-        more: "Name the rack or the data centre. With fewer zones than `cluster.replicas`, some \
-               slots have two copies in one zone; `chickadee_slots_sharing_zone` counts them.",
+        more: "Name the rack or the data centre. With fewer zones than `cluster.replicas`, or \
+               zones of unequal weight, some slots have two copies in one zone; \
+               `chickadee_slots_sharing_zone` counts them. The verdict warns if one of several \
+               zones has all copies of a slot.",
         put: |c, v| c.node.zone = v.text().and_then(|zone| zone.parse().ok()),
         get: |c| text(c.node.zone.as_ref()),
         ..BLANK
@@ -204,6 +206,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "cluster.acks",
         kind: Kind::Choice(&["one", "quorum", "all"]),
         default: "quorum",
+        compared_as: Some(0),
         doc: "How many copies must have applied a write before it is acknowledged.",
         more: "`quorum` is more than half of `cluster.replicas`: with two copies, both. If that \
                many nodes are no majority of the cluster, a write also waits for the other copies \
@@ -216,6 +219,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "cluster.acks_shortfall",
         kind: Kind::Choice(&["accept", "error"]),
         default: "accept",
+        compared_as: Some(1),
         doc: "The policy for a write when too few copies are known to be available.",
         more: "`accept` writes to the available copies, and counts that in \
                `chickadee_write_acks_missed_total`. `error` answers NOREPLICAS and writes \
@@ -229,6 +233,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Choice(&["serve", "refuse"]),
         default: "serve",
         change: Change::Reload,
+        compared_as: Some(2),
         doc: "The policy of a node that sees no majority of its cluster.",
         more: "With `serve`, one of two nodes continues at once, and others once the rest is \
                declared dead. Their writes are provisional. With `refuse` such a node is not \
@@ -413,6 +418,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "gossip.profile",
         kind: Kind::Choice(&["lan", "wan"]),
         default: "lan",
+        compared_as: Some(3),
         doc: "The set of gossip timings: `lan` within a site, `wan` between sites.",
         put: |c, v| c.gossip.profile = chosen(&PROFILE, v),
         get: |c| word(&PROFILE, c.gossip.profile),
@@ -723,6 +729,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Notices,
         fallback: "none",
         change: Change::Reload,
+        compared_as: Some(4),
         doc: "The keyspace events that are published to the clients of this node.",
         more: "Works like `notify-keyspace-events` of Redis: for example `KEA` for all events, or \
                `Ex` for expiries. The class `d` is accepted but has no events. `CONFIG SET` \
@@ -767,6 +774,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "client.max_value_size",
         kind: Kind::Size { min: KIB, max: 512 * MIB, zero: None },
         default: "64MiB",
+        compared_as: Some(5),
         doc: "The largest key or value that a client may send, or build with APPEND or SETRANGE.",
         put: |c, v| c.client.max_value_size = v.size(),
         get: |c| Value::Size(c.client.max_value_size),
@@ -801,6 +809,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Choice(&["all", "own"]),
         default: "all",
         change: Change::Reload,
+        compared_as: Some(6),
         doc: "The keyspace notifications for a subscriber on the cluster port: of all nodes, or of its own.",
         more: "Use `own` if applications subscribe at every master, as Redis Cluster requires. \
                Spring Session subscribes at one node, and needs `all`. A change applies to a \
@@ -834,6 +843,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "sentinel.name",
         kind: Kind::Name,
         fallback: "the cluster's name",
+        compared_as: Some(7),
         doc: "The name by which Sentinel clients ask for the master, such as `mymaster`.",
         more: "Give all nodes the same name.",
         put: |c, v| c.sentinel.name = v.text(),
@@ -909,6 +919,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "admin.metric_prefixes",
         kind: Kind::Prefixes,
         fallback: "none",
+        compared_as: Some(8),
         doc: "Prefixes of keys that have their own metrics, at most 32.",
         more: "The metrics with the label `prefix` estimate keys, bytes, reads and evictions for \
                each prefix, over all databases. A prefix is not a pattern. A key is counted under \
@@ -941,6 +952,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Choice(&["evict", "evict-volatile", "refuse"]),
         default: "evict",
         change: Change::Reload,
+        compared_as: Some(9),
         doc: "The policy for a write when the budget is used up: `evict` removes other entries, \
               `evict-volatile` only those with an expiry, `refuse` answers OOM.",
         more: "`evict-volatile` answers OOM when no key with an expiry is left. Use it to keep \
@@ -955,6 +967,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Prefixes,
         fallback: "none",
         change: Change::Reload,
+        compared_as: Some(10),
         doc: "Prefixes of the keys that are never evicted, under any policy and in all databases.",
         more: "Such keys still expire. Writes are answered OOM when nothing else is left to \
                evict. A prefix is not a pattern, and cannot contain a comma or begin or end with \
@@ -970,6 +983,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "script.time_limit",
         kind: Kind::Span { min: ms(10), max: secs(60), zero: None },
         default: "5s",
+        compared_as: Some(11),
         doc: "How long a script or a slow `MULTI` may run before it is stopped.",
         more: "The writes of a stopped script are discarded, with one exception. A script commits \
                its earlier writes before `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` or a flush. \

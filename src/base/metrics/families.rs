@@ -182,6 +182,10 @@ family! {
             "Slots with two copies in one zone."
             sharing_zone;
         }
+        Gauge "chickadee_slots_in_one_zone" {
+            "Slots with all their copies in one zone, in a cluster with several zones and copies."
+            in_one_zone;
+        }
         Gauge "chickadee_slots_under_replicated" {
             "Slots whose primary is this node and that have fewer up-to-date copies than configured."
             under_replicated;

@@ -40,6 +40,8 @@ rows! {
     PEER_INFO = "chickadee_peer_info" ["peer", "addr", "zone", "version"]
         "A peer: its address for QUIC, its zone, and the version of its program.";
     PEER_STATE = "chickadee_peer_state" ["peer", "state"] "1 for the state a peer is in.";
+    SETTING_DIFFERS = "chickadee_setting_differs" ["setting", "peer"]
+        "1 for a member whose value of a setting differs from the most common one. Only the node itself also has series with 0.";
     PEER_UP = "chickadee_peer_up" ["peer"] "1 while a QUIC connection to the peer is open.";
     PEER_RTT = "chickadee_peer_rtt_seconds" ["peer"] "Smoothed round-trip time to a peer.";
     QUEUE_BYTES = "chickadee_replication_queue_bytes" ["peer"]

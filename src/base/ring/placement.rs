@@ -22,6 +22,7 @@
 //!
 //! *Rejected:* hashing the slot number.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -239,6 +240,25 @@ impl Placement {
     /// Returns the hash of the inputs.
     pub const fn id(&self) -> PlacementId {
         self.id
+    }
+
+    /// Counts the slots that have all their copies in one zone, by the zone's tag. It counts none
+    /// if no placement could do better: with only one zone, or only one copy.
+    #[doc(hidden)]
+    pub fn slots_in_one_zone(&self) -> BTreeMap<u32, u32> {
+        let mut counts = BTreeMap::new();
+        if self.sharing_zone == 0 || self.members.windows(2).all(|it| it[0].zone == it[1].zone) {
+            return counts;
+        }
+        for set in self.table.chunks(self.stride) {
+            let mut zones = set[..self.width].iter().map(|it| self.members[usize::from(*it)].zone);
+            if let Some(first @ 1..) = zones.next()
+                && zones.all(|zone| zone == first)
+            {
+                *counts.entry(first).or_default() += 1;
+            }
+        }
+        counts
     }
 
     /// Returns the number of slots that have two copies in one zone.

@@ -258,3 +258,24 @@ fn the_slots_of_a_member_are_those_that_it_holds() {
     assert!(plain.is_of(&members, 2, 64));
     assert!(!plain.is_of(&members[1..], 2, 64) && !custody.is_of(&members, 2, 64));
 }
+
+#[test]
+fn only_a_zone_with_most_of_the_weight_holds_all_copies_of_a_slot() {
+    let exposed = |zones: &[u32], copies| {
+        let member = |(id, zone): (u128, &u32)| RingMember {
+            node: NodeId(id),
+            weight: Weight::DEFAULT,
+            zone: *zone,
+        };
+        let members: Vec<_> = (1..).zip(zones).map(member).collect();
+        Vec::from_iter(Placement::compute(&members, copies, 256).slots_in_one_zone())
+    };
+    assert_eq!(exposed(&[1, 1, 2], 2), [(1, 4_369)]);
+    assert_eq!(exposed(&[1, 1, 0], 2), [(1, 4_369)]);
+    assert_eq!(exposed(&[1, 1, 2], 3), []);
+    assert_eq!(exposed(&[1, 1, 2], 1), []);
+    for zones in [&[0, 0, 0][..], &[1, 1, 1], &[1, 1, 2, 2], &[1, 1, 2, 2, 3], &[1, 1, 1, 2, 2, 2]]
+    {
+        assert_eq!([exposed(zones, 2), exposed(zones, 3)], [[], []], "{zones:?}");
+    }
+}

@@ -228,6 +228,11 @@ impl FigureId {
     /// itself, so no node sends it.
     #[doc(hidden)]
     pub const CLOCK_ERROR_MILLIS: Self = Self(84);
+
+    /// Returns the figure with the digest of a compared setting. These take 256 to 511.
+    pub(crate) const fn of_setting(number: u8) -> Self {
+        Self(256 + number as u16)
+    }
 }
 
 impl Figures {

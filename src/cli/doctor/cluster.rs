@@ -190,6 +190,18 @@ pub(super) fn facts(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+/// Reports the settings that should be equal on all nodes, but are not.
+pub(super) fn equal_settings(facts: &Facts) -> Vec<Finding> {
+    let finding = |(key, members): (&String, &Vec<String>)| {
+        Finding::warn(
+            "equal settings",
+            format!("{key} on {} differs from that on the other nodes", members.join(", ")),
+            "give all nodes the same value, and run `chickadee reload`",
+        )
+    };
+    facts.node.iter().flat_map(|node| &node.differing_settings).map(finding).collect()
+}
+
 /// Checks the clock offsets to the peers. These are offsets between system clocks. They matter
 /// although a running node keeps its own time when its system clock jumps, because a restarted node
 /// begins with the system clock.

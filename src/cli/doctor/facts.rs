@@ -211,6 +211,8 @@ pub(super) struct NodeFacts {
     pub(super) largest: Option<LargestValue>,
     /// Its metrics by name, with the series of each metric summed.
     pub(super) figures: BTreeMap<String, f64>,
+    /// The settings that should be equal but are not, each with the members that differ.
+    pub(super) differing_settings: BTreeMap<String, Vec<String>>,
     /// The expiry of each certificate that it has loaded, by use: `client` or `peer`.
     pub(super) certificate_ends: BTreeMap<String, WallMillis>,
     /// The status of the other members that answered, by id.
@@ -339,6 +341,7 @@ mod fixtures {
         NodeFacts {
             endpoint: "127.0.0.1:9400".to_owned(),
             is_here: true,
+            differing_settings: BTreeMap::new(),
             certificate_ends: BTreeMap::new(),
             status: status(1),
             settings: Some(BTreeMap::new()),

@@ -101,6 +101,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::majority,
     cluster::members,
     cluster::facts,
+    cluster::equal_settings,
     cluster::clocks,
     cluster::zones,
     cluster::memory_per_weight,

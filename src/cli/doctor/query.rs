@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use chickadee_base::config::Config;
+use chickadee_base::metrics::rendered::SETTING_DIFFERS;
 use chickadee_base::runtime::clock::within;
 use chickadee_base::types::{ClusterFacts, MemberState, WallMillis};
 use chickadee_node::admin::stats::samples;
@@ -90,6 +91,7 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         largest: lenient::read(&largest, &mut gaps)
             .map_err(|error| admin_client.unreadable(&error))?,
         figures: figures(&metrics),
+        differing_settings: differing_settings(&metrics),
         certificate_ends: certificate_ends(&metrics),
         others: others(&members, &mut gaps).await,
         members,
@@ -159,6 +161,17 @@ fn certificate_ends(text: &str) -> BTreeMap<String, WallMillis> {
             Some((used_for.to_owned(), WallMillis(seconds.saturating_mul(1_000))))
         })
         .collect()
+}
+
+/// Returns the members that differ in each setting, from a node's metrics.
+fn differing_settings(text: &str) -> BTreeMap<String, Vec<String>> {
+    let mut members: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for sample in samples(text).filter(|it| it.name == SETTING_DIFFERS.name && it.value > 0.0) {
+        if let [(_, key), (_, member)] = sample.labels[..] {
+            members.entry(key.to_owned()).or_default().push(member.to_owned());
+        }
+    }
+    members
 }
 
 /// Returns the status of each other alive member that is reachable from here.

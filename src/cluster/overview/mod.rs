@@ -14,10 +14,11 @@
 //! what this node knows about the cluster at one moment.
 //!
 //! `scene` defines the input, and `losses` adds up the data that was lost. `symptoms`, `strain`,
-//! `disk`, `host`, `upgrade`, `users` and `weights` hold rules of the verdict, and `words` formats
-//! numbers, names and times.
+//! `disk`, `host`, `upgrade`, `drift`, `zones` and `weights` hold rules of the verdict, and `words`
+//! formats numbers, names and times.
 
 mod disk;
+mod drift;
 mod history;
 mod host;
 mod hot_spot;
@@ -30,10 +31,10 @@ mod strain;
 mod strangers;
 mod symptoms;
 mod upgrade;
-mod users;
 mod verdict;
 mod weights;
 mod words;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,6 +42,7 @@ use std::time::Duration;
 use chickadee_base::types::{
     FigureId, Figures, MemberState, NodeId, Phase, SLOTS, SPAN_SECONDS, Span, WallMillis,
 };
+pub use drift::differing_members;
 pub use history::SPANS;
 use history::{History, proxied_in_span};
 pub use hot_spot::hot_spots;
@@ -52,7 +54,7 @@ pub use secret::{SecretStatus, has_refused_file};
 use serde::{Deserialize, Serialize};
 pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
-use verdict::{Observations, verdict_on};
+use verdict::{Observations, verdict_with};
 pub use weights::{NodeCapacity, memory_advice};
 
 /// How long the nodes' placements may differ before that is reported. They do so briefly whenever a
@@ -232,7 +234,7 @@ pub struct Observer {
     /// When slots began to lack a primary.
     unserved_since: Option<u64>,
     losses: losses::Losses,
-    users: users::UsersRollout,
+    rollouts: drift::Rollouts,
 }
 
 impl Observer {
@@ -244,7 +246,7 @@ impl Observer {
             now: scene.now.0,
             cluster: scene.cluster.clone(),
             node: own.map_or_else(String::new, |own| own.name.clone()),
-            verdict: verdict_on(&scene, observations),
+            verdict: verdict_with(&scene, observations, self.rollouts.warnings(&scene)),
             moves: moves(&scene, observations.recovery_eta),
             nodes: scene.members.iter().map(row).collect(),
             keys: Some(served_keys(&scene)),
@@ -262,7 +264,7 @@ impl Observer {
     #[doc(hidden)]
     pub fn judge(&mut self, mut scene: Scene) -> Verdict {
         let observations = self.note(&mut scene);
-        verdict_on(&scene, observations)
+        verdict_with(&scene, observations, self.rollouts.warnings(&scene))
     }
 
     /// Returns the number of slots that the cluster has lost recently.
@@ -293,6 +295,7 @@ impl Observer {
         self.note_losses(scene);
         self.history.note(scene);
         self.journal.note(scene);
+        self.rollouts.note_digests(scene);
         let mut placements: Vec<_> =
             scene.members.iter().filter(|it| it.is_well()).filter_map(|it| it.placement).collect();
         placements.sort_unstable();
@@ -311,7 +314,6 @@ impl Observer {
         let dropped_writes = self.losses.writes();
         Observations {
             disagree,
-            users_differ: self.users.note_digests(scene),
             is_lost,
             unserved,
             loss,

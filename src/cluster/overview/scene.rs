@@ -28,6 +28,10 @@ pub struct Scene {
     pub members: Vec<Member>,
     /// The numbers of slots that lack a primary or copies.
     pub slots: SlotsShort,
+    /// The zones that hold all copies of some slots although there are other zones, each with the
+    /// number of those slots.
+    #[doc(hidden)]
+    pub exposed_zones: Vec<(String, u32)>,
     /// The snapshot files of the observing node.
     pub snapshots: SnapshotState,
     /// The minority that the observing node is in; `None` if it sees a majority.

@@ -20,9 +20,9 @@ use super::symptoms::{
     has_slow_writes, refuses_clients,
 };
 use super::upgrade::{incompatible_releases, pending_upgrade};
-use super::users::has_different_users;
 use super::weights::memory_advice_for;
-use super::words::{about, count, named, time};
+use super::words::{about, count, named, part, time};
+use super::zones::exposed_zone;
 
 /// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,8 +43,6 @@ pub struct Verdict {
 pub(super) struct Observations {
     /// Whether the nodes have had different placements for a while.
     pub(super) disagree: bool,
-    /// Whether the nodes have had different users for longer than a rollout takes.
-    pub(super) users_differ: bool,
     /// Whether this node has been looking for its cluster for a while.
     pub(super) is_lost: bool,
     /// Whether slots have been without a primary for a while.
@@ -66,8 +64,18 @@ pub(super) struct Observations {
 
 pub(super) const NOT_NOW: &str = "Do not restart another node now.";
 
-/// Returns the verdict on a scene.
+/// Returns the verdict on a scene whose nodes have equal users and settings.
+#[cfg(test)]
 pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
+    verdict_with(scene, observations, Vec::new())
+}
+
+/// Returns the verdict on a scene. `drift` has the warnings of different users and settings.
+pub(super) fn verdict_with(
+    scene: &Scene,
+    observations: Observations,
+    drift: Vec<Verdict>,
+) -> Verdict {
     let starvation = lacks_cpu_time(scene);
     let cause = if starvation.is_some() && is_silence_from_stalls(scene) {
         first_cause(&without_silence(scene), Observations { unserved: false, ..observations })
@@ -88,14 +96,19 @@ pub(super) fn verdict_on(scene: &Scene, observations: Observations) -> Verdict {
         refuses_clients(scene),
         has_dropped_messages(scene),
         has_slow_writes(scene),
-        observations.users_differ.then_some(scene).and_then(has_different_users),
     ];
-    let findings = findings.into_iter().flatten().chain(host_faults(scene));
+    let findings = findings.into_iter().flatten().chain(drift).chain(host_faults(scene));
     let judged = findings.reduce(|first, next| combine(first, &next));
     let judged = judged.or_else(|| has_slow_commands(scene));
     let judged = judged.into_iter().chain(has_wrong_clocks(scene));
     let judged = judged.reduce(|first, next| combine(first, &next));
-    let judged = judged.unwrap_or_else(|| is_well(scene, observations));
+    let judged = judged.unwrap_or_else(|| {
+        let well = is_well(scene, observations);
+        match exposed_zone(scene) {
+            Some(warning) => combine(warning, &Verdict { said: String::new(), ..well }),
+            None => well,
+        }
+    });
     with_foreign_cluster(scene, with_hot_spots(scene, with_secret_step(scene, judged)))
 }
 
@@ -257,14 +270,6 @@ fn served(scene: &Scene) -> String {
     match scene.slots.unserved {
         0 => "All data is served.".to_owned(),
         slots => format!("{} slots are being taken over.", count(slots)),
-    }
-}
-
-/// Formats a number of slots as a percentage of the keys.
-fn part(slots: u32) -> String {
-    match slots * 100 / u32::from(SLOTS) {
-        0 => "Some".to_owned(),
-        part => format!("{part} %"),
     }
 }
 

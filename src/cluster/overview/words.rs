@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chickadee_base::types::WallMillis;
+use chickadee_base::types::{SLOTS, WallMillis};
 use time::OffsetDateTime;
 
 use super::scene::Member;
@@ -22,6 +22,14 @@ pub(super) fn count(number: u32) -> String {
         said.push(digit);
     }
     said
+}
+
+/// Formats a number of slots as a percentage of the keys.
+pub(super) fn part(slots: u32) -> String {
+    match slots * 100 / u32::from(SLOTS) {
+        0 => "Some".to_owned(),
+        part => format!("{part} %"),
+    }
 }
 
 /// Formats a list of names: `a`, `a and b`, `a, b and c`, `a, b, c and 4 others`.

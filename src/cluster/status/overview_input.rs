@@ -63,6 +63,7 @@ pub(super) struct Holdings {
     /// The members, sorted by name, without their figures.
     members: Vec<Member>,
     slots: SlotsShort,
+    exposed_zones: Vec<(String, u32)>,
     /// The members that answer and have sent a slot report.
     reporting: BTreeSet<NodeId>,
 }
@@ -101,11 +102,22 @@ impl Holdings {
         Self {
             view: Arc::clone(view),
             input,
+            exposed_zones: exposed_zones(view, &members),
             members,
             slots,
             reporting: reports.into_keys().collect(),
         }
     }
+}
+
+/// Names the zones that hold all copies of some slots, each with the number of those slots.
+fn exposed_zones(view: &View, members: &[Member]) -> Vec<(String, u32)> {
+    let name = |tag| {
+        let mut in_zone = view.placement.members().iter().filter(|it| it.zone == tag);
+        in_zone.find_map(|placed| members.iter().find(|it| it.node == placed.node)?.zone.clone())
+    };
+    let counts = view.placement.slots_in_one_zone().into_iter();
+    counts.filter_map(|(tag, slots)| Some((name(tag)?, slots))).collect()
 }
 
 fn saturating_u32(count: usize) -> u32 {
@@ -138,7 +150,7 @@ impl StatusReporter {
     /// Returns this node's current picture of the cluster.
     pub(crate) fn scene(&self) -> Scene {
         let view = self.context.view();
-        let Holdings { mut members, slots, reporting, .. } = self.holdings(&view);
+        let Holdings { mut members, slots, exposed_zones, reporting, .. } = self.holdings(&view);
         let now = self.context.clock.now();
         let wall = self.context.clock.wall();
         // A member that answers sends its figures when they change. So its last figures are still
@@ -178,6 +190,7 @@ impl StatusReporter {
             level: view.table.level.clone(),
             members,
             slots,
+            exposed_zones,
             snapshots: SnapshotState::default(),
             minority: None,
         }

@@ -32,6 +32,9 @@ pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> 
     write!(out, "{rendered}").expect("writing to a string succeeds");
     write!(out, "{}", PrefixSeries(&source.prefix_metrics()))
         .expect("writing to a string succeeds");
+    let settings =
+        SettingSeries { own_name: &status.node.name, differing: source.differing_settings() };
+    write!(out, "{settings}").expect("writing to a string succeeds");
     out.push_str(&process.render());
     out
 }
@@ -134,6 +137,23 @@ impl StatusSeries<'_> {
             })
             .collect();
         family(f, &rendered::PEER_STATE, series.iter().map(|(labels, v)| (labels, *v)))
+    }
+}
+
+/// The series of the settings that should be equal on all nodes.
+struct SettingSeries<'a> {
+    own_name: &'a str,
+    differing: BTreeMap<&'static str, Vec<String>>,
+}
+
+impl fmt::Display for SettingSeries<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut series = BTreeMap::new();
+        for (key, names) in &self.differing {
+            series.insert([*key, self.own_name], 0.0);
+            series.extend(names.iter().map(|name| ([*key, name.as_str()], 1.0)));
+        }
+        family(f, &rendered::SETTING_DIFFERS, series.iter().map(|(labels, v)| (labels, *v)))
     }
 }
 

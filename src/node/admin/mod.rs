@@ -141,6 +141,12 @@ pub trait AdminSource: Actions {
         BTreeMap::new()
     }
 
+    /// Returns each setting that should be equal on all nodes, with the names of the members whose
+    /// value differs from the most common one.
+    fn differing_settings(&self) -> BTreeMap<&'static str, Vec<String>> {
+        BTreeMap::new()
+    }
+
     /// Returns the cluster-wide settings.
     fn facts(&self) -> Facts;
 

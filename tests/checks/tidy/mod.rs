@@ -65,7 +65,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("resp", &["types", "limits"]),
     ("store", &["types", "limits", "metrics", "hlc"]),
     ("collections", &["types"]),
-    ("overview", &["types"]),
+    ("overview", &["types", "config"]),
     ("rdb", &["types", "limits"]),
     ("command", &["types", "limits", "resp", "store", "collections", "rdb"]),
     ("script/lua", &[]),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::server::Prometheus;
 use super::{Certificates, SHORT_REPAIR_INTERVAL};
-use crate::support::resp::Client;
+use crate::support::resp::{Client, ok};
 use crate::support::{Cluster, WAIT_TIMEOUT, free_port, now, pause, wait_for};
 
 /// The connection limit of a node.
@@ -37,8 +37,7 @@ pub(crate) struct MonitoredCluster {
 }
 
 impl MonitoredCluster {
-    /// Starts the nodes with the `extra` settings. The second node refuses writes when it is full.
-    /// Returns `None` if Prometheus is not installed.
+    /// Starts the nodes with the `extra` settings. Returns `None` if Prometheus is not installed.
     pub(crate) fn start(extra: &[&str]) -> Option<Self> {
         let certificates = Certificates::new();
         let mut settings = certificates.settings();
@@ -51,7 +50,7 @@ impl MonitoredCluster {
         let mut cluster = Cluster::new(&settings);
         let admin = free_port();
         cluster.add(&[]);
-        cluster.add(&["memory.policy=refuse"]);
+        cluster.add(&[]);
         cluster.add(&[&format!("admin.listen=127.0.0.1:{admin}")]);
         cluster.wait_settled(3);
         let prometheus = Prometheus::start(cluster.nodes[0].address("admin"))?;
@@ -270,9 +269,16 @@ impl MonitoredCluster {
 
     /// Writes more data than the nodes can hold.
     pub(crate) fn memory_is_full(&self) {
+        let set_policy_of_one_node = |policy| {
+            let mut client = Client::connect(self.cluster.nodes[1].address("cluster"));
+            assert_eq!(client.run(&["CONFIG", "SET", "maxmemory-policy", policy]), ok());
+        };
+        set_policy_of_one_node("noeviction");
+        self.fire(&["ChickadeeSettingsDiffer"], |_| {});
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
         self.fire(&["ChickadeeEvictingHard", "ChickadeeWritesRefused"], |_| load.fill());
-        self.clear(&["ChickadeeEvictingHard", "ChickadeeWritesRefused"]);
+        set_policy_of_one_node("default");
+        self.clear(&["ChickadeeEvictingHard", "ChickadeeWritesRefused", "ChickadeeSettingsDiffer"]);
     }
 }
 

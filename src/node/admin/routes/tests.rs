@@ -160,6 +160,10 @@ impl AdminSource for FakeNode {
         Ok(())
     }
 
+    fn differing_settings(&self) -> BTreeMap<&'static str, Vec<String>> {
+        [("memory.protect", Vec::new())].into()
+    }
+
     fn certificate_ends(&self) -> Vec<(&'static str, f64)> {
         vec![("client", 1.0)]
     }
