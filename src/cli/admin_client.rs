@@ -1,6 +1,6 @@
 //! A client of a node's admin HTTP API, over TCP or the Unix socket.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use chickadee_base::config::keys;
 use chickadee_base::config::settings::find;
 use chickadee_base::runtime::clock::within;
+use chickadee_base::runtime::input_file::is_absent;
 use chickadee_base::runtime::net::os_resolve;
 use chickadee_base::runtime::tasks;
 use chickadee_base::types::text::escaped;
@@ -79,7 +80,7 @@ impl AdminClient {
                 let status: Value = Self::tcp(address)?.get("/v1/status").await?;
                 let node = Field(&status).at("node");
                 let advice = match node.at("socket").text() {
-                    Some(socket) if Path::new(socket).exists() => {
+                    Some(socket) if !is_absent(socket) => {
                         // Nodes on different hosts usually have the same path.
                         let local = Self::Unix(socket.into());
                         let found: Value = local.get("/v1/status").await?;
@@ -96,9 +97,7 @@ impl AdminClient {
                     node.at("name")
                 )))
             }
-            (None, None) if Path::new(SYSTEM_SOCKET).exists() => {
-                Ok(Self::Unix(SYSTEM_SOCKET.into()))
-            }
+            (None, None) if !is_absent(SYSTEM_SOCKET) => Ok(Self::Unix(SYSTEM_SOCKET.into())),
             (None, None) => Ok(Self::Unix(sources::machine().data_dir.join("admin.sock"))),
         }
     }

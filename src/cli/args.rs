@@ -529,6 +529,9 @@ pub(super) enum ConfigVerb {
         /// Do not read the files that the settings name; useful on a host that has no secrets
         #[arg(long)]
         settings_only: bool,
+        /// Judge as this systemd unit would; the default for root and a file in /etc/chickadee
+        #[arg(long, value_name = "NAME")]
+        unit: Option<String>,
     },
     /// Print every setting
     Show {

@@ -15,6 +15,7 @@ use crate::cli::failure::Failure;
 use crate::cli::file_report::{FileVerdict, file_reports, note_warnings};
 use crate::cli::output::{self, Format, Output, Page};
 use crate::cli::sources;
+use crate::cli::unit::Unit;
 
 /// 64-bit words of randomness in a secret.
 const SECRET_WORDS: usize = 4;
@@ -53,7 +54,9 @@ pub(super) fn write_private(path: &Path, text: &str) -> Result<(), Failure> {
 /// Runs `config check`, `config show` or `config example`.
 pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
     match verb {
-        ConfigVerb::Check { file, settings_only } => check(file.as_deref(), *settings_only),
+        ConfigVerb::Check { file, settings_only, unit } => {
+            check(file.as_deref(), unit.as_deref(), *settings_only)
+        }
         ConfigVerb::Show { config, origin, settings } => {
             let loaded = sources::settings(config.as_deref(), &settings.0, false)?;
             if output.format == Format::Table {
@@ -82,8 +85,12 @@ pub(super) fn config(verb: &ConfigVerb, output: Output) -> Result<(), Failure> {
 
 /// Runs `config check`. Checks the settings and then, unless `settings_only` is set, the files that
 /// a node reads at its start. Reports the errors of all file checks, not only the first error.
-fn check(file: Option<&Path>, settings_only: bool) -> Result<(), Failure> {
-    let loaded = sources::service_settings(file, &[])?;
+fn check(file: Option<&Path>, unit: Option<&str>, settings_only: bool) -> Result<(), Failure> {
+    let unit = Unit::find(unit, file)?;
+    let loaded = match &unit {
+        Some(unit) => unit.load_settings()?,
+        None => sources::service_settings(file, &[])?,
+    };
     if let Some(variables) = sources::ignored_variables() {
         output::note(&format!(
             "these environment variables are ignored, because Kubernetes set them to describe a \
@@ -99,6 +106,9 @@ fn check(file: Option<&Path>, settings_only: bool) -> Result<(), Failure> {
             FileVerdict::Unchecked(why) => output::note(&format!("not checked: {why}")),
             FileVerdict::Denied(why) | FileVerdict::Bad(why) => errors.push(why),
         }
+    }
+    if let Some(unit) = unit.filter(|_| !settings_only) {
+        errors.extend(unit.denied_files(&loaded));
     }
     if !errors.is_empty() {
         return Err(Failure::Usage(errors.join("\nchickadee: ")));

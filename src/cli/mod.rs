@@ -18,6 +18,7 @@
 //! | `import/` | copies a Redis or its file into the cluster |
 //! | `copies` | detects that the cluster may have lost keys during an export or an import |
 //! | `file_report` | reading the files of a node without starting it |
+//! | `unit/` | the user and the variables of the systemd service, for `config check` |
 //! | `generate`, `cert`, `pages` | verbs that need no node |
 
 mod actions;
@@ -59,6 +60,7 @@ mod serve;
 mod service;
 mod sources;
 mod top;
+mod unit;
 mod usage;
 mod wait;
 
@@ -79,7 +81,11 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(args) => args,
         Err(mut error) => {
             args::suggest_setting(&mut error);
-            let _there_is_no_better_place = error.print();
+            if error.use_stderr() && logging::leads_to_journal() {
+                logging::finish(Some(error.to_string().trim_end()));
+            } else {
+                let _there_is_no_better_place = error.print();
+            }
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(failure::USAGE));
         }
     };

@@ -1,10 +1,12 @@
 //! Reads the sources of settings: the file, the environment, the flags and the machine.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chickadee_base::config::load::{
     FileText, Flag, HOME_VARIABLE, Loaded, Machine, Sources, load, service_variables,
 };
+use chickadee_base::runtime::input_file::is_absent;
 pub(super) use chickadee_base::sources::{CREDENTIALS_VARIABLE, STATE_VARIABLE, machine};
 use chickadee_base::sources::{environment, machine_with, read_settings};
 use zeroize::Zeroizing;
@@ -12,15 +14,15 @@ use zeroize::Zeroizing;
 use crate::cli::failure::Failure;
 
 /// The settings file that is read if it exists and no other is named.
-const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
+pub(super) const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
 
 /// The folder from which the systemd units load the credentials. Each file has the name of its
 /// credential.
-const UNIT_FILES: &str = "/etc/chickadee";
+pub(super) const UNIT_FILES: &str = "/etc/chickadee";
 
 /// Loads settings as `serve` does.
 pub(super) fn settings(file: Option<&Path>, flags: &[Flag], form: bool) -> Result<Loaded, Failure> {
-    load_on(&machine(), file, flags, form)
+    load_on(&machine(), environment(), file, flags, form)
 }
 
 /// Loads settings as `serve` does under systemd. If this process has no credentials, it uses the
@@ -28,23 +30,24 @@ pub(super) fn settings(file: Option<&Path>, flags: &[Flag], form: bool) -> Resul
 pub(super) fn service_settings(file: Option<&Path>, flags: &[Flag]) -> Result<Loaded, Failure> {
     let handed = std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from);
     let credentials = handed.unwrap_or_else(|| PathBuf::from(UNIT_FILES));
-    load_on(&machine_with(Some(credentials)), file, flags, false)
+    load_on(&machine_with(Some(credentials)), environment(), file, flags, false)
 }
 
-fn load_on(
+/// Loads settings as `serve` does on this machine and with these variables.
+pub(super) fn load_on(
     machine: &Machine,
+    mut environment: BTreeMap<String, String>,
     file: Option<&Path>,
     flags: &[Flag],
     form: bool,
 ) -> Result<Loaded, Failure> {
     let text = match file {
         Some(path) => Some((path.display().to_string(), read(path)?)),
-        None if Path::new(DEFAULT_FILE).exists() => {
+        None if !is_absent(DEFAULT_FILE) => {
             Some((DEFAULT_FILE.to_owned(), read(Path::new(DEFAULT_FILE))?))
         }
         None => None,
     };
-    let mut environment = environment();
     // Release 0.1.0 takes `~/data` as a relative path, and creates the folder `~`. If that folder
     // exists, let `~` expand to it rather than to the home folder, so that an upgraded node still
     // finds its files.

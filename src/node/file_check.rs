@@ -12,7 +12,7 @@ use chickadee_peer::wire::hello::Protocols;
 use super::bootstrap::secret;
 use super::certificates::{client_tls, peer_credentials};
 use super::{Error, key_file, library_file};
-use crate::persist::{NodeFile, read_in};
+use crate::persist::{NodeFile, node_file, read_in, snapshot_file};
 use crate::server::Users;
 
 /// Files that a node reads and checks together.
@@ -43,6 +43,11 @@ impl FileGroup {
         Self::NodeFile,
         Self::SharedState,
     ];
+
+    /// The files that a starting node reads in its data folder.
+    #[doc(hidden)]
+    pub const DATA_FILES: &[&str] =
+        &[node_file::NAME, snapshot_file::NAME, key_file::NAME, library_file::NAME];
 
     /// Returns the error with which these files would end the start of a node.
     pub fn check(self, config: &Config) -> Result<(), Error> {

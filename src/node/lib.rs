@@ -46,8 +46,8 @@ mod descriptors;
 mod disk;
 mod disk_health;
 mod error;
-mod export_times;
 mod expiry;
+mod export_times;
 mod file_check;
 #[cfg(test)]
 mod golden;

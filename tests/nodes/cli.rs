@@ -73,7 +73,7 @@ fn wrong_usage_and_settings_exit_2_with_one_line_that_says_where() {
 
 #[test]
 fn an_unknown_variable_is_refused_with_the_nearest_name() {
-    let mut command = program(&["config", "check"]);
+    let mut command = program(&["config", "check", "/dev/null"]);
     let output = command.env("CHICKADEE_CLUSTER_REPLICA", "3").output().unwrap();
     let (code, _, err) = finished(output);
     assert_eq!(code, 2);
@@ -99,7 +99,7 @@ fn an_empty_seed_is_refused_from_every_source() {
         assert_eq!(code, 2, "{arguments:?}");
         assert!(err.contains(&format!("{origin}: {refused}")), "{arguments:?}: {err}");
     }
-    let mut command = program(&["config", "check"]);
+    let mut command = program(&["config", "check", "/dev/null"]);
     let (code, _, err) = finished(command.env("CHICKADEE_CLUSTER_JOIN", "").output().unwrap());
     assert_eq!(code, 2);
     assert!(err.contains(&format!("variable CHICKADEE_CLUSTER_JOIN: {refused}")), "{err}");

@@ -211,3 +211,16 @@ fn a_folder_named_tilde_keeps_its_files() {
     fs::create_dir(setup.path("~")).unwrap();
     assert!(shown().contains("data_dir = \"./~/cache\""), "{}", shown());
 }
+
+#[test]
+fn users_and_passwords_with_bare_carriage_returns_are_read() {
+    let setup = Setup::new();
+    setup.write("password", "# ours\rold\rnew\r");
+    setup.write("users", "# ours\ruser app on >a ~* +@all\ruser job on >b ~* +@all\r");
+    let passwords = format!("client.password_file={}", setup.path("password").display());
+    let users = format!("client.acl_file={}", setup.path("users").display());
+    let cluster = Cluster::started(1, &[&passwords, &users]);
+    for [user, password] in [["default", "old"], ["default", "new"], ["app", "a"], ["job", "b"]] {
+        assert_eq!(cluster.client(0).run(&["AUTH", user, password]), ok(), "{user}");
+    }
+}

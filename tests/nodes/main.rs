@@ -52,6 +52,7 @@ mod scripts;
 mod secret_change;
 mod sentinel;
 mod service;
+mod service_user;
 mod settings;
 mod shipments;
 mod slow_log;

@@ -25,6 +25,18 @@ pub enum ReadError {
     TooLarge(usize),
 }
 
+/// Returns whether there is certainly no file at `path`. A folder that may not be entered, or a
+/// broken link, is a fault that reading the file will report.
+pub fn is_absent(path: impl AsRef<Path>) -> bool {
+    for (depth, part) in path.as_ref().ancestors().enumerate() {
+        match part.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            _ => return depth > 0 && part.is_dir(),
+        }
+    }
+    true
+}
+
 /// The content and the permissions of a file.
 pub struct InputFile {
     bytes: Zeroizing<Vec<u8>>,
@@ -57,7 +69,7 @@ impl InputFile {
     }
 
     /// Returns the content as it is stored.
-    pub(crate) fn bytes(&self) -> &[u8] {
+    pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 

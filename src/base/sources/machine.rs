@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::load::Machine;
 use crate::config::settings::SETTINGS;
+use crate::runtime::input_file::is_absent;
 use crate::runtime::platform::total_memory;
 use crate::types::node::NAME_MAX;
 
@@ -58,7 +59,7 @@ fn credentials(folder: &Path) -> BTreeMap<&'static str, PathBuf> {
     let files = known.map(|name| (name, folder.join(name)));
     let is_there = |path: &Path| match is_blank(path) {
         Ok(blank) => !blank,
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
+        Err(_) => !is_absent(path),
     };
     files.filter(|(_, path)| is_there(path)).collect()
 }

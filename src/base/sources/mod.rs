@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
-use machine::{Folders, this_machine};
+pub use machine::{Folders, this_machine};
 use zeroize::Zeroizing;
 
 use crate::config::Config;

@@ -1,12 +1,13 @@
 //! TLS for connections that this program opens to other servers, such as the source of an import.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::crypto::ring as provider;
 use rustls::{ClientConfig, RootCertStore};
 
 use super::pem::{PemError, PemFile};
+use crate::runtime::input_file::is_absent;
 
 /// Where systems keep their trusted authorities: Debian and Arch, Red Hat, SUSE, Alpine and BSD.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
@@ -49,7 +50,7 @@ pub fn config(files: Files<'_>) -> Result<Arc<ClientConfig>, PemError> {
 }
 
 fn system_authorities() -> PathBuf {
-    let installed = SYSTEM_AUTHORITIES.into_iter().find(|path| Path::new(path).exists());
+    let installed = SYSTEM_AUTHORITIES.into_iter().find(|path| !is_absent(path));
     std::env::var_os("SSL_CERT_FILE")
         .map_or_else(|| installed.unwrap_or(SYSTEM_AUTHORITIES[0]).into(), PathBuf::from)
 }

@@ -89,8 +89,9 @@ pub fn hidden_character(line: &str) -> Option<&'static str> {
 
 /// Returns the lines with their numbers, from 1. Line breaks are removed, and so are byte-order
 /// marks: a file that was joined from several has one at the start of each part.
+/// A line ends with LF, CRLF or a bare CR, as editors show it.
 pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
+    let lines = text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
     (1..).zip(lines.map(|line| line.trim_start_matches(BYTE_ORDER_MARK)))
 }
 
@@ -130,6 +131,12 @@ mod tests {
         }
         assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(EncodingError::Utf32));
         assert_eq!(decode(b"a\n# Gr\xf6\xdfe\n"), Err(EncodingError::Line(2)));
+    }
+
+    #[test]
+    fn a_bare_carriage_return_ends_a_line() {
+        let text = "# users\ra\r\rb\r\r\nc\r";
+        assert_eq!(entries(text).collect::<Vec<_>>(), [(2, "a"), (4, "b"), (5, "c")]);
     }
 
     #[test]

@@ -42,6 +42,10 @@ pub(super) struct ReservedCount(u64);
 impl ExportFile {
     /// Starts a file that will replace `path`, or its target if `path` is a symbolic link.
     pub(super) fn create(path: &Path, full: Latch) -> Result<Self, Failure> {
+        // A link into a folder that may not be entered must not be replaced as if it led nowhere.
+        path.try_exists().map_err(|error| {
+            Failure::Failed(format!("cannot write {}: {error}", path.display()))
+        })?;
         let target = target_of(path);
         // A rename would replace a device or a pipe instead of writing to it.
         let is_special = fs::metadata(&target).is_ok_and(|found| !found.is_file());

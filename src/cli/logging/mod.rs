@@ -76,7 +76,8 @@ pub(super) fn start(config: &LogConfig) -> Result<Level, Failure> {
 /// Writes the queued lines, and then `message` to stderr, before the process ends. If logging has
 /// started, this takes at most [`LOG_FLUSH_TIMEOUT`].
 pub(super) fn finish(message: Option<&str>) {
-    match (QUEUE.get(), message) {
+    let message = message.map(with_error_priority);
+    match (QUEUE.get(), message.as_deref()) {
         (Some(queue), Some(message)) => queue.enqueue_fatal(message),
         (None, Some(message)) => output::note(message),
         (_, None) => {}
@@ -84,6 +85,15 @@ pub(super) fn finish(message: Option<&str>) {
     if let Some(queue) = QUEUE.get() {
         queue.wait_drained(LOG_FLUSH_TIMEOUT);
     }
+}
+
+/// Gives each line the priority of an error, if stderr leads to the journal.
+fn with_error_priority(message: &str) -> String {
+    if !leads_to_journal() {
+        return message.to_owned();
+    }
+    let prefix = format!("<{}>", priority(tracing::Level::ERROR));
+    message.split_inclusive('\n').flat_map(|line| [prefix.as_str(), line]).collect()
 }
 
 /// Reports a panic. The default hook would lose the queued lines, and a hung collector would keep
@@ -144,7 +154,7 @@ fn open_journal() -> Result<JournalSocket, Failure> {
 /// Returns whether stderr is the stream that the service manager connected to the journal. The
 /// presence of `JOURNAL_STREAM` alone proves nothing: a child of a service inherits it even with
 /// another stderr.
-fn leads_to_journal() -> bool {
+pub(super) fn leads_to_journal() -> bool {
     let Ok(journal_stream) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from);
     let stream = stderr.and_then(|file| file.metadata());

@@ -150,7 +150,8 @@ pub struct DirectoryStorage {
     is_temporary: bool,
 }
 
-const LOCK_FILE: &str = "lock";
+/// The file whose lock gives one process the folder.
+pub const LOCK_FILE: &str = "lock";
 /// The extension of files that are being written.
 const UNFINISHED: &str = "new";
 

@@ -1,5 +1,6 @@
 //! Tests of the routes against a fake node.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Body;

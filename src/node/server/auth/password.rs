@@ -84,7 +84,7 @@ pub enum PasswordsError {
 
 impl Passwords {
     /// Parses a password file. Each line that is neither blank nor a comment is a password. The
-    /// line ending (LF or CRLF) is not part of it, but spaces are.
+    /// line ending (LF, CRLF or CR) is not part of it, but spaces are.
     pub fn from_lines(text: &str) -> Result<Self, PasswordsError> {
         let lines = text_file::entries(text).take(PASSWORDS_MAX + 1);
         let passwords: Vec<PasswordHash> =
@@ -116,8 +116,8 @@ pub(in crate::server) fn ambiguous_lines(
             }
             None if word.starts_with("requirepass ") => "`requirepass` is part of the password",
             None if word.contains(" # ") => "the comment behind it is part of the password",
-            Some(_) if !word.contains('\r') => return None,
-            _ => text_file::hidden_character(line)?,
+            Some(_) => return None,
+            None => text_file::hidden_character(line)?,
         };
         Some((number, reading))
     })
@@ -170,8 +170,7 @@ mod tests {
     fn lines_that_may_be_misread_are_reported() {
         let text = "# a comment\n#word\nplain\r\nspaced \n \n###\n";
         assert_eq!(ambiguous_lines(text).map(|(line, _)| line).collect::<Vec<_>>(), [2, 4]);
-        for line in ["'pw'", "requirepass pw", "pw # ours", "old\rnew", "# ours\rpw", "pw\u{200b}"]
-        {
+        for line in ["'pw'", "requirepass pw", "pw # ours", "pw\u{200b}"] {
             assert_eq!(ambiguous_lines(line).count(), 1, "{line:?}");
         }
     }

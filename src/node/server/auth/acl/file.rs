@@ -142,13 +142,9 @@ fn read(setting: &'static str, path: &Path) -> Result<Zeroizing<String>, UsersEr
 }
 
 /// Returns the line number and the cause for each line of an ACL file that may be parsed
-/// differently from how it looks. Comment lines are checked only if they contain a carriage return,
-/// which an editor may show as a line break although the parser does not: the text after it then
-/// looks like a rule, but is part of the comment.
+/// differently from how it looks.
 pub(super) fn ambiguous_rules(text: &str) -> impl Iterator<Item = (usize, &'static str)> {
-    let lines = text_file::lines(text);
-    let lines =
-        lines.filter(|(_, line)| !line.trim_start().starts_with('#') || line.contains('\r'));
+    let lines = text_file::entries(text);
     lines.filter_map(|(number, line)| Some((number, text_file::hidden_character(line)?)))
 }
 

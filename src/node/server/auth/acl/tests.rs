@@ -130,7 +130,6 @@ fn an_error_in_a_file_is_reported_with_its_line_and_without_passwords() {
         ("-config.set", "names a command that does not exist here"),
         ("db=1,", "is not db= with numbers"),
         ("on\u{a0}~*", "no-break space"),
-        ("on\ruser c", "carriage return"),
         ("~* ~a", "write resetkeys before it"),
         ("&* &a", "write resetchannels before it"),
         ("%X~a", "is not one of %R~pattern"),
@@ -239,5 +238,5 @@ fn rules_for_modules_change_nothing() {
 #[test]
 fn a_line_that_hides_something_is_reported() {
     let text = "# a\u{a0}b\n# users\ruser default off\nuser a on >x\u{a0}~*\nuser b\ton\r\n";
-    assert_eq!(ambiguous_rules(text).map(|(line, _)| line).collect::<Vec<_>>(), [2, 3]);
+    assert_eq!(ambiguous_rules(text).map(|(line, _)| line).collect::<Vec<_>>(), [4]);
 }
