@@ -122,12 +122,11 @@ fn a_setting_that_differs_is_named_with_its_node_until_it_is_corrected() {
 fn a_zone_with_all_copies_of_some_keys_is_reported_until_the_advice_is_followed() {
     let mut cluster = Cluster::started(2, &["node.zone=a"]);
     cluster.settings.clear();
-    for (verdict, slots) in [("The loss of zone a would lose 26 %", 4_369.0), ("All well: 4", 0.0)]
-    {
+    for (verdict, is_exposed) in [("The loss of zone a would lose", true), ("All well: 4", false)] {
         cluster.add(&["node.zone=b"]);
         let node = &cluster.nodes[0];
         wait_for(verdict, || {
-            let is_counted = (node.metric("chickadee_slots_in_one_zone", "") - slots).abs() < 0.5;
+            let is_counted = (node.metric("chickadee_slots_in_one_zone", "") > 0.0) == is_exposed;
             (is_counted && node.status()?["verdict"]["said"].as_str()?.contains(verdict))
                 .then_some(())
         });

@@ -20,7 +20,9 @@ pub(crate) fn is_true(verdict: &Verdict, script: &Script, offsets: &[u64]) -> bo
     verdict.said.split(". ").all(|sentence| {
         sentence.starts_with(&format!("All well: {nodes} node")) && !differ_by(300)
             || sentence.starts_with(super::clocks::VERDICT) && differ_by(20)
-            || sentence.starts_with("The loss of zone") && script.lopsided && !differ_by(300)
+            || sentence.starts_with("The loss of zone")
+                && script.lopsided
+                && (!differ_by(300) || verdict.said.contains(super::clocks::VERDICT))
             || sentence.starts_with("Messages were dropped") && script.faults().next().is_some()
             || sentence.contains("dropped after a network split") && !script.stays_connected()
             || sentence.contains(" set aside ") && script.forgetful

@@ -19,21 +19,21 @@ const SYSTEM_DATA_DIR: &str = "/var/lib/chickadee";
 
 /// The folders that are named by environment variables.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Folders {
+pub struct Folders {
     /// `$STATE_DIRECTORY`: the service manager's folder for the node's data.
-    pub(super) state: Option<PathBuf>,
+    pub state: Option<PathBuf>,
     /// `$RUNTIME_DIRECTORY`: the service manager's folder for the node's sockets.
-    pub(super) runtime: Option<PathBuf>,
+    pub runtime: Option<PathBuf>,
     /// `$XDG_STATE_HOME`.
-    pub(super) state_home: Option<PathBuf>,
+    pub state_home: Option<PathBuf>,
     /// `$HOME`.
-    pub(super) home: Option<PathBuf>,
+    pub home: Option<PathBuf>,
     /// `$CREDENTIALS_DIRECTORY`.
-    pub(super) credentials: Option<PathBuf>,
+    pub credentials: Option<PathBuf>,
 }
 
 /// Inspects the host.
-pub(super) fn this_machine(folders: &Folders) -> Machine {
+pub fn this_machine(folders: &Folders) -> Machine {
     let Folders { state, runtime, state_home, home, credentials: folder } = folders;
     let given = |folder: &Option<PathBuf>| folder.clone().filter(|folder| folder.is_absolute());
     let system = rustix::system::uname();

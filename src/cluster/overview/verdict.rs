@@ -82,6 +82,8 @@ pub(super) fn verdict_with(
     } else {
         first_cause(scene, observations)
     };
+    // While members change, the placement is not the one that will last.
+    let zone = exposed_zone(scene).filter(|_| cause.is_none());
     let findings = [
         cause,
         starvation,
@@ -102,13 +104,13 @@ pub(super) fn verdict_with(
     let judged = judged.or_else(|| has_slow_commands(scene));
     let judged = judged.into_iter().chain(has_wrong_clocks(scene));
     let judged = judged.reduce(|first, next| combine(first, &next));
-    let judged = judged.unwrap_or_else(|| {
-        let well = is_well(scene, observations);
-        match exposed_zone(scene) {
-            Some(warning) => combine(warning, &Verdict { said: String::new(), ..well }),
-            None => well,
+    let judged = match (judged, zone) {
+        (Some(judged), Some(zone)) => combine(judged, &zone),
+        (None, Some(zone)) => {
+            combine(zone, &Verdict { said: String::new(), ..is_well(scene, observations) })
         }
-    });
+        (judged, None) => judged.unwrap_or_else(|| is_well(scene, observations)),
+    };
     with_foreign_cluster(scene, with_hot_spots(scene, with_secret_step(scene, judged)))
 }
 
