@@ -74,6 +74,7 @@ impl MembershipTask {
         log::info!(revision = facts.revision, "cluster facts changed");
         self.facts = facts;
         self.core.set_ring_grace(now, self.facts.ring_grace);
+        self.core.set_replicas(self.facts.replicas);
         self.changed = true;
     }
 

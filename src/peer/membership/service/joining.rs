@@ -294,6 +294,7 @@ impl MembershipTask {
         let members = cluster.records.len();
         self.facts = cluster.facts.clone();
         self.core.set_ring_grace(now, self.facts.ring_grace);
+        self.core.set_replicas(self.facts.replicas);
         let announced = cluster.records.first().map(|record| record.identity.clone());
         self.merge(now, cluster);
         if matches!(self.core.identity().phase, Phase::Joining | Phase::Returning) {
@@ -353,6 +354,7 @@ impl MembershipTask {
         self.level.form(now);
         self.enter_cluster(now);
         self.core.set_ring_grace(now, self.facts.ring_grace);
+        self.core.set_replicas(self.facts.replicas);
         // Become active at once, because there is no node to sync from.
         self.core.set_phase(now, Phase::Active);
         self.resume_ring(now);

@@ -19,6 +19,7 @@ use super::quarantine::QuarantineNotice;
 use crate::limits::{ANNOUNCE_FANOUT, GOSSIP_DATAGRAM_MAX};
 use crate::membership::swim::backchannel::{ProbeAnswer, SharedBackchannel};
 use crate::membership::swim::codec::{PacketCodec, announcer};
+use crate::membership::swim::flapping::FailureSeries;
 use crate::membership::swim::health::{Health, LATE};
 use crate::membership::swim::identity::{order, with_phase};
 use crate::membership::swim::member::{Change, Member, Table};
@@ -193,6 +194,10 @@ pub struct Membership {
     pub(super) life: Life,
     pub(super) ring_grace: Duration,
     pub(super) quorum: Quorum,
+    /// The recent failures of each member, since this node last lacked a majority.
+    pub(super) failures: BTreeMap<NodeId, FailureSeries>,
+    /// Whether slots have more than one copy.
+    pub(super) has_replicas: bool,
     /// The dead members that stay on the ring beyond `ring_grace`, as all placeholders do.
     pub(super) awaited: BTreeSet<NodeId>,
     /// The time at which this node last regained a majority.
@@ -262,6 +267,8 @@ impl Membership {
             life: Life::Member,
             ring_grace: options.ring_grace,
             quorum: Quorum::Majority,
+            failures: BTreeMap::new(),
+            has_replicas: false,
             awaited: BTreeSet::new(),
             majority_regained: None,
             started: now,
@@ -544,13 +551,16 @@ impl Membership {
         self.events.push_back(Event::Member { node, before });
         let Some(member) = self.table.get(node) else { return };
         let generation = member.identity.generation;
+        let series = self.failures.entry(node);
+        series.or_insert_with(|| FailureSeries::new(now, generation)).handle_change(now, member);
         // Count changes of state. A new member counts as one, unless it was already gone when this
         // node learned of it.
         if before.map_or_else(|| !member.is_gone(), |before| before != member.state) {
             self.metrics.transitions(member.state).increment(1);
         }
         if member.state == MemberState::Suspect {
-            let at = now + self.suspicion_timeout().saturating_mul(SECONDHAND_SUSPICION_FACTOR);
+            let timeout = self.suspicion_timeout().saturating_mul(SECONDHAND_SUSPICION_FACTOR);
+            let at = if self.is_crash_looping(now, member) { now } else { now + timeout };
             self.timers
                 .arm(at, TimerAction::DecideSuspicion(member.identity.clone(), member.incarnation));
         }
@@ -558,7 +568,7 @@ impl Membership {
             if self.back.with(|back| back.is_removed(node, generation)) {
                 self.remove_from_ring(node, generation);
             } else {
-                let at = now + self.grace_of(node);
+                let at = now.max(self.flapping_since(node).unwrap_or(now) + self.grace_of(node));
                 self.timers.arm(at, TimerAction::Remove(node, generation));
             }
         }
@@ -617,6 +627,9 @@ impl Membership {
     /// Returns the start of a dead member's grace period. Members that stop one after the other
     /// share that of the last, because the whole cluster may be stopping.
     fn grace_began(&self, member: &Member, now: Instant) -> Instant {
+        if let Some(since) = self.flapping_since(member.identity.node) {
+            return since;
+        }
         let is_paused = |it: &&Member| it.identity.phase == Phase::Paused && !it.removed;
         let stopped = self.table.iter().filter(|it| is_paused(it) && is_paused(&member));
         stopped.map(|it| if it.is_gone() { it.since } else { now }).fold(member.since, Instant::max)
@@ -667,6 +680,7 @@ impl Membership {
             self.table.remove(identity.node);
             self.notices.remove(&identity.node);
             self.accused.remove(&identity.node);
+            self.failures.remove(&identity.node);
             self.drive(now, |swim, outbox| swim.handle_timer(Timer::RemoveDown(identity), outbox));
         }
         // foca stops all its timers when it knows no other live member, and would stay alone

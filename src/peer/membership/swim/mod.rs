@@ -27,7 +27,7 @@
 //!
 //! - `engine`, `commands`: the inputs and outputs of [`Membership`], and its commands.
 //! - `member`, `identity`, `merge`: the member table, and the rules for conflicting records.
-//! - `suspicion`, `health`, `timers`, `profile`: failure detection and its timing.
+//! - `suspicion`, `flapping`, `health`, `timers`, `profile`: failure detection and its timing.
 //! - `codec`, `notice`, `backchannel`: the hooks into foca.
 //! - `seal`, `rejected_packets`: packet encryption, and the accounting of rejected packets.
 //!
@@ -43,6 +43,7 @@ mod backchannel;
 mod codec;
 mod commands;
 mod engine;
+mod flapping;
 #[cfg(test)]
 mod golden;
 mod health;

@@ -25,6 +25,8 @@ impl Membership {
         let before = std::mem::replace(&mut self.quorum, quorum);
         if quorum == Quorum::Majority && before != quorum {
             self.majority_regained = Some(now);
+            // The failures that it has seen meanwhile may have been its own.
+            self.failures.clear();
         }
         self.review_credibility(now);
         if before == Quorum::Lost {

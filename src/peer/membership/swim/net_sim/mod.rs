@@ -9,6 +9,7 @@
 //!
 //! `goals` measures detection and healing times, and `hostile` tests forged datagrams.
 
+mod flapping;
 mod goals;
 mod hostile;
 
