@@ -38,6 +38,7 @@ mod export;
 mod failure;
 mod file_report;
 mod generate;
+mod host_address;
 mod import;
 mod inspect;
 mod keys;

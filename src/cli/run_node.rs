@@ -1,6 +1,7 @@
 //! The one place where the command line starts a node.
 
 use std::mem::ManuallyDrop;
+use std::net::IpAddr;
 use std::path::Path;
 
 use chickadee_base::config::{Config, StopPolicy};
@@ -9,9 +10,9 @@ use chickadee_node::limits::STALL_TIMEOUT;
 use chickadee_node::persist::NodeFileError;
 use chickadee_node::{Error, Node};
 
-use crate::cli::file_report;
 use crate::cli::reload::Reload;
 use crate::cli::service::ServiceManager;
+use crate::cli::{file_report, host_address};
 
 /// The reason why a node failed to run.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub(super) enum NodeFailure {
     Settings(String),
     /// Any other error, such as a port that is in use or a final snapshot that failed.
     Failed(String),
+    /// The node has stopped in order, because its host has this new address.
+    AddressChanged(IpAddr),
 }
 
 impl NodeFailure {
@@ -55,13 +58,23 @@ pub(super) fn run_node(
             StopPolicy::Leave => handover_timeout * 2,
         };
         let secret_file = config.security.secret_file.clone();
+        tokio::select! {
+            biased;
+            () = stop.opened() => return Ok(()),
+            () = host_address::wait(&config) => {}
+        }
         let started = Node::start(config).await;
         let node = started.map_err(|error| NodeFailure::of(&error, secret_file.as_deref()))?;
+        let mut new_address = None;
         let life = async {
             tokio::select! {
                 biased;
                 () = node.stopped() => Ok(()),
                 () = stop.opened() => node.stop().await,
+                new = node.address_changed() => {
+                    new_address = Some(new).filter(|_| !node.is_stopping());
+                    node.stop().await
+                }
                 () = reload.follow(&node, &manager) => Ok(()),
             }
         };
@@ -69,6 +82,10 @@ pub(super) fn run_node(
         // The process is about to exit. Dropping the node would free its values one by one while
         // `ring_grace` runs, and wait for a thread that a stalled disk may block for ever.
         let _ends_with_the_process = ManuallyDrop::new(node);
+        // The node has logged a failed snapshot, which is no reason to stay away.
+        if let Some(new) = new_address.filter(|_| !stop.is_open()) {
+            return Err(NodeFailure::AddressChanged(new));
+        }
         ended.map_err(|error| NodeFailure::Failed(error.to_string()))
     })
 }

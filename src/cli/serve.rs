@@ -17,7 +17,7 @@ use crate::cli::args::ServeArgs;
 use crate::cli::failure::Failure;
 use crate::cli::reload::Reload;
 use crate::cli::run_node::{NodeFailure, run_node};
-use crate::cli::{logging, sources};
+use crate::cli::{host_address, logging, sources};
 
 /// Further signals that arrive within this time after the first one are ignored.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);
@@ -49,6 +49,7 @@ pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
             done = node => done.map_err(|failure| match failure {
                 NodeFailure::Settings(why) => Failure::Usage(why),
                 NodeFailure::Failed(why) => Failure::Failed(why),
+                NodeFailure::AddressChanged(new) => host_address::restart(new),
             }),
             number = signals.twice(&stop) => Err(Failure::Signal(number)),
             folder = orphaned(args.throwaway.as_deref()) => {

@@ -150,8 +150,7 @@ impl<'a> Notifier<'a> {
             states.push(NotifyState::Status(&self.status));
         }
         if needs_extension {
-            let micros = u32::try_from(EXTENSION.as_micros()).unwrap_or(u32::MAX);
-            states.push(NotifyState::ExtendTimeoutUsec(micros));
+            states.push(extension());
         }
         send(&states);
     }
@@ -177,6 +176,15 @@ impl<'a> Notifier<'a> {
             }
         }
     }
+}
+
+/// Reports why the node has not started yet, and asks for more time.
+pub(super) fn postpone_start(status: &str) {
+    send(&[NotifyState::Status(status), extension()]);
+}
+
+fn extension() -> NotifyState<'static> {
+    NotifyState::ExtendTimeoutUsec(u32::try_from(EXTENSION.as_micros()).unwrap_or(u32::MAX))
 }
 
 /// Sends `states`, after the earlier notifications that the manager has not taken yet.

@@ -2,7 +2,6 @@
 //! to the host (`Seams`: network, clock, randomness and data folder). Errors in any of them surface
 //! here, before a port is bound.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -31,7 +30,7 @@ use super::certificates::{client_tls, peer_credentials};
 use super::key_file::KeyFile;
 use super::node_file_writer::NodeFileWriter;
 use super::overrides::store_policy;
-use super::ports::{Ports, is_reachable, optional_ports};
+use super::ports::{is_reachable, optional_ports};
 use super::secret_watch::read_secret;
 use super::{Addresses, Error, Seams, library_file, provisional_file};
 use crate::persist::stored_ring::{StoredRing, guessed_placeholder};
@@ -187,16 +186,6 @@ impl Bootstrap {
             max_mtu: config.peer.max_mtu,
             disable_gso: config.peer.disable_gso,
         }
-    }
-
-    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to.
-    pub(super) async fn addresses(
-        &self,
-        ports: &Ports,
-        peer: SocketAddr,
-    ) -> Result<Addresses, Error> {
-        let known: Vec<SocketAddr> = self.file.members.iter().map(|seed| seed.peer).collect();
-        ports.addresses(&self.config, peer, &known).await
     }
 
     /// Returns the options of the membership service.

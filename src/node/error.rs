@@ -46,6 +46,10 @@ pub enum Error {
         /// The error from the operating system.
         source: std::io::Error,
     },
+    /// The host has no address that other nodes could reach. Nothing was started; try again when
+    /// its network is up.
+    #[error("no address to advertise: {0}")]
+    NoAddress(String),
     /// The Unix socket for clients cannot be created, or its path is occupied. Nothing was started.
     #[error("cannot listen on {path} (client.unix_socket): {source}")]
     UnixSocket {
@@ -152,6 +156,7 @@ impl Error {
             | Self::Storage(_)
             | Self::NodeFile(_)
             | Self::Bind { .. }
+            | Self::NoAddress(_)
             | Self::UnixSocket { .. }
             | Self::Transport(_)
             | Self::Admin(_)

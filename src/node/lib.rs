@@ -18,6 +18,7 @@
 //! | `client`, `calls`, `loader`, `error`, `stats` | the API for embedding programs |
 //! | `typed`, `conditional`, `expiry` | its typed caches, conditional writes and TTLs |
 //! | `start`, `bootstrap`, `shards`, `ports`, `descriptors`, `certificates` | startup |
+//! | `host_address` | chooses the address to advertise, and notices when it changes |
 //! | `backend`, `sentinel`, `slot_map` | connect the Redis server to the cluster layer |
 //! | `peer_check` | checks that a node answers before clients are sent to it |
 //! | `reload`, `renewal` | apply changed settings and certificates |
@@ -51,6 +52,7 @@ mod export_times;
 mod file_check;
 #[cfg(test)]
 mod golden;
+mod host_address;
 mod key_file;
 mod library_file;
 pub mod limits;
@@ -119,6 +121,7 @@ pub use descriptors::files_for;
 use disk::Disk;
 pub use error::{Error, Outcome};
 pub use file_check::{FileGroup, allows_anonymous};
+pub use host_address::missing_address;
 pub use liveness::Stuck;
 pub use loader::LoadError;
 use loader::Loaders;
@@ -226,6 +229,7 @@ pub(crate) struct NodeState {
     recorder: PrometheusHandle,
     striped_metrics: StripedMetrics,
     addresses: Addresses,
+    address_watch: host_address::AddressWatch,
     members: Members,
     transport: Arc<Transport>,
     vitals: Arc<Vitals>,

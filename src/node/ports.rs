@@ -2,27 +2,21 @@
 //! them.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use chickadee_base::config::{Config, keys, seed_address};
+use chickadee_base::config::{Config, keys};
 use chickadee_base::log;
-use chickadee_base::runtime::clock::within;
 use chickadee_base::runtime::net::{Net, TcpListener};
 use chickadee_base::runtime::tasks::Executor;
 use chickadee_base::types::OptionalPorts;
 use chickadee_peer::limits::UDP_BUFFER;
 use chickadee_peer::membership::socket::GossipSocket;
-use futures_util::stream::{FuturesOrdered, StreamExt};
 
 use super::Error;
 use crate::admin;
 use crate::admin::status::Addresses;
+use crate::host_address::HostAddresses;
 use crate::server::{ClientSocket, ListenerKind, Port};
-
-/// How long the start waits for the DNS lookups of the seeds, which run concurrently. Without this
-/// limit, a lookup would take ten seconds or more to fail if the name server does not answer.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The address of a client or cluster port that is off. Messages and the status must have one.
 const OFF: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -39,7 +33,6 @@ pub(super) struct Ports {
     pub(super) gossip: GossipSocket,
     /// `None` in a simulation, where there is no HTTP.
     pub(super) admin: Option<admin::AdminListeners>,
-    net: Net,
 }
 
 impl Ports {
@@ -87,16 +80,15 @@ impl Ports {
         } else {
             Some(admin::AdminListeners::bind(&config.admin).await?)
         };
-        Ok(Self { entrances, gossip: GossipSocket::new(gossip), admin, net })
+        Ok(Self { entrances, gossip: GossipSocket::new(gossip), admin })
     }
 
-    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to,
-    /// and `known` are the peer addresses of the last known members.
-    pub(super) async fn addresses(
+    /// Returns the addresses to advertise. `peer` is the address that the transport is bound to.
+    pub(super) fn addresses(
         &self,
         config: &Config,
         peer: SocketAddr,
-        known: &[SocketAddr],
+        host: &HostAddresses,
     ) -> Result<Addresses, Error> {
         let first = |entrance: ListenerKind, what: &'static str| {
             let found = self.entrances.iter().find(|(_, which)| *which == entrance);
@@ -119,22 +111,18 @@ impl Ports {
             (keys::GOSSIP_ADVERTISE, config.gossip.advertise, gossip),
             (keys::PEER_ADVERTISE, config.peer.advertise, peer),
         ];
-        let others = [admin, client_tls, cluster_tls, sentinel, sentinel_tls].into_iter().flatten();
-        let all = wanted.iter().map(|(_, set, bound)| set.unwrap_or(*bound)).chain(others);
-        let Routes { seeds, out, seeds_are_local } =
-            self.routes(config, known, &all.collect::<Vec<_>>()).await;
-        let host = seeds.or(out);
-        let lost = wanted.iter().filter(|(_, set, bound)| seeds.lacks(set.unwrap_or(*bound)));
-        let lost: Vec<&str> = lost.map(|(key, ..)| *key).collect();
+        let guessed = wanted.map(|(key, set, bound)| (key, set.unwrap_or(bound)));
+        let guessed: Vec<_> = guessed.iter().filter(|(_, it)| host.is_guess(it.ip())).collect();
+        let host = |wildcard| host.instead_of(wildcard).map(|it| it.ip);
         let [client, cluster, gossip, peer] =
             wanted.map(|(_, set, bound)| advertised(set, bound, host));
         let admin = admin.map(|admin| advertised(None, admin, host));
-        if !lost.is_empty() && !seeds_are_local {
+        if let Some((_, wildcard)) = guessed.first() {
             log::warn!(
-                settings = lost.join(", "),
-                told = %host.any.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()),
+                settings = guessed.iter().map(|(key, _)| *key).collect::<Vec<_>>().join(", "),
+                told = %advertised(None, *wildcard, host).ip(),
                 "no address to advertise was found from the routes to the seeds: using a guess; \
-                 set these settings"
+                 set node.network or these settings"
             );
         }
         warn_of_hidden_admin(admin, peer);
@@ -156,37 +144,6 @@ impl Ports {
             admin,
         })
     }
-
-    /// Finds this host's addresses, if any address in `wanted` is unspecified (a wildcard). The
-    /// source addresses of the routes to the seeds are preferred, then those of the routes to the
-    /// last known members.
-    async fn routes(&self, config: &Config, known: &[SocketAddr], wanted: &[SocketAddr]) -> Routes {
-        let mut routes = Routes::default();
-        let lacks = |seeds: HostAddresses| wanted.iter().any(|address| seeds.lacks(*address));
-        if self.net.is_simulated() || !lacks(routes.seeds) {
-            return routes;
-        }
-        routes.seeds_are_local = !config.cluster.join.is_empty();
-        let mut lookups: FuturesOrdered<_> =
-            config.cluster.join.iter().map(|seed| resolve_seed(self.net, seed)).collect();
-        while let Some(resolved) = lookups.next().await {
-            routes.seeds_are_local &=
-                resolved.first().is_some_and(|target| target.ip().is_loopback());
-            for target in resolved {
-                routes.seeds.take(route_to(target));
-            }
-            if !lacks(routes.seeds) {
-                return routes;
-            }
-        }
-        for target in known {
-            routes.seeds.take(route_to(*target));
-        }
-        for target in OUTSIDE {
-            routes.out.take(route_to(target));
-        }
-        routes
-    }
 }
 
 /// Returns the configured IP addresses of the client and cluster ports, given the bound ones.
@@ -207,66 +164,6 @@ fn configured_for_clients(
         names.client.as_ref().map_or(config.client.advertise, |_| beside_peer(client)),
         names.cluster.as_ref().map_or(config.client.cluster_advertise, |_| beside_peer(cluster)),
     ]
-}
-
-/// Returns the addresses of a seed, or none if its name is not resolved in time. The membership
-/// service keeps trying, and reports the errors.
-async fn resolve_seed(net: Net, seed: &str) -> Vec<SocketAddr> {
-    let Some(resolved) = within(RESOLVE_TIMEOUT, net.resolve(&seed_address(seed))).await else {
-        log::warn!(seed, "seed name was not resolved in time: the node starts anyway");
-        return Vec::new();
-    };
-    resolved.unwrap_or_default()
-}
-
-/// The source addresses of this host's routes to the seeds or the last known members (`seeds`), and
-/// of its default routes (`out`).
-#[derive(Default)]
-struct Routes {
-    seeds: HostAddresses,
-    out: HostAddresses,
-    /// Whether there are seeds and all are on this host. Then the seeds can reach any address of
-    /// this host, so a guessed address needs no warning.
-    seeds_are_local: bool,
-}
-
-/// Addresses outside every local network, for finding the default route. They are reserved for
-/// documentation.
-const OUTSIDE: [SocketAddr; 2] = [
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)), 9),
-    SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9),
-];
-
-/// The addresses by which others reach this host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct HostAddresses {
-    /// The first address found.
-    any: Option<IpAddr>,
-    /// The first IPv4 address found.
-    v4: Option<IpAddr>,
-}
-
-impl HostAddresses {
-    /// Adds the source address of a route. Loopback is ignored: such a route leads to this host.
-    fn take(&mut self, found: Option<IpAddr>) {
-        let found = found.filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
-        self.any = self.any.or(found);
-        self.v4 = self.v4.or_else(|| found.filter(IpAddr::is_ipv4));
-    }
-
-    fn or(self, other: Self) -> Self {
-        Self { any: self.any.or(other.any), v4: self.v4.or(other.v4) }
-    }
-
-    /// Returns the replacement for an unspecified address. A socket on the IPv6 wildcard also
-    /// accepts IPv4, but not the reverse.
-    fn instead_of(self, unspecified: IpAddr) -> Option<IpAddr> {
-        if unspecified.is_ipv4() { self.v4 } else { self.any }
-    }
-
-    fn lacks(self, wanted: SocketAddr) -> bool {
-        wanted.ip().is_unspecified() && self.instead_of(wanted.ip()).is_none()
-    }
 }
 
 /// Logs a warning if the other hosts cannot reach a node's admin HTTP.
@@ -341,26 +238,18 @@ fn bound(
 fn advertised(
     configured: Option<SocketAddr>,
     bound: SocketAddr,
-    host: HostAddresses,
+    host: impl Fn(IpAddr) -> Option<IpAddr>,
 ) -> SocketAddr {
     let wanted = configured.unwrap_or(bound);
     let port = if wanted.port() == 0 { bound.port() } else { wanted.port() };
     let ip = match wanted.ip() {
         ip if !ip.is_unspecified() => ip,
-        ip => host.instead_of(ip).unwrap_or_else(|| match ip {
+        ip => host(ip).unwrap_or_else(|| match ip {
             IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
         }),
     };
     SocketAddr::new(ip, port)
-}
-
-/// Returns the source address of this host's route to `target`. No packet is sent.
-fn route_to(target: SocketAddr) -> Option<IpAddr> {
-    let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let socket = UdpSocket::bind(any).ok()?;
-    socket.connect(target).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }
 
 #[cfg(test)]
@@ -371,17 +260,9 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn host(routes: &[&str]) -> HostAddresses {
-        let mut host = HostAddresses::default();
-        for ip in routes {
-            host.take(ip.parse().ok());
-        }
-        host
-    }
-
     #[test]
     fn an_unspecified_address_is_never_advertised() {
-        let found = host(&["10.0.0.3"]);
+        let found = |_| Some(at("10.0.0.3:0").ip());
         for (set, bound, told) in [
             (None, "0.0.0.0:7401", "10.0.0.3:7401"),
             (None, "[::]:7401", "10.0.0.3:7401"),
@@ -391,21 +272,9 @@ mod tests {
         ] {
             assert_eq!(advertised(set.map(at), at(bound), found), at(told), "{set:?} {bound}");
         }
-        let none = HostAddresses::default();
-        assert!(none.lacks(at("0.0.0.0:1")) && !none.lacks(at("10.0.0.1:1")));
+        let none = |_| None;
         assert_eq!(advertised(None, at("0.0.0.0:1"), none), at("127.0.0.1:1"));
         assert_eq!(advertised(None, at("[::]:1"), none), at("[::1]:1"));
-    }
-
-    /// A host's own name often resolves to loopback on that host, and may be the first seed.
-    #[test]
-    fn a_loopback_route_is_ignored() {
-        assert_eq!(route_to(at("127.0.1.1:9")).map(|ip| ip.is_loopback()), Some(true));
-        assert_eq!(host(&["127.0.0.1", "::1", "0.0.0.0"]), HostAddresses::default());
-        let both = host(&["127.0.0.1", "fd00::2", "10.0.0.3"]);
-        assert_eq!(both.instead_of(at("0.0.0.0:1").ip()), Some(at("10.0.0.3:1").ip()));
-        assert_eq!(both.instead_of(at("[::]:1").ip()), Some(at("[fd00::2]:1").ip()));
-        assert!(host(&["fd00::2"]).lacks(at("0.0.0.0:1")), "an IPv4 socket needs an IPv4 address");
     }
 
     #[test]

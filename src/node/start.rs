@@ -33,6 +33,7 @@ use super::bootstrap::Bootstrap;
 use super::calls::{LibraryCalls, ShardHandle};
 use super::descriptors::Descriptors;
 use super::disk::Disk;
+use super::host_address::{AddressWatch, HostAddresses};
 use super::loader::Loaders;
 use super::member_tables::follow_members;
 use super::minority::MinorityGuard;
@@ -117,7 +118,8 @@ async fn start_parts(
     let lane_sockets = descriptors.take_lane_sockets(&bootstrap.config.client, shards.len());
     let options = bootstrap.transport(&directory, &vitals, &metrics, &tasks, lane_sockets);
     let transport = bind_peers(&port, options).await?;
-    let addresses = bootstrap.addresses(&ports, transport.local_addr()).await?;
+    let host = HostAddresses::find(&bootstrap.config, bootstrap.seams.net, &bootstrap.file).await?;
+    let addresses = ports.addresses(&bootstrap.config, transport.local_addr(), &host)?;
     let options = bootstrap.members(&addresses, node_file.clone(), files);
     let (members, service) = Members::prepare(options);
     directory.set(members.clone());
@@ -154,6 +156,7 @@ async fn start_parts(
         recorder,
         striped_metrics,
         addresses,
+        address_watch: AddressWatch::default(),
         members,
         transport,
         vitals,
@@ -195,6 +198,7 @@ async fn start_parts(
     inner.begin_warm_start(file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
     service.start(&gossip, parts);
+    inner.watch_address(host, &control);
     run(&inner, &joined, &control, &gossip, ports.entrances);
     Ok(inner)
 }

@@ -114,7 +114,9 @@ impl NodeState {
         self.stopping.open();
         self.listeners.stop();
         self.send_clients_away().await;
-        let leaves = self.config.cluster.on_stop == StopPolicy::Leave && self.try_to_drain().await;
+        let leaves = self.config.cluster.on_stop == StopPolicy::Leave
+            && !self.address_watch.is_outdated()
+            && self.try_to_drain().await;
         let stopped = if leaves {
             self.depart().await;
             Ok(())
@@ -378,7 +380,7 @@ impl NodeState {
         total: Option<Duration>,
         done: impl Fn(&Self) -> (bool, usize),
     ) -> usize {
-        let mut timeout = WorkTimeout::new(total, STALL_TIMEOUT, self.clock.now());
+        let mut timeout = self.address_watch.handover_timeout(total, self.clock.now());
         let mut meter = None;
         // Slots that come and go are no progress, so only a new minimum counts.
         let mut fewest = 0;

@@ -251,6 +251,29 @@ fn a_node_without_an_address_to_advertise_warns_once() {
     assert_eq!(found, [""; 0], "the route to a seed supplies the address to advertise");
 }
 
+#[test]
+fn a_subnet_chooses_the_advertised_address() {
+    let folder = tempfile::tempdir().unwrap();
+    let log =
+        log_of_start(folder.path(), &["client.advertise=0.0.0.0:7", "node.network=127.0.0.0/8"]);
+    assert!(log.last().unwrap().contains("client=127.0.0.1:7 "), "{log:#?}");
+    assert!(!log.concat().contains("no address to advertise"), "{log:#?}");
+}
+
+#[test]
+fn a_network_that_can_supply_no_address_is_refused() {
+    for (network, admin, why) in [
+        ("10.0.0.0/33", "0.0.0.0:0", "not an interface or a subnet"),
+        ("10.0.0", "0.0.0.0:0", "not an interface or a subnet"),
+        ("eth0,eth1", "0.0.0.0:0", "not an interface or a subnet"),
+        ("fd00::/64", "0.0.0.0:0", "is an IPv6 subnet"),
+        ("eth1", "127.0.0.1:0", "applies to no port"),
+    ] {
+        let (code, _, error) = run(&["serve", "--node-network", network, "--admin-listen", admin]);
+        assert!(code == 2 && error.contains("node.network") && error.contains(why), "{error}");
+    }
+}
+
 // --- a fake node ---------------------------------------------------------------------------
 
 /// A fake single node with one key, whose readiness the test controls.

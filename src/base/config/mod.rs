@@ -11,6 +11,7 @@
 //! | [`compared`] | the digests of the settings that should be equal on all nodes |
 //! | [`describe`] | generates the example file and the manual pages |
 //! | [`keys`], [`log_filter`] | names of settings for other modules; the parser of `log.level` |
+//! | [`network`] | the interface or subnet of `node.network` |
 //! | `tunables` | the settings that `CONFIG SET` overrides |
 //!
 //! # Adding a setting
@@ -46,6 +47,7 @@ mod facts;
 pub mod keys;
 pub mod load;
 pub mod log_filter;
+pub mod network;
 mod relations;
 pub mod setting;
 pub mod settings;
@@ -248,6 +250,8 @@ pub struct NodeConfig {
     pub name: NodeName,
     /// `node.zone`.
     pub zone: Option<Zone>,
+    /// `node.network`: an interface such as `eth1`, or a subnet such as `10.0.0.0/16`.
+    pub network: Option<String>,
     /// `node.weight`.
     pub weight: Weight,
     /// `node.threads`: shard threads; 0 = half of the cores, at least one.

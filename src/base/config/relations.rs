@@ -50,6 +50,7 @@ pub(super) fn fatal_conflict(config: &Config) -> Option<(&'static str, String)> 
         .map(|(key, message)| (key, message.to_owned()))
         .or_else(|| masters_of_sentinels(sentinel, client))
         .or_else(|| unusable_socket(client, admin))
+        .or_else(|| Some(("node.network", super::network::conflict(config)?)))
 }
 
 /// Returns the setting and the message of each conflict with which a node still works.

@@ -56,6 +56,7 @@ impl Setting {
     pub fn describe_values(&self) -> String {
         match self.key {
             "client.unix_socket_mode" => "octal 600 to 777".to_owned(),
+            "node.network" => "interface or subnet".to_owned(),
             _ if self.takes_host_name() => "address:port or host:port".to_owned(),
             _ => self.kind.describe(),
         }
@@ -72,6 +73,9 @@ impl Setting {
                 let name = text.trim().parse::<HostPort>();
                 let name = name.map_err(|()| format!("{why} or cache-1.example.com:6379"))?;
                 Ok(Value::Texts(vec![name.to_string()]))
+            }
+            (Err(_), [text]) if self.key == "node.network" => {
+                Ok(Value::Texts(vec![text.trim().parse::<super::network::Network>()?.to_string()]))
             }
             (parsed, _) => parsed,
         }

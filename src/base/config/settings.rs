@@ -125,6 +125,18 @@ pub const SETTINGS: &[Setting] = &[
         ..BLANK
     },
     Setting {
+        key: "node.network",
+        kind: Kind::Name,
+        fallback: "that of the route to the seeds",
+        doc: "The interface or subnet of the node's address, such as `eth1` or `10.0.0.0/16`.",
+        more: "The node advertises its address in that network for each port that listens on \
+               `0.0.0.0` or `[::]` and has no `advertise` setting. Such a port still listens on \
+               all interfaces. The node waits until its host has the address.",
+        put: |c, v| c.node.network = v.text(),
+        get: |c| text(c.node.network.as_ref()),
+        ..BLANK
+    },
+    Setting {
         key: "node.weight",
         kind: Kind::Count { min: 1, max: 100, or: None },
         default: "1",
@@ -407,9 +419,9 @@ pub const SETTINGS: &[Setting] = &[
         fallback: "the listen address",
         doc: "The gossip address that this node advertises to its peers.",
         more: "The gossip, peer, client and cluster ports may each listen on 0.0.0.0 without an \
-               `advertise` setting. For such a port, the node advertises the address from which \
-               it reaches the first seed on another host. Without such a seed, it advertises the \
-               address of its default route.",
+               `advertise` setting. For such a port, the node advertises its address in \
+               `node.network`, or else the one from which it reaches the first seed on another \
+               host. Without such a seed, it advertises the address of its default route.",
         put: |c, v| c.gossip.advertise = v.address(),
         get: |c| c.gossip.advertise.map_or(Value::Nothing, |a| Value::Addresses(vec![a])),
         ..BLANK

@@ -301,6 +301,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
         node: NodeConfig {
             name: machine.host_name.parse().unwrap_or_else(|_| fallback_name()),
             zone: None,
+            network: None,
             weight: Weight::DEFAULT,
             threads: 0,
             data_dir: machine.data_dir.clone(),

@@ -1,6 +1,7 @@
 //! What Linux offers: `/proc`, control groups, its clocks and its socket options.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -10,7 +11,7 @@ use rustix::process::{Resource, getrlimit};
 use rustix::time::ClockId;
 use socket2::Socket;
 
-use super::read_nanos;
+use super::{AddressState, read_nanos};
 use crate::types::ByteSize;
 
 /// Whether an incoming lane can have a connected socket of its own on the peer port.
@@ -117,6 +118,25 @@ pub fn route_mtu(to: SocketAddr) -> Option<u32> {
     let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
     socket.connect(to).ok()?;
     if to.is_ipv4() { ip_mtu(&socket) } else { ipv6_mtu(&socket) }.ok()
+}
+
+/// Returns the states of the host's IPv6 addresses; none if they cannot be read.
+pub fn address_states() -> BTreeMap<IpAddr, AddressState> {
+    /// The flags of `linux/if_addr.h`. The first that is set counts.
+    const FLAGS: [(u32, AddressState); 3] = [
+        (0x40, AddressState::Tentative),
+        (0x01, AddressState::Temporary),
+        (0x20, AddressState::Deprecated),
+    ];
+    let parse = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let ip = IpAddr::V6(u128::from_str_radix(fields.next()?, 16).ok()?.into());
+        let flags = u32::from_str_radix(fields.nth(3)?, 16).ok()?;
+        let state = FLAGS.iter().find(|(flag, _)| flags & flag != 0);
+        Some((ip, state.map_or(AddressState::Stable, |(_, state)| *state)))
+    };
+    let table = fs::read_to_string("/proc/self/net/if_inet6").unwrap_or_default();
+    table.lines().filter_map(parse).collect()
 }
 
 /// Requests a buffer of `bytes` in each direction. The system may grant less.

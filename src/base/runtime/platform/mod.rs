@@ -13,6 +13,19 @@ pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use portable::*;
 
+/// The state of one of the host's IP addresses, the most durable first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AddressState {
+    /// It has no planned end.
+    Stable,
+    /// It is being phased out.
+    Deprecated,
+    /// It is an IPv6 privacy address, which is replaced regularly.
+    Temporary,
+    /// It cannot be used, because another host may have it.
+    Tentative,
+}
+
 #[inline]
 fn read_nanos(clock: rustix::time::ClockId) -> u64 {
     let time = rustix::time::clock_gettime(clock);

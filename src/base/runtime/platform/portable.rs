@@ -3,8 +3,9 @@
 #![cfg_attr(target_os = "linux", expect(unreachable_pub, reason = "only other systems export it"))]
 #![cfg_attr(not(target_os = "linux"), expect(missing_docs, reason = "`linux` has them"))]
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use rustix::process::{Resource, getrlimit};
 use rustix::time::ClockId;
 use socket2::Socket;
 
-use super::read_nanos;
+use super::{AddressState, read_nanos};
 use crate::types::ByteSize;
 
 /// macOS refuses a destination for a connected socket, and quinn always names one.
@@ -68,6 +69,10 @@ fn raised_limit(soft: u64, hard: Option<u64>) -> u64 {
 
 pub const fn route_mtu(_: SocketAddr) -> Option<u32> {
     None
+}
+
+pub const fn address_states() -> BTreeMap<IpAddr, AddressState> {
+    BTreeMap::new()
 }
 
 pub(crate) fn request_buffers(socket: &Socket, bytes: usize) -> io::Result<()> {
@@ -151,6 +156,7 @@ mod tests {
         assert_eq!(coarse_stamp(), None);
         assert_eq!(processor_time(), None);
         assert_eq!(huge_page_mode(), None);
+        assert!(address_states().is_empty());
         assert_eq!(route_mtu(([127, 0, 0, 1], 1).into()), None);
     }
 }
