@@ -83,7 +83,7 @@ fn take_value(rest: &mut Chars<'_>, ends: [char; 2]) -> String {
             (None | Some('"'), '\\') => match rest.next() {
                 None | Some('\n') => {}
                 Some(escaped) if quote.is_none() || "\"\\`$".contains(escaped) => {
-                    value.push(escaped)
+                    value.push(escaped);
                 }
                 Some(other) => value.extend([next, other]),
             },
