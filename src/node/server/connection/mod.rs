@@ -206,7 +206,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
-    pub(super) async fn run(self) -> CloseReason {
+    pub(super) async fn run(mut self) -> CloseReason {
+        self.refresh_write_order();
         let client = Arc::clone(&self.client);
         let ended = client.unless_aborted(pin!(self.serve())).await;
         client.close_mailbox();
@@ -216,9 +217,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Serves the connection until it ends. Requests run unless the client is backlogged. Input is
     /// read even while replies are unsent, because many clients write a whole pipeline before they
     /// read.
-    async fn serve(mut self) -> CloseReason {
+    async fn serve(&mut self) -> CloseReason {
         let client = Arc::clone(&self.client);
-        self.refresh_write_order();
         let mut next = NextStep::Read;
         loop {
             while next == NextStep::Run && !self.io.is_backlogged() {
@@ -226,6 +226,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     return CloseReason::Output;
                 }
                 self.server.wait_for_buffer_capacity().await;
+                self.replies.begin_batch(&mut self.io.outbox);
                 next = self.run_batch().await;
                 self.end_batch(&next);
                 if next == NextStep::Run {
@@ -411,7 +412,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let began = self.server.clock.now();
         self.batch_start = began;
         self.has_waited = false;
-        self.replies.begin_batch(&mut self.io.outbox);
         let mut consumed = 0;
         let mut last = None;
         let mut next = NextStep::Run;
