@@ -32,7 +32,7 @@ pub(crate) async fn poll(nodes: Vec<SocketAddr>, over: impl Fn() -> bool) {
             sleep(Duration::from_millis(200)).await;
         }
     };
-    join_all(nodes.into_iter().map(|node| poll_at(node))).await;
+    join_all(nodes.into_iter().map(poll_at)).await;
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl ProvisionalWrites {
     }
 
     /// Begins the journal.
-    pub(super) fn open(&self, store: &Store, noticed_clock: u64) {
+    pub(crate) fn open(&self, store: &Store, noticed_clock: u64) {
         let mut journal = Journal { noticed_clock: Some(noticed_clock), ..Journal::default() };
         store.each_header(|slot, header| {
             if header.copy.is_in_sync() {
