@@ -179,12 +179,22 @@ impl LibraryCommand {
         closed: Latch,
     ) -> BoxFuture<'static, Option<Bytes>> {
         Box::pin(async move {
+            if caller.is_closed() {
+                return None;
+            }
+            let may_hold_locks = !blocking::may_split(self.row);
             let order = Arc::<CommandOrder>::default();
             let mut reply = self.reply(cluster, Arc::clone(&order));
             tokio::select! {
                 biased;
                 // First, so that the command takes no later item.
-                () = caller.closed() => return None,
+                () = caller.closed() => {
+                    if !may_hold_locks {
+                        return None;
+                    }
+                    // A move between slots is a transaction, which must reach its end.
+                    order.withdraw();
+                }
                 reply = &mut reply => return Some(reply),
                 () = closed.opened() => order.unblock(),
             }

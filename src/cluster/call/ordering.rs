@@ -135,6 +135,8 @@ pub struct CommandOrder {
     is_blocked: AtomicBool,
     /// Whether the blocked command has been asked to end.
     unblock_requested: AtomicBool,
+    /// Whether the caller of the blocking command has gone.
+    is_withdrawn: AtomicBool,
     changed: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
@@ -283,10 +285,21 @@ impl CommandOrder {
         self.changed.notify_waiters();
     }
 
+    /// Like [`Self::unblock`], but the command makes no further attempt.
+    #[doc(hidden)]
+    pub fn withdraw(&self) {
+        self.is_withdrawn.store(true, Ordering::SeqCst);
+        self.unblock();
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::SeqCst)
+    }
+
     /// Resets the blocking state at the start of a blocking command.
     pub(crate) fn reset_blocking(&self) {
         self.is_blocked.store(false, Ordering::SeqCst);
-        self.unblock_requested.store(false, Ordering::SeqCst);
+        self.unblock_requested.store(self.is_withdrawn(), Ordering::SeqCst);
     }
 
     /// Marks the command as blocked.

@@ -134,6 +134,7 @@ impl BlockingCommand {
         loop {
             let reply = match first.take() {
                 Some(reply) => reply.await,
+                None if self.owned.order.is_withdrawn() => return null_reply(self.owned.proto),
                 None => self.attempt(has_waited, &awaited, wakeup.as_ref()).await,
             };
             wakeup = None;

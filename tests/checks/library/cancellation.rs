@@ -38,6 +38,25 @@ async fn a_dropped_blocking_command_takes_no_later_item() -> TestResult {
 }
 
 #[tokio::test]
+async fn a_dropped_move_between_slots_finishes_its_attempt() -> TestResult {
+    let (first, _second) = pair(service()?).await?;
+    let cache = first.cache();
+    for number in 0..8 {
+        let [from, to] = ["from", "to"].map(|name| format!("{name}:{number}").into_bytes());
+        cache.command(&[b"RPUSH", &from, b"job"]).await?;
+        let args: [&[u8]; 4] = [b"BRPOPLPUSH", &from, &to, b"0"];
+        let mut dropped = Box::pin(cache.command(&args));
+        drop((&mut dropped).now_or_never());
+        // The shard thread refuses this at once, after it has started the move.
+        assert!(cache.command(&[b"BLPOP", b"other", b"-1"]).await.is_err());
+        drop(dropped);
+        until(async || Ok(cache.exists(&to).await?)).await?;
+        assert!(!cache.exists(&from).await?);
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn dropped_calls_leave_whole_values_and_no_locks() -> TestResult {
     let (first, second) = pair(service()?).await?;
     let cache = first.cache();
