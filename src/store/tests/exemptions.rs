@@ -68,6 +68,8 @@ fn a_lower_limit_is_reached_in_steps_and_no_write_pays_for_it() {
             writer.write(&store, 50_000);
             while store.relieve(64, &Pins::default(), &mut ()) {}
             store.continue_resize();
+            // The last step leaves a small excess for the next write that allocates.
+            store.return_to_limit(&mut ());
             assert!(store.used() + LIMIT / 4 > before, "from {before} to {}", store.used());
         }
         assert_eq!(store.limit(), LIMIT);
