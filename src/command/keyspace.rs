@@ -123,10 +123,10 @@ pub trait Keyspace {
         None
     }
 
-    /// Returns whether the node serves without a majority, so that a write may later replace those
-    /// of the other side.
+    /// Returns whether a copy of a key is away or on another side of a split. A write may then
+    /// replace that copy's changes, or cause a transfer.
     #[doc(hidden)]
-    fn is_provisional(&self) -> bool {
+    fn has_absent_copy(&self, _name: &[u8]) -> bool {
         false
     }
 

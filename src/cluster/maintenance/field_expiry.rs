@@ -21,7 +21,7 @@ use chickadee_store::{EntryRef, Store};
 
 use super::Maintenance;
 use crate::call::operation::Operation;
-use crate::observers::field_expiry::{FieldExpiryIndex, is_visible};
+use crate::observers::field_expiry::FieldExpiryIndex;
 
 /// The maximum number of hashes checked in one round.
 const HASHES_PER_ROUND: usize = 8_192;
@@ -91,7 +91,7 @@ impl Maintenance {
 
     /// Removes or reports the expired fields of a hash, and returns the number of all its fields.
     async fn check_hash(&self, key: &[u8], due: WallMillis, now: WallMillis) -> usize {
-        let postpones = self.postpones_removal(key, now);
+        let postpones = self.postpones_removal(key);
         let mut cursor = 0;
         let mut next = None;
         let mut latest = None;
@@ -122,17 +122,11 @@ impl Maintenance {
     }
 
     /// Returns whether the expired fields of a hash stay for now. They never stay at the price of
-    /// refused writes. A hash without live fields stays only in a split, as its tombstone is small.
-    fn postpones_removal(&self, key: &[u8], now: WallMillis) -> bool {
+    /// refused writes.
+    fn postpones_removal(&self, key: &[u8]) -> bool {
         let store = &self.context.store;
-        let slot = slot_of(key.get(1..).unwrap_or_default());
-        let has_live_fields =
-            || store.lock(slot).find(slot, key).is_some_and(|it| is_visible(it, now));
-        let has_memory =
-            store.evicts_without_expiry() || store.has_free(store.limit() / FREE_SHARE);
-        has_memory
-            && (self.roles.provisional.is_open()
-                || self.context.view().has_absent_copy(slot) && has_live_fields())
+        (store.evicts_without_expiry() || store.has_free(store.limit() / FREE_SHARE))
+            && self.replication.has_absent_copy(slot_of(key.get(1..).unwrap_or_default()))
     }
 
     fn drop_fields(&self, key: &[u8], ended: &[Vec<u8>]) {

@@ -37,8 +37,8 @@ use super::passing::{CopyTag, PassingString};
 use super::string_layer::StringLayer;
 use super::trace::{Trace, is_traceable, substitute_args};
 use crate::limits::DRAFT_STRINGS_MAX;
-use crate::observers::Observers;
 use crate::primary::keyspace::change::SpliceRecorder;
+use crate::program::Programs;
 use crate::publisher::audience::ChannelQuery;
 
 /// Bytes that a key takes in a draft, apart from its name and value.
@@ -69,9 +69,7 @@ pub(super) struct DraftOptions<'d> {
     pub(super) spans_slots: bool,
     /// Whether `OBJECT IDLETIME` is answered.
     pub(super) has_idle_times: bool,
-    /// Whether this node serves without a majority.
-    pub(super) is_provisional: bool,
-    pub(super) observers: &'d Observers,
+    pub(super) programs: &'d Programs,
 }
 
 /// The keys that a program has touched, and its writes.
@@ -648,11 +646,11 @@ impl Keyspace for Draft<'_> {
     }
 
     fn poll_times(&self) -> Option<Arc<PollTimes>> {
-        Some(Arc::clone(&self.options.observers.polls))
+        Some(Arc::clone(&self.options.programs.observers.polls))
     }
 
-    fn is_provisional(&self) -> bool {
-        self.options.is_provisional
+    fn has_absent_copy(&self, name: &[u8]) -> bool {
+        self.options.programs.replication.has_absent_copy(slot_of(name))
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

@@ -255,8 +255,7 @@ impl Programs {
             random_seed,
             spans_slots: scope == Scope::Cluster,
             has_idle_times: !self.context.store.evicts_without_expiry(),
-            is_provisional: self.replication.roles.provisional.is_open(),
-            observers: &self.observers,
+            programs: self,
         }
     }
 

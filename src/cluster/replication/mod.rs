@@ -34,6 +34,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::NodeId;
+use chickadee_base::types::Slot;
 use chunk_waiters::ChunkWaiters;
 use compression::CompressionPolicy;
 use leases::GrantedLeases;
@@ -48,7 +49,7 @@ use crate::roles::Roles;
 pub(super) struct Replication {
     context: Arc<NodeContext>,
     links: Arc<Links>,
-    pub(super) roles: Arc<Roles>,
+    roles: Arc<Roles>,
 
     /// Whether a replica may have missed a write. It is updated about once a second.
     incomplete: AtomicBool,
@@ -92,6 +93,11 @@ impl Replication {
     /// had missed a write.
     pub(super) fn gaps(&self) -> usize {
         self.gaps.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a copy of a slot is away, or may be on another side of a split.
+    pub(super) fn has_absent_copy(&self, slot: Slot) -> bool {
+        self.roles.provisional.is_open() || self.context.view.load().has_absent_copy(slot)
     }
 }
 

@@ -194,7 +194,13 @@ impl<'b> HashMut<'b> {
         }
     }
 
-    fn write(&mut self, field: &[u8], value: &[u8], ends_at: Option<WallMillis>) -> bool {
+    /// Sets a field and its expiry. Returns whether the field is new.
+    pub(crate) fn write(
+        &mut self,
+        field: &[u8],
+        value: &[u8],
+        ends_at: Option<WallMillis>,
+    ) -> bool {
         let flags = self.items.view().flags();
         if flags & TIMED == 0 && ends_at.is_none() {
             let is_new = self.items.put(field, value);
@@ -205,8 +211,11 @@ impl<'b> HashMut<'b> {
             self.create_index();
             self.set_flag(TIMED);
         }
-        self.drop_ended(field);
         let ends_at = ends_at.map_or(0, |at| at.0);
+        if self.view().find(field).is_none_or(|old| (old.payload, old.ends_at) != (value, ends_at))
+        {
+            self.drop_ended(field);
+        }
         self.index_expiry(field, ends_at);
         let is_new = self.items.put_whole(field, &Layout::Pair.field(field, value, ends_at));
         self.items.grow();

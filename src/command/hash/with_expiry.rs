@@ -187,14 +187,11 @@ pub(crate) fn set_ex(call: &mut Call<'_, '_>) -> CommandResult {
     let lifetime = options.lifetime.unwrap_or(Lifetime::Persist);
     call.keyspace.change_hash(key, |hash| {
         for [field, value] in pairs {
-            if lifetime == Lifetime::Keep {
-                hash.edit(field, value);
-            } else {
-                hash.put(field, value);
-            }
-            if let Lifetime::Until(at) = lifetime {
-                hash.set_end(field, Some(at));
-            }
+            match lifetime {
+                Lifetime::Keep => hash.edit(field, value),
+                Lifetime::Until(at) => hash.write(field, value, Some(at)),
+                Lifetime::Persist | Lifetime::Over => hash.put(field, value),
+            };
         }
     })?;
     match lifetime {

@@ -369,7 +369,7 @@ impl Claim {
         let now = call.keyspace.now().0;
         let stream = call.keyspace.stream(key)?;
         if stream.group(name).and_then(|group| stream.consumer(group.number, consumer)).is_none()
-            && !(claimed.ids.is_empty() && call.keyspace.is_provisional())
+            && !(claimed.ids.is_empty() && call.keyspace.has_absent_copy(key))
         {
             claimant.create(call, key)?;
         }

@@ -345,9 +345,8 @@ pub(crate) fn read(call: &mut Call<'_, '_>) -> CommandResult {
     }
     let Some(member) = reads.member else { return Ok(()) };
     // A consumer without entries is not worth the entries that another side may be adding.
-    if !call.keyspace.is_provisional() {
-        joined.into_iter().try_for_each(|key| member.create(call, key))?;
-    }
+    joined.retain(|key| !call.keyspace.has_absent_copy(key));
+    joined.into_iter().try_for_each(|key| member.create(call, key))?;
     if deliveries.len() < reads.keys.len() {
         for key in reads.keys {
             member.note_poll(call, key);

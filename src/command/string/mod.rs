@@ -211,7 +211,10 @@ pub(super) fn get_del(call: &mut Call<'_, '_>) -> CommandResult {
     let [key] = call.all()?;
     call.answer(key)?;
     call.ensure_reply_fits()?;
-    call.keyspace.remove(key)?;
+    // A client that polls for a value must not delete one that it has not received.
+    if !call.keyspace.has_absent_copy(key) || call.keyspace.peek(key).is_some() {
+        call.keyspace.remove(key)?;
+    }
     Ok(())
 }
 

@@ -643,8 +643,8 @@ impl Keyspace for SlotKeyspace<'_> {
         Some(Arc::clone(&self.primary.observers.polls))
     }
 
-    fn is_provisional(&self) -> bool {
-        self.primary.roles.provisional.is_open()
+    fn has_absent_copy(&self, _name: &[u8]) -> bool {
+        self.skips_redundant_edits()
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

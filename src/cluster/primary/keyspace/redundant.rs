@@ -8,7 +8,8 @@
 //! that whatever another copy has is outdated.
 
 use chickadee_base::types::{BodyRef, WallMillis};
-use chickadee_command::Property;
+use chickadee_command::table::spec::Group;
+use chickadee_command::{Id, Property};
 use chickadee_store::Edit;
 
 use super::SlotKeyspace;
@@ -48,8 +49,14 @@ impl SlotKeyspace<'_> {
     #[inline(never)]
     fn skips_result(&self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) -> bool {
         self.skips_redundant_edits()
+            && !replaces_value(self.command)
             && self.live(name).is_some_and(|entry| {
                 entry.body() == BodyRef::String(value) && entry.expires_at() == expires_at
             })
     }
+}
+
+/// Returns whether a command that is not carried over stores a string regardless of the old one.
+fn replaces_value(command: Id) -> bool {
+    matches!(command, Id::MSetEx | Id::BitOp) || command.row().group == Group::Generic
 }
