@@ -8,7 +8,8 @@
 //!    are all on the command's own slot, it may join that wave, because a slot keeps its order.
 //!
 //! The commands after wave 0 are *held*, and [`plan_waves`] sees them all. A deletion whose key
-//! another of them writes is an *update*, and waits only for wave 0. So independent records need a
+//! another of them fills is an *update*, and waits only for wave 0. A write that adds nothing, such
+//! as `EXPIRE`, counts as part of the preceding deletion on its key. So independent records need a
 //! fixed number of waves.
 //!
 //! Deletions that alternate with pushes still form a chain. On the client port, a long chain goes
@@ -20,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{Slot, WallMillis};
 use chickadee_command::deletion::{Deletes, WriteOrder, is_push, may_take_lock};
-use chickadee_command::table::parse::keys;
-use chickadee_command::{CommandSpec, OwnedCommand};
+use chickadee_command::table::parse::{keys, only_key};
+use chickadee_command::{CommandSpec, Flags, OwnedCommand};
 
 /// The position of a command in the order of its batch.
 #[derive(Clone, Copy, Debug)]
@@ -136,11 +137,12 @@ pub fn plan_waves(held: &[&OwnedCommand], order: WriteOrder, now: WallMillis) ->
         let names = keys(row, args).map(|key| (db.get(), key));
         if may_take_lock(row, args) {
             locks.extend(names);
-        } else if row.is_write() && Deletes::of(row, args, now) == Deletes::Nothing {
+        } else if row.flags.has(Flags::DENYOOM) {
             last_writes.extend(names.map(|name| (name, index)));
         }
     }
     let mut waves = Waves::new(order);
+    let mut last_extents = BTreeMap::new();
     let mut plan = Vec::with_capacity(held.len());
     for (index, (OwnedCommand { row, db, .. }, args)) in commands() {
         let deletes = Deletes::of(row, args, now);
@@ -158,7 +160,14 @@ pub fn plan_waves(held: &[&OwnedCommand], order: WriteOrder, now: WallMillis) ->
         if row.is_write() {
             // Pushes wait only for the updates of the first wave, or `ZADD` and `ZREM` on each of
             // many keys would form a chain.
-            let deletes = if is_update && wave > 0 { Deletes::Nothing } else { deletes };
+            let mut deletes = if is_update && wave > 0 { Deletes::Nothing } else { deletes };
+            if let Some(key) = only_key(row, args) {
+                let last = last_extents.entry((db.get(), key)).or_insert(deletes);
+                if deletes == Deletes::Nothing && !row.flags.has(Flags::DENYOOM) {
+                    deletes = *last;
+                }
+                *last = deletes;
+            }
             waves.record_write(row, args, WavePosition { wave, deletes });
         }
         plan.push(wave);
@@ -247,6 +256,7 @@ mod tests {
             ("set a 1;hdel b f;zrem c m;del d", [0, 1, 1, 2]),
             ("set a 1;expire b 9;pexpire c 0;expireat d 5", [0, 0, 1, 1]),
             ("set a 1;del b;rpush c job;del d", [0, 1, 2, 3]),
+            ("del a;rpush b x;srem c m;expire c 9", [0, 1, 2, 2]),
             ("del a;xadd b * f v;del c;set c 1", [0, 1, 1, 1]),
             ("del a;xadd b * f v;del c;set c 1 nx", [0, 1, 2, 2]),
         ] {
@@ -285,7 +295,10 @@ mod tests {
                     let deletes =
                         |words: &[&str]| ["del", "hdel", "srem", "zrem"].contains(&words[0]);
                     let must_wait = order == WriteOrder::Total
-                        || deletes(later) && later[1].starts_with("lock") && !deletes(earlier)
+                        || deletes(later)
+                            && later[1].starts_with("lock")
+                            && !deletes(earlier)
+                            && earlier[0] != "expire"
                         || later[0] == "rpush" && deletes(earlier);
                     let is_ordered = if earlier.contains(&later[1]) {
                         wave >= earlier_wave
