@@ -100,7 +100,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     /// allocated.
     fn charge(&mut self, more: usize) {
         self.client.socket().set_buffers(&self.input, self.outbox.len());
-        self.buffer_charge.set(self.input.capacity() + self.outbox.len() + self.other_bytes + more);
+        // The size of a buffer from the pool is not the client's choice.
+        let input = if self.input.capacity() > BUFFER_KEPT_MAX {
+            self.input.capacity()
+        } else {
+            self.input.len()
+        };
+        self.buffer_charge.set(input + self.outbox.len() + self.other_bytes + more);
     }
 
     /// Prepares for [`Self::poll_work`]. `may_idle` exempts the client from the idle timeout.

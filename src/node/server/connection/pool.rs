@@ -40,7 +40,7 @@ pub(super) const fn is_large(buffer: &Vec<u8>) -> bool {
 /// Returns a large buffer to the pool if it is nearly empty, and leaves a copy of its contents.
 #[inline]
 pub(super) fn release(buffer: &mut Vec<u8>) {
-    if is_large(buffer) && buffer.len() <= IDLE_BUFFER_MAX {
+    if is_large(buffer) && buffer.len() <= buffer.capacity().min(BUFFER_KEPT_MAX) / 4 {
         let contents = buffer.clone();
         put(mem::replace(buffer, contents));
     }
