@@ -11,6 +11,7 @@ tests:
       - {series: 'chickadee_last_export_timestamp_seconds{cluster="daily",instance="c",kind="backup"}', values: '1x330'}
       - {series: 'chickadee_last_export_timestamp_seconds{cluster="once",instance="d",kind="any"}', values: '1x330'}
       - {series: 'chickadee_last_export_timestamp_seconds{cluster="once",instance="d",kind="backup"}', values: '0x330'}
+      - {series: 'chickadee_last_export_timestamp_seconds{cluster="stopped",namespace="other",kind="backup"}', values: '1x290 87000x39'}
       - {series: 'chickadee_secrets{cluster="stopped",instance="a"}', values: '2x330'}
       - {series: 'chickadee_secrets{cluster="daily",instance="b"}', values: '2x30 1x299'}
       - {series: 'chickadee_secret_file_unsafe{cluster="stopped",instance="a"}', values: '0x300 1x29'}

@@ -462,7 +462,7 @@ groups:
             See runbooks.md#a-node-has-the-wrong-secret in the manual.
 
       - alert: ChickadeeSecretChangeUnfinished
-        expr: max by (cluster) (chickadee_secrets) > 1
+        expr: max by (cluster, namespace) (chickadee_secrets) > 1
         for: 24h
         labels: {severity: warning}
         annotations:
@@ -473,7 +473,7 @@ groups:
 
       - alert: ChickadeeBackupsStopped
         expr: >-
-          time() - max by (cluster) (chickadee_last_export_timestamp_seconds{kind="backup"} > 0) > 26 * 3600
+          time() - max by (cluster, namespace) (chickadee_last_export_timestamp_seconds{kind="backup"} > 0) > 26 * 3600
         for: 10m
         labels: {severity: warning}
         annotations:

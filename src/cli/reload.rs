@@ -9,8 +9,8 @@ use std::{fs, io};
 use chickadee_base::config::load::{Flag, Origin};
 use chickadee_base::config::{Config, keys};
 use chickadee_base::runtime::tasks::run_blocking;
-use chickadee_node::Node;
 use chickadee_node::admin::status::ReloadReport;
+use chickadee_node::{Node, SecretSource};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
@@ -29,6 +29,8 @@ pub(super) struct Reload {
     config: Config,
     level: Level,
     hangups: Signal,
+    /// The secret file as it was when the process began. The node may start much later.
+    secret: Option<SecretSource>,
     /// The default path of the admin socket under a service manager.
     unit_socket: Option<PathBuf>,
 }
@@ -47,6 +49,7 @@ impl Reload {
             file: args.config.clone(),
             flags: args.settings.0.clone(),
             form: args.form,
+            secret: secret_change::source_of(&config),
             config,
             level,
             hangups: signal(SignalKind::hangup()).map_err(fault)?,
@@ -62,7 +65,7 @@ impl Reload {
         {
             warn!(%error, "the admin socket was not linked, so `systemctl reload` will fail");
         }
-        node.watch_secret(secret_change::source_of(&self.config)).await;
+        node.watch_secret(self.secret.take()).await;
         loop {
             let request = tokio::select! {
                 biased;

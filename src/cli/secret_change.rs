@@ -14,6 +14,10 @@ use crate::cli::{file_report, generate, output, sources};
 
 const STEP_FILES: [&str; 3] = ["1-add", "2-use", "3-remove"];
 
+/// The width to which the files are padded. Releases up to 0.5.0 then refuse them as too long,
+/// instead of deriving another hash seed from their text.
+const WIDTH_MIN: usize = 4096;
+
 /// Writes the files of a change. The folder must be new, so that two changes are never mixed.
 pub(super) fn write_steps(
     old: &Path,
@@ -33,7 +37,7 @@ pub(super) fn write_steps(
     created
         .map_err(|error| Failure::Failed(format!("cannot create the folder {shown}: {error}")))?;
     for (name, text) in STEP_FILES.iter().zip(files) {
-        generate::write_private(&folder.join(name), &text)?;
+        generate::write_private(&folder.join(name), &format!("{:WIDTH_MIN$}\n", text.trim_end()))?;
     }
     let clusters: Vec<_> = clusters.iter().map(ClusterName::as_str).collect();
     output::note(&format!(
@@ -52,7 +56,7 @@ pub(super) fn source_of(config: &Config) -> Option<SecretSource> {
     let folder = |variable| std::env::var_os(variable).map(PathBuf::from);
     let name = folder(sources::CREDENTIALS_VARIABLE).and_then(|it| path.strip_prefix(it).ok());
     Some(match (name, folder("CONFIGURATION_DIRECTORY")) {
-        (Some(name), Some(originals)) => SecretSource::Credential(originals.join(name)),
-        _ => SecretSource::File(path.clone()),
+        (Some(name), Some(originals)) => SecretSource::credential(originals.join(name)),
+        _ => SecretSource::file(path.clone()),
     })
 }

@@ -94,7 +94,10 @@ async fn check(admin_client: &AdminClient, goal: Goal) -> Result<(), String> {
 }
 
 fn check_secret(secret: Field<'_>) -> Result<(), String> {
-    let late: Vec<String> = secret.at("waiting_for").items().map(|it| it.to_string()).collect();
+    let late = secret.at("waiting_for").items().chain(secret.at("needs_restart").items());
+    let mut late: Vec<String> = late.map(|it| it.to_string()).collect();
+    late.sort_unstable();
+    late.dedup();
     if secret.0.is_null() {
         Err("the node has no secret, or its release cannot change it".to_owned())
     } else if late.is_empty() {

@@ -25,7 +25,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct FileVersion {
     device: u64,
     inode: u64,
-    length: u64,
+    pub(super) length: u64,
     changed_at: (i64, i64),
     /// Whether it is a pipe or the like, which cannot be read twice.
     pub(super) is_stream: bool,

@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::SystemTime;
 
 use chickadee_base::config::Config;
 use chickadee_base::log;
@@ -23,12 +22,25 @@ pub(super) fn read_secret(path: &Path, cluster: &ClusterName) -> Result<Secret, 
 }
 
 /// The file from which the next start gets its secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SecretSource {
-    /// A file that the node reads.
-    File(PathBuf),
-    /// A file of which the service manager passes a copy. The node can see only its attributes.
-    Credential(PathBuf),
+#[derive(Clone, Debug)]
+pub struct SecretSource {
+    path: PathBuf,
+    is_credential: bool,
+    /// The version of a credential's file at the start.
+    copied: Option<FileVersion>,
+}
+
+impl SecretSource {
+    /// Names a file that the node reads.
+    pub const fn file(path: PathBuf) -> Self {
+        Self { path, is_credential: false, copied: None }
+    }
+
+    /// Names a file of which the service manager has just passed a copy. The node can see only its
+    /// attributes.
+    pub fn credential(path: PathBuf) -> Self {
+        Self { copied: credential_version(&path), path, is_credential: true }
+    }
 }
 
 /// The secret file, compared with the secrets in use.
@@ -43,10 +55,8 @@ enum FileState {
 /// The last known attributes of the secret file.
 pub(super) struct SecretFile {
     source: SecretSource,
-    /// The version of a `File` that was last read.
+    /// The version that was last read.
     version: Option<FileVersion>,
-    /// The modification time of a `Credential` at the start.
-    modified: Option<SystemTime>,
 }
 
 impl SecretFile {
@@ -55,13 +65,13 @@ impl SecretFile {
     pub(super) fn new(config: &Config) -> Option<Self> {
         let path = config.security.secret_file.clone()?;
         let version = Some(FileVersion::of(&path).filter(|it| !it.is_stream)?);
-        Some(Self { source: SecretSource::File(path), version, modified: None })
+        Some(Self { source: SecretSource::file(path), version })
     }
 }
 
 /// Returns `None` for a credential that the service would not get: missing, or only a line end.
-fn modified(path: &Path) -> Option<SystemTime> {
-    path.metadata().ok().filter(|file| file.len() > 1)?.modified().ok()
+fn credential_version(path: &Path) -> Option<FileVersion> {
+    FileVersion::of(path).filter(|file| file.length > 1)
 }
 
 /// A node's secrets, and the state of their file.
@@ -79,33 +89,36 @@ impl SecretWatch {
         Self { ids: secret.ids(), step: secret.step(), file, state: FileState::Same.into() }
     }
 
+    /// Returns whether the file may differ from the secrets in use.
+    pub(super) fn has_changed_file(&self) -> bool {
+        *lock(&self.state) != FileState::Same
+    }
+
     /// Examines the file, which from now on is `source` if that is given. It blocks the thread.
     fn poll(&self, source: Option<SecretSource>, cluster: &ClusterName) {
         let Some(mut file) = self.file.as_ref().map(lock) else { return };
-        if let Some(source) = source.filter(|it| *it != file.source) {
-            let (SecretSource::File(path) | SecretSource::Credential(path)) = &source;
-            file.modified = modified(path);
+        if let Some(source) = source.filter(|it| it.path != file.source.path) {
             file.source = source;
         }
         let before = lock(&self.state).clone();
-        let state = match file.source.clone() {
-            SecretSource::Credential(path) if modified(&path) == file.modified => FileState::Same,
-            SecretSource::Credential(path) if modified(&path).is_none() => {
-                FileState::Unusable(format!("{} is missing or empty", path.display()))
+        let SecretSource { path, is_credential, copied } = file.source.clone();
+        let state = if is_credential {
+            match credential_version(&path) {
+                version if version == copied => FileState::Same,
+                Some(_) => FileState::Unverified,
+                None => FileState::Unusable(format!("{} is missing or empty", path.display())),
             }
-            SecretSource::Credential(_) => FileState::Unverified,
-            SecretSource::File(path) => {
-                let version = FileVersion::of(&path);
-                let is_known = std::mem::replace(&mut file.version, version) == version
-                    && !matches!(before, FileState::Unusable(_));
-                if is_known || version.is_some_and(|it| it.is_stream) {
-                    return;
-                }
-                match read_secret(&path, cluster).map(|secret| secret.ids()) {
-                    Ok(ids) if ids == self.ids => FileState::Same,
-                    Ok(ids) => FileState::Other(ids),
-                    Err(error) => FileState::Unusable(error.to_string()),
-                }
+        } else {
+            let version = FileVersion::of(&path);
+            let is_known = std::mem::replace(&mut file.version, version) == version
+                && !matches!(before, FileState::Unusable(_));
+            if is_known || version.is_some_and(|it| it.is_stream) {
+                return;
+            }
+            match read_secret(&path, cluster).map(|secret| secret.ids()) {
+                Ok(ids) if ids == self.ids => FileState::Same,
+                Ok(ids) => FileState::Other(ids),
+                Err(error) => FileState::Unusable(error.to_string()),
             }
         };
         match &state {
@@ -125,7 +138,7 @@ impl Node {
     #[doc(hidden)]
     pub async fn watch_secret(&self, source: Option<SecretSource>) -> bool {
         self.inner.poll_secret(source).await;
-        *lock(&self.inner.secret_watch.state) != FileState::Same
+        self.inner.secret_watch.has_changed_file()
     }
 }
 

@@ -213,7 +213,7 @@ fn a_step_waits_for_a_stopped_node_and_works_with_an_operators_certificates() {
 
 #[test]
 fn a_file_that_would_lock_a_node_out_is_reported_and_the_next_step_is_not() {
-    let cluster = Cluster::started(2, &[]);
+    let mut cluster = Cluster::started(2, &["cluster.ring_grace=10m"]);
     let node = &cluster.nodes[0];
     let [add, use_new, _] = step_files(&cluster, "chickadee");
     let [foreign, ..] = step_files(&cluster, "other");
@@ -234,6 +234,13 @@ fn a_file_that_would_lock_a_node_out_is_reported_and_the_next_step_is_not() {
             (is_safe == (node.metric("chickadee_secret_file_unsafe", "") < 0.5)).then_some(())
         });
     }
+    let waited = node.cli(&["status", "--wait", "secret", "--timeout", "1s"]);
+    assert_eq!(waited.status.code(), Some(4), "no node runs with the new file yet");
+    cluster.nodes[1].kill();
+    fs::copy(stranger.secret(), cluster.secret()).unwrap();
+    wait_for("doctor cannot confirm the file", || {
+        text(&cluster.nodes[0].cli(&["doctor"])).contains("no node answers to").then_some(())
+    });
 }
 
 #[test]
@@ -248,7 +255,9 @@ fn the_replaced_original_of_a_credential_is_reported() {
     cluster.add(&[]);
     cluster.wait_settled(1);
     assert!(!succeed(&cluster.nodes[0], &["reload"]).contains("secret"));
-    fs::write(originals.secret(), "another").unwrap();
+    let modified = fs::metadata(originals.secret()).unwrap().modified().unwrap();
+    fs::copy(cluster.secret(), originals.secret()).unwrap();
+    fs::File::open(originals.secret()).unwrap().set_modified(modified).unwrap();
     wait_verdict(&cluster.nodes[0], "The secret file has changed on n0");
     fs::remove_file(originals.secret()).unwrap();
     wait_verdict(&cluster.nodes[0], "The secret file cannot be used on n0");

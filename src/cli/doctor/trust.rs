@@ -35,6 +35,15 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
                 format!("other nodes refuse the secret in {path}: a restart locks this node out"),
                 "put the previous file back, and follow the steps of `chickadee keygen --rotate`",
             )
+        } else if running.peers.is_empty()
+            && !running.waiting_for.is_empty()
+            && !file.can_connect_to(running.own)
+        {
+            Finding::warn(
+                CHECK,
+                format!("{path} has another secret, and no node answers to confirm it"),
+                "compare it with the file of the other nodes before a restart",
+            )
         } else if file == running.own {
             Finding::ok(CHECK, format!("{path} has the secret in use: a restart is safe"))
         } else {

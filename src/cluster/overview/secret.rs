@@ -25,6 +25,8 @@ pub struct SecretStatus {
     /// The members that are not known to serve with the file of that step or, without a change,
     /// with this node's secret. If there are none, the next step is safe.
     pub waiting_for: Vec<String>,
+    /// The running members whose secret file has changed since their start.
+    pub needs_restart: Vec<String>,
 }
 
 impl SecretStatus {
@@ -47,11 +49,15 @@ impl SecretStatus {
         });
         let goal = furthest.map_or(own, |(_, file)| file);
         let is_done = |it: &Member| runs(it) && it.phase == Phase::Active && ids(it) == Some(goal);
+        let changes = [FigureId::SECRETS_IN_FILE, FigureId::SECRET_FILE_UNVERIFIED];
+        let has_new_file = |it: &&Member| runs(it) && changes.iter().any(|id| it.figure(*id) > 0);
+        let changed = scene.members.iter().filter(has_new_file);
         Some(Self {
             own,
             peers: peers_of(scene, me).collect(),
             step: furthest.map(|(step, _)| step),
             waiting_for: awaited.filter(|it| !is_done(it)).map(|it| it.name.clone()).collect(),
+            needs_restart: changed.map(|it| it.name.clone()).collect(),
         })
     }
 }
