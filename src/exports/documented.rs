@@ -44,6 +44,7 @@ pub mod admin {
 
 /// The settings of a node. Loading validates them.
 pub mod config {
+    pub use chickadee_base::config::load::ConfigError;
     pub use chickadee_base::config::{
         Acks, AcksShortfall, AdminConfig, ClientConfig, ClusterCommands, ClusterConfig,
         ClusterEvents, Compression, Config, GossipConfig, GossipProfile, LogConfig, LogFormat,

@@ -10,7 +10,7 @@ use chickadee_base::resp::{Proto, Reply};
 use chickadee_base::runtime::buffer_pool::PooledBuffer;
 use chickadee_base::runtime::clock::SharedClock;
 use chickadee_base::runtime::rng::Randomness;
-use chickadee_base::runtime::tasks::{Latch, TaskGroup};
+use chickadee_base::runtime::tasks::TaskGroup;
 use chickadee_base::types::Db;
 use chickadee_cluster::{
     self as cluster, KeyLookup, Port, Queued, ReadScope, Transaction, WatchedKey, lease_key,
@@ -65,7 +65,6 @@ pub struct Cache {
     pub(super) loaders: Arc<Loaders>,
     pub(super) state: Arc<cluster::ClusterState>,
     pub(super) clock: SharedClock,
-    pub(super) stopping: Latch,
     pub(super) rng: Randomness,
     pub(super) db: Db,
 }
@@ -88,7 +87,6 @@ impl Cache {
             loaders: Arc::clone(&node.loaders),
             state: Arc::clone(&node.shared),
             clock: Arc::clone(&node.clock),
-            stopping: node.stopping.clone(),
             rng: node.rng.clone(),
             db: Db::default(),
         }

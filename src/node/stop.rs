@@ -479,8 +479,21 @@ impl NodeState {
         self.server.clients().close_on(Port::Client);
     }
 
+    /// Releases the leases of running loaders, so that no other node waits for their expiry.
+    async fn release_loader_leases(&self) {
+        self.loaders.closing.open();
+        let deadline = self.clock.now() + self.config.client.op_timeout;
+        let _the_rest_expires = self
+            .wait_until(deadline, |inner| {
+                let held = inner.loaders.held_leases();
+                (held == 0, held)
+            })
+            .await;
+    }
+
     /// Closes all clients once they have their replies. Each call of the library counts as one.
     async fn close_clients(&self) {
+        self.release_loader_leases().await;
         self.calls.close();
         self.server.clients().close_all();
         // Let running transactions finish, including scripts that run here for other nodes'

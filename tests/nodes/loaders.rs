@@ -28,9 +28,13 @@ type Loaded = Result<&'static str, &'static str>;
 type Call<'a> = LocalBoxFuture<'a, Result<Bytes, LoadError<&'static str>>>;
 
 pub(crate) async fn cluster() -> (TempDir, Vec<Node>, [Cache; 3]) {
+    cluster_of().await
+}
+
+pub(crate) async fn cluster_of<const N: usize>() -> (TempDir, Vec<Node>, [Cache; N]) {
     let folder = tempfile::tempdir().unwrap();
     let mut nodes: Vec<Node> = Vec::new();
-    for name in ["a", "b", "c"] {
+    for name in &["a", "b", "c"][..N] {
         let mut config = Config::on_loopback(name.parse().unwrap(), folder.path().join(name));
         config.node.threads = 2;
         config.memory.limit = ByteSize(16 << 20);
@@ -40,12 +44,12 @@ pub(crate) async fn cluster() -> (TempDir, Vec<Node>, [Cache; 3]) {
     let is_settled = |node: &Node| {
         let ring = node.status().ring;
         node.reasons().is_empty()
-            && ring.nodes == 3
+            && ring.nodes as usize == N
             && ring.slots_primary == ring.slots_preferred
-            && ring.slots_under_replicated == 0
+            && (ring.slots_under_replicated == 0 || N == 1)
     };
     until(async || nodes.iter().all(is_settled)).await;
-    let caches = [0, 1, 2].map(|number| nodes[number].cache());
+    let caches = std::array::from_fn(|number| nodes[number].cache());
     (folder, nodes, caches)
 }
 
@@ -291,7 +295,7 @@ async fn leases_appear_in_neither_hits_nor_events() {
 
 #[tokio::test]
 async fn a_ttl_that_is_too_long_means_no_expiry() {
-    let (_folder, _nodes, [a, ..]) = cluster().await;
+    let (_folder, _nodes, [a]) = cluster_of().await;
     for ttl in [Duration::MAX, Duration::from_millis(u64::MAX / 2)] {
         a.get_or_load("1", ttl, || ready(Loaded::Ok(""))).await.unwrap();
         a.set_for("2", "", ttl).await.unwrap();

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::loaders::{cluster, metric, sendable, until};
+use crate::loaders::{cluster, cluster_of, metric, sendable, until};
 use crate::support::resp::Client;
 use crate::support::{WAIT_TIMEOUT, wait_for};
 
@@ -95,9 +95,9 @@ async fn values_are_json_and_survive_a_changed_type() {
         note: Option<String>,
         plan: Plan,
     }
-    let (_folder, _nodes, [a, b, _]) = cluster().await;
+    let (_folder, _nodes, [a]) = cluster_of().await;
     let old = a.typed::<Value>("account:", TTL);
-    let new = b.typed::<Option<Account>>("account:", TTL);
+    let new = a.typed::<Option<Account>>("account:", TTL);
     sendable(old.set(1, &json!({ "removed": 0, "plan": "Paid" }))).await.unwrap();
     old.set(2, &json!({ "plan": "Removed" })).await.unwrap();
     new.set(3, &None).await.unwrap();
@@ -130,7 +130,7 @@ async fn one_loader_replaces_a_value_that_cannot_be_decoded() {
 
 #[tokio::test]
 async fn values_without_a_json_form_block_no_caller() {
-    let (_folder, _nodes, [a, ..]) = cluster().await;
+    let (_folder, _nodes, [a]) = cluster_of().await;
     let floats = a.typed::<f64>("float:", TTL);
     let calls = (0..20).map(|_| floats.get_or_load(7, || ready(Ok::<_, ()>(f64::NAN))));
     assert!(join_all(calls).await.into_iter().all(|value| value.unwrap().is_nan()));
@@ -157,7 +157,7 @@ async fn a_load_survives_its_caller() {
 
 #[tokio::test]
 async fn a_loader_that_hangs_waits_for_itself_or_panics_frees_its_key() {
-    let (_folder, nodes, [a, ..]) = cluster().await;
+    let (_folder, nodes, [a]) = cluster_of().await;
     let cache = numbers(&a).load_timeout(SHORT);
     let hung = cache.get_or_load(7, pending::<Loaded>).await;
     assert!(matches!(hung, Err(LoadError::Cache(Error::LoadTimedOut))), "{hung:?}");
@@ -177,7 +177,7 @@ async fn a_loader_that_hangs_waits_for_itself_or_panics_frees_its_key() {
 
 #[tokio::test]
 async fn a_lease_that_never_ends_is_bypassed() {
-    let (_folder, _nodes, [a, ..]) = cluster().await;
+    let (_folder, _nodes, [a]) = cluster_of().await;
     a.set("chickadee:loading:{7}n:{7}", "the token of a hung loader").await.unwrap();
     let cache = numbers(&a).load_timeout(SHORT);
     let call = cache.get_or_load("{7}", || ready(Loaded::Ok(1)));
@@ -256,12 +256,31 @@ async fn one_caller_refreshes_while_all_get_the_old_value() {
 }
 
 #[tokio::test]
-async fn a_caller_needs_no_runtime() {
-    let (_folder, _nodes, [a, ..]) = cluster().await;
+async fn a_caller_needs_no_runtime_and_its_loader_may_block() {
+    fn block_on<F: Future>(call: F) -> F::Output {
+        let mut call = pin!(call);
+        wait_for("the call ends", || call.as_mut().now_or_never())
+    }
+    let (_folder, _nodes, [a]) = cluster_of().await;
     let thread = std::thread::spawn(move || {
-        let cache = numbers(&a);
-        let mut call = pin!(cache.get_or_load(7, || ready(Loaded::Ok(1))));
-        wait_for("the load ends", || call.as_mut().now_or_never())
+        let (_database, rows) = std::sync::mpsc::channel();
+        let hasty = numbers(&a).load_timeout(SHORT);
+        let blocked = block_on(hasty.get_or_load(7, move || ready(rows.recv())));
+        assert!(matches!(blocked, Err(LoadError::Cache(Error::LoadTimedOut))), "{blocked:?}");
+        assert_eq!(block_on(numbers(&a).get_or_load(7, || ready(Loaded::Ok(1)))).unwrap(), 1);
+        assert_eq!(block_on(hasty.get(7)).unwrap(), Some(1));
     });
-    assert_eq!(thread.join().unwrap().unwrap(), 1);
+    thread.join().unwrap();
+}
+
+#[tokio::test]
+async fn nobody_waits_for_the_refresh_of_an_expired_value() {
+    let (_folder, _nodes, [a]) = cluster_of().await;
+    let caches = [numbers(&a).refresh_after(SHORT)];
+    caches[0].set(7, &1).await.unwrap();
+    Database::new().begin_refresh(&caches, Ok(2)).await;
+    a.expire("n:7", SHORT).await.unwrap();
+    until(async || !a.exists("n:7").await.unwrap()).await;
+    let call = caches[0].get_or_load(7, || ready(Loaded::Ok(3)));
+    assert_eq!(timeout(WAIT_TIMEOUT, call).await.unwrap().unwrap(), 3);
 }

@@ -6,6 +6,7 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use futures_util::future::select;
 use tokio::time::sleep;
 
 use super::flights::{Caller, Flight, FlightKey, LoadEnd, Reading, Request};
-use super::grant::{PendingLoad, Report, permit};
+use super::grant::Report;
 use super::lease::{Change, Claim, Lease};
 use crate::{Cache, Error};
 
@@ -27,7 +28,7 @@ const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// Adds a caller to a flight, and starts the task of a new flight.
 pub(crate) fn join<'a>(cache: &'a Cache, key: &FlightKey, request: Request) -> Caller<'a> {
-    let caller = cache.loaders.flights.add(key, request, cache.clock.now());
+    let caller = cache.loaders.flights.add(key, request, cache.clock.wall());
     if caller.is_first {
         let driver = Driver { cache: cache.clone(), key: key.clone(), has_ended: false };
         cache.spawn("loader flight", driver.run());
@@ -45,7 +46,7 @@ impl Driver {
     async fn run(mut self) {
         while !self.has_ended {
             if let Some(end) = self.round().await {
-                self.flight(|flight| flight.record(end, self.cache.clock.now()));
+                self.flight(|flight| flight.record(end, self.cache.clock.wall()));
             }
             self.has_ended = self.cache.loaders.flights.end_if_idle(&self.key);
         }
@@ -60,8 +61,9 @@ impl Driver {
         match self.coordinate(&lease).await {
             Ok(end) => end,
             Err(error) => {
-                self.cache.spawn("loader lease", async move { lease.release().await });
-                Some(self.load_unleased(None, Some(error), pending()).await)
+                let uncertain = lease.clone();
+                self.cache.spawn("loader lease", async move { uncertain.release().await });
+                Some(self.load_unleased(None, Some(error), self.share_writes(&lease)).await)
             }
         }
     }
@@ -109,28 +111,29 @@ impl Driver {
     }
 
     async fn load_leased(&self, lease: &Lease, claim: &Claim, stored: Option<&Bytes>) -> LoadEnd {
-        let load = self.begin_load(stored);
+        let _held = Arc::clone(&self.cache.loaders.held);
+        let mut load = self.flight(|flight| flight.pick_loader(stored));
         let lost = async {
             select(pin!(lease.keep()), pin!(self.outdated(lease, claim))).await;
         };
         let report = tokio::select! {
             biased;
-            report = load.report => Some(report),
+            report = load.report() => Some(report),
             () = lost => None,
         };
         let result = match report {
-            Some(Ok(Report::Loaded { reading, ttl })) => {
+            Some(Some(Report::Loaded { reading, ttl })) => {
                 // The loader's caller gives up first, and then shares its value.
                 let store = lease.store(claim, reading.value.clone(), ttl);
                 let result = self.ask_within(2 * BYPASS_AFTER, store).await;
                 self.share(result.as_ref().ok().and_then(Option::as_ref).unwrap_or(&reading));
                 result
             }
-            Some(Ok(Report::Failed)) => {
+            Some(Some(Report::Failed)) => {
                 self.ask(lease.release_as_failed()).await;
                 return LoadEnd::Failed;
             }
-            Some(Err(_)) => {
+            Some(None) => {
                 self.ask(lease.release()).await;
                 return LoadEnd::Cancelled;
             }
@@ -150,24 +153,30 @@ impl Driver {
         refusal: Option<Error>,
         outdated: impl Future<Output = ()>,
     ) -> LoadEnd {
-        let load = self.begin_load(stored);
-        let _caller_may_be_gone = load.stored.send(refusal.map_or(Ok(None), Err));
+        let mut load = self.flight(|flight| flight.pick_loader(stored));
         tokio::select! {
             biased;
-            report = load.report => match report {
-                Ok(Report::Loaded { reading, .. }) => self.share(&reading),
-                Ok(Report::Failed) => return LoadEnd::Failed,
-                Err(_) => return LoadEnd::Cancelled,
+            report = load.report() => match report {
+                Some(Report::Loaded { reading, .. }) => self.share(&reading),
+                Some(Report::Failed) => return LoadEnd::Failed,
+                None => return LoadEnd::Cancelled,
             },
             () = outdated => {}
         }
+        let _caller_may_be_gone = load.stored.send(refusal.map_or(Ok(None), Err));
         LoadEnd::Other
     }
 
-    fn begin_load(&self, stored: Option<&Bytes>) -> PendingLoad {
-        let (permit, load) = permit();
-        self.flight(|flight| flight.pick_loader(stored, permit));
-        load
+    /// Gives the waiting callers any value that is written. It never completes.
+    async fn share_writes(&self, lease: &Lease) {
+        loop {
+            sleep(POLL_MAX).await;
+            if self.flight(|flight| flight.has_waiters())
+                && let Ok(Some(reading)) = lease.read().await
+            {
+                self.flight(|flight| flight.share_found(&reading));
+            }
+        }
     }
 
     /// Completes when callers wait for a load of this node although its key has changed.

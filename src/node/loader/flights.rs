@@ -12,18 +12,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::runtime::tasks::lock;
-use chickadee_base::types::{Db, Instant};
+use chickadee_base::types::{Db, WallMillis};
 use metrics::Counter;
 use tokio::sync::oneshot;
 
-use super::grant::Permit;
+use super::grant::{PendingLoad, Permit, permit};
 use crate::Error;
 
 /// The most loads that a caller waits for. The second keeps one failure from failing all callers.
 const AWAITED_MAX: u64 = 2;
 /// The shortest wait that ends in a shared failure. A loader that fails at once, for example on an
 /// invalid id, thus gives each caller its own error.
-const FAILING_WAIT_MIN: Duration = Duration::from_millis(100);
+const FAILING_MILLIS_MIN: u64 = 100;
 /// One in this many cancelled loads is followed by that of the oldest caller.
 const OLDEST_TURN: u64 = 3;
 
@@ -59,7 +59,8 @@ pub(super) struct Flight {
 
 struct Waiter {
     request: Request,
-    arrival: Instant,
+    /// Wall time, because a caller with paused timers must not read the monotonic clock.
+    arrival: WallMillis,
     /// The loads that it has waited for in vain, and the failed ones among them.
     awaited: u64,
     failures: u64,
@@ -75,6 +76,15 @@ pub(crate) struct Request {
     pub(crate) rejected: Option<Bytes>,
     /// Whether the caller takes [`Wake::Bypass`].
     pub(crate) may_bypass: bool,
+    /// The timeout of the caller's loader.
+    pub(crate) timeout: Duration,
+}
+
+impl Request {
+    /// Returns the terms of a caller that waits and loads without a limit.
+    pub(crate) const fn unlimited(epoch: u64) -> Self {
+        Self { epoch, rejected: None, may_bypass: false, timeout: Duration::MAX }
+    }
 }
 
 /// The end of a caller's wait.
@@ -131,7 +141,7 @@ impl Flights {
         self.epoch.fetch_add(1, Ordering::SeqCst)
     }
 
-    pub(super) fn add(&self, key: &FlightKey, request: Request, now: Instant) -> Caller<'_> {
+    pub(super) fn add(&self, key: &FlightKey, request: Request, now: WallMillis) -> Caller<'_> {
         let (sender, wake) = oneshot::channel();
         let waiter = Waiter { request, arrival: now, awaited: 0, failures: 0, wake: sender };
         let number = self.arrivals.fetch_add(1, Ordering::Relaxed);
@@ -201,17 +211,20 @@ impl Flight {
 
     /// Lets the newest caller load, because its own timeout is the furthest away. The oldest gets
     /// a turn after repeated cancellations, since it may be the only one with time enough.
-    pub(super) fn pick_loader(&mut self, stored: Option<&Bytes>, permit: Permit) {
+    pub(super) fn pick_loader(&mut self, stored: Option<&Bytes>) -> PendingLoad {
+        let (permit, mut load) = permit();
         let mut candidates = self.waiters.iter().filter(|(_, it)| it.needs_load(stored));
         let picked = if self.is_oldest_next { candidates.next() } else { candidates.next_back() };
         let number = picked.map(|(number, _)| *number);
         if let Some(waiter) = number.and_then(|number| self.waiters.remove(&number)) {
             let _a_dropped_permit_cancels_the_load = waiter.wake.send(Wake::Load(permit));
+            load.timeout = waiter.request.timeout;
         }
+        load
     }
 
     /// Counts a load, and fails the callers that have waited for too many failures.
-    pub(super) fn record(&mut self, end: LoadEnd, now: Instant) {
+    pub(super) fn record(&mut self, end: LoadEnd, now: WallMillis) {
         let is_cancelled = end == LoadEnd::Cancelled;
         self.cancellations += u64::from(is_cancelled);
         self.is_oldest_next = is_cancelled && self.cancellations.is_multiple_of(OLDEST_TURN);
@@ -223,7 +236,7 @@ impl Flight {
             waiter.failures += u64::from(end == LoadEnd::Failed);
         }
         let fails = |it: &Waiter| {
-            it.failures >= AWAITED_MAX && now.saturating_since(it.arrival) >= FAILING_WAIT_MIN
+            it.failures >= AWAITED_MAX && now.saturating_since(it.arrival) >= FAILING_MILLIS_MIN
         };
         self.wake_if(fails, || Wake::Failed);
     }
@@ -253,15 +266,14 @@ impl Drop for Caller<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::loader::grant::permit;
 
     fn key() -> FlightKey {
         FlightKey::new(Db::default(), "key".into())
     }
 
     fn join(flights: &Flights) -> Caller<'_> {
-        let request = Request { epoch: flights.epoch(), rejected: None, may_bypass: false };
-        flights.add(&key(), request, Instant::ORIGIN)
+        let request = Request::unlimited(flights.epoch());
+        flights.add(&key(), request, WallMillis(0))
     }
 
     #[test]
@@ -282,9 +294,9 @@ mod tests {
         let flights = Flights::new(Counter::noop());
         let mut callers = [(); 6].map(|()| join(&flights));
         for next in [5, 4, 3, 0, 2] {
-            flights.with(&key(), |flight| flight.pick_loader(None, permit().0));
+            flights.with(&key(), |flight| flight.pick_loader(None));
             assert!(matches!(callers[next].wake.try_recv(), Ok(Wake::Load(_))), "{next}");
-            flights.with(&key(), |flight| flight.record(LoadEnd::Cancelled, Instant::ORIGIN));
+            flights.with(&key(), |flight| flight.record(LoadEnd::Cancelled, WallMillis(0)));
         }
     }
 }

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::log;
+use chickadee_base::runtime::clock::within;
 use tokio::sync::oneshot;
 
 use super::Loaders;
 use super::flights::{FlightKey, Reading};
 use crate::{Cache, Error};
+
+/// The time that a caller has beyond its timeout, to start its loader and to report the result.
+const REPORT_GRACE: Duration = Duration::from_millis(400);
 
 /// The result of a loader.
 pub(super) enum Report {
@@ -28,22 +32,30 @@ pub(crate) struct Permit {
 
 /// The task's ends of the channels.
 pub(super) struct PendingLoad {
-    pub(super) report: oneshot::Receiver<Report>,
+    report: oneshot::Receiver<Report>,
+    pub(super) timeout: Duration,
     pub(super) stored: oneshot::Sender<Stored>,
+}
+
+impl PendingLoad {
+    /// Waits for the loader's result, or `None` if it was cancelled. A caller whose thread is
+    /// blocked or idle cannot report its own timeout, so this enforces it too.
+    pub(super) async fn report(&mut self) -> Option<Report> {
+        let report = within(self.timeout.saturating_add(REPORT_GRACE), &mut self.report).await;
+        report.map_or(Some(Report::Failed), Result::ok)
+    }
 }
 
 pub(super) fn permit() -> (Permit, PendingLoad) {
     let (reporter, report) = oneshot::channel();
     let (stored, result) = oneshot::channel();
-    (Permit { report: Some(reporter), stored: result }, PendingLoad { report, stored })
+    (Permit { report: Some(reporter), stored: result }, PendingLoad { report, timeout: Duration::MAX, stored })
 }
 
 impl Permit {
     /// Returns a permit that stores nothing, and that no flight waits for.
     pub(crate) fn without_lease() -> Self {
-        let (permit, load) = permit();
-        load.stored.send(Ok(None)).expect("the permit has the receiver");
-        permit
+        permit().0
     }
 }
 
@@ -69,7 +81,7 @@ impl<'a> Grant<'a> {
         self.report(Report::Loaded { reading: reading.clone(), ttl });
         let stored = tokio::select! {
             biased;
-            stored = &mut self.permit.stored => stored.unwrap_or(Err(Error::Stopped)),
+            stored = &mut self.permit.stored => stored.unwrap_or(Ok(None)),
             _ = timeout => Ok(None),
         };
         match stored {

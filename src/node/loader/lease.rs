@@ -59,7 +59,7 @@ impl Lease {
 
     /// Takes the lease if it is free. A stopping node takes none, because it might not release it.
     pub(super) async fn acquire(&self) -> Result<Claim, Error> {
-        if self.cache.stopping.is_open() {
+        if self.cache.loaders.closing.is_open() {
             return Err(Error::Stopped);
         }
         let set: [&[u8]; 6] = [b"SET", &self.name, &self.token, b"NX", b"PX", LEASE_MILLIS];
@@ -83,7 +83,7 @@ impl Lease {
         Ok(if has_failed { LoadEnd::Failed } else { LoadEnd::Other })
     }
 
-    /// Renews the lease until it is lost, or the node begins to stop.
+    /// Renews the lease until it is lost, or the node is about to stop.
     pub(super) async fn keep(&self) {
         let renew: [&[u8]; 7] =
             [b"SET", &self.name, &self.token, b"IFEQ", &self.token, b"PX", LEASE_MILLIS];
@@ -99,7 +99,7 @@ impl Lease {
         };
         tokio::select! {
             biased;
-            () = self.cache.stopping.opened() => {}
+            () = self.cache.loaders.closing.opened() => {}
             () = renewals => {}
         }
     }

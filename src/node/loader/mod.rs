@@ -12,13 +12,13 @@ pub(super) mod grant;
 mod lease;
 pub(super) mod refresh;
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::metrics::LibraryMetrics;
-use chickadee_base::runtime::tasks::RuntimeThread;
+use chickadee_base::runtime::tasks::{Latch, RuntimeThread};
 use flights::{FlightKey, Flights, Request, Wake};
 use refresh::RefreshingKeys;
 
@@ -30,6 +30,10 @@ pub(crate) struct Loaders {
     pub(super) metrics: LibraryMetrics,
     /// Runs the typed loaders of callers that have no Tokio runtime. The first of them starts it.
     pub(super) thread: Mutex<Option<RuntimeThread>>,
+    /// Opens when the node is about to refuse calls. Leases are then released, and not taken.
+    pub(super) closing: Latch,
+    /// Has a clone for each lease under which a loader runs.
+    held: Arc<()>,
     refreshing: RefreshingKeys,
     /// The number of loaded values that the cache has refused.
     refusals: AtomicU64,
@@ -41,9 +45,15 @@ impl Loaders {
             flights: Flights::new(metrics.load_waits.clone()),
             metrics,
             thread: Mutex::default(),
+            closing: Latch::new(),
+            held: Arc::default(),
             refreshing: RefreshingKeys::default(),
             refusals: AtomicU64::new(0),
         }
+    }
+
+    pub(super) fn held_leases(&self) -> usize {
+        Arc::strong_count(&self.held) - 1
     }
 }
 
@@ -116,8 +126,7 @@ impl Cache {
             return Ok(value);
         }
         let key = FlightKey::new(self.db, Bytes::copy_from_slice(key.as_ref()));
-        let request = Request { epoch, rejected: None, may_bypass: false };
-        let wake = driver::join(self, &key, request).wait().await?;
+        let wake = driver::join(self, &key, Request::unlimited(epoch)).wait().await?;
         let permit = match wake {
             Wake::Value(value) => return Ok(value),
             Wake::Load(permit) => permit,

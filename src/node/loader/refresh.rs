@@ -9,7 +9,7 @@
 //! with another TTL or with none.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use chickadee_store::EntryRef;
 use tokio::sync::oneshot;
 
 use super::flights::FlightKey;
-use super::grant::{Permit, Report, permit};
+use super::grant::{PendingLoad, Permit, Report, permit};
 use super::lease::{Claim, Lease};
 use crate::{Cache, Error};
 
@@ -31,6 +31,16 @@ use crate::{Cache, Error};
 const REFRESHES_MAX: usize = 1024;
 /// The longest pause after an attempt that left the old value in place.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The interval at which a refresh checks that its value has neither changed nor expired.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The options of a typed cache that refreshes.
+#[derive(Clone, Copy)]
+pub(crate) struct RefreshOptions {
+    pub(crate) age: Duration,
+    pub(crate) timeout: Duration,
+}
 
 /// The keys that this node refreshes, or has just tried to.
 pub(super) type RefreshingKeys = Mutex<BTreeSet<FlightKey>>;
@@ -40,7 +50,7 @@ pub(super) type RefreshingKeys = Mutex<BTreeSet<FlightKey>>;
 pub(crate) fn begin(
     cache: &Cache,
     name: &[u8],
-    age: Duration,
+    RefreshOptions { age, timeout }: RefreshOptions,
 ) -> Option<oneshot::Receiver<Permit>> {
     if local_version(cache, name).is_some_and(|version| age_of(cache, version) < age) {
         return None;
@@ -52,7 +62,7 @@ pub(crate) fn begin(
     }
     drop(refreshing);
     let (caller, permit) = oneshot::channel();
-    cache.spawn("loader refresh", Refresh { cache: cache.clone(), key, age }.run(caller));
+    cache.spawn("loader refresh", Refresh { cache: cache.clone(), key, age, timeout }.run(caller));
     Some(permit)
 }
 
@@ -72,6 +82,7 @@ struct Refresh {
     cache: Cache,
     key: FlightKey,
     age: Duration,
+    timeout: Duration,
 }
 
 impl Refresh {
@@ -103,7 +114,12 @@ impl Refresh {
             return Ok(true);
         }
         self.cache.loaders.metrics.refreshes.increment(1);
-        Ok(reload(lease, &claim, caller).await)
+        let _held = Arc::clone(&self.cache.loaders.held);
+        let (permit, mut load) = permit();
+        load.timeout = self.timeout;
+        // If the caller is gone, this cancels the load.
+        drop(caller.send(permit));
+        Ok(reload(lease, &claim, load).await)
     }
 
     fn is_due(&self, watched: &[WatchedKey]) -> bool {
@@ -112,18 +128,20 @@ impl Refresh {
 }
 
 /// Holds the lease while the caller loads. Returns whether the old value is gone.
-async fn reload(lease: &Lease, claim: &Claim, caller: oneshot::Sender<Permit>) -> bool {
-    let (permit, load) = permit();
-    // If the caller is gone, this cancels the load.
-    drop(caller.send(permit));
+async fn reload(lease: &Lease, claim: &Claim, mut load: PendingLoad) -> bool {
+    let outdated = async {
+        while !matches!(lease.poll(claim).await, Ok(Some(_))) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    };
     let report = tokio::select! {
         biased;
-        report = load.report => report.ok(),
+        report = load.report() => report,
+        () = outdated => None,
         () = lease.keep() => None,
     };
     let Some(Report::Loaded { reading, ttl }) = report else {
         lease.release().await;
-        let _caller_may_be_gone = load.stored.send(Ok(None));
         return false;
     };
     let result = lease.store(claim, reading.value, ttl).await;

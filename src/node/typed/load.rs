@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::runtime::clock::within;
-use chickadee_base::runtime::tasks::{Executor, RuntimeThread, lock};
+use chickadee_base::runtime::tasks::{BoxFuture, Executor, RuntimeThread, lock, run_blocking};
 use futures_util::FutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -54,17 +54,30 @@ impl Load {
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
         let (mut caller, result) = oneshot::channel();
-        self.executor()?.spawn("typed load", async move {
+        let (begin, begun) = oneshot::channel();
+        let cache = self.cache.clone();
+        let limit = self.timeout.saturating_add(2 * BYPASS_AFTER);
+        spawn(&cache, "typed load", async move {
             let work = async {
                 match self.wait(request, caller.closed()).await? {
                     Turn::Value(value) => Ok(value),
-                    Turn::Load(permit) => self.run(permit, loader).await,
+                    Turn::Load(permit) => {
+                        let _caller_may_be_gone = begin.send(());
+                        self.run(permit, loader).await
+                    }
                 }
             };
             let result = AssertUnwindSafe(work).catch_unwind().await;
             let _caller_may_be_gone = caller.send(result);
-        });
-        result.await.map_err(|_| Error::Stopped)?.unwrap_or_else(|panic| resume_unwind(panic))
+        })?;
+        // A loader that blocks its thread also blocks the timeout of its task.
+        let is_overdue = async { begun.await.is_ok() && timer(&cache, limit).await.is_ok() };
+        let result = tokio::select! {
+            biased;
+            result = result => result.map_err(|_| Error::Stopped),
+            true = is_overdue => Err(Error::LoadTimedOut),
+        };
+        result?.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     /// Runs `loader` in a task, if it gets a permit.
@@ -78,12 +91,11 @@ impl Load {
         E: Send + 'static,
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        self.executor()?.spawn("typed refresh", async move {
+        spawn(&self.cache.clone(), "typed refresh", async move {
             if let Ok(permit) = permit.await {
                 let _the_metrics_count_a_failure = self.run(permit, loader).await;
             }
-        });
-        Ok(())
+        })
     }
 
     /// Waits for a value or a permit. Gives up once `cancelled` completes, unless this caller has
@@ -149,15 +161,25 @@ impl Load {
         let stored = grant.fill(json.clone(), self.ttl, timer(&self.cache, BYPASS_AFTER)).await;
         Ok(if stored == json { value } else { serde_json::from_slice(&stored).unwrap_or(value) })
     }
+}
 
-    fn executor(&self) -> Result<Executor, Error> {
-        if Handle::try_current().is_ok() {
-            return Ok(Executor::Caller);
-        }
-        let mut slot = lock(&self.cache.loaders.thread);
-        let thread = slot.take().map_or_else(|| RuntimeThread::start("loaders"), Ok);
-        Ok(slot.insert(thread.map_err(Error::Thread)?).executor().clone())
+/// Runs `task` on the caller's runtime. A caller without one is likely to have a loader that
+/// blocks, so its task gets a thread of a pool.
+fn spawn(
+    cache: &Cache,
+    name: &'static str,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), Error> {
+    let task: BoxFuture<'static, ()> = Box::pin(task);
+    if Handle::try_current().is_ok() {
+        Executor::Caller.spawn(name, task);
+        return Ok(());
     }
+    let mut slot = lock(&cache.loaders.thread);
+    let thread = slot.take().map_or_else(|| RuntimeThread::start("loaders"), Ok);
+    let pooled = run_blocking(move || Handle::current().block_on(task));
+    slot.insert(thread.map_err(Error::Thread)?).executor().spawn(name, pooled.map(drop));
+    Ok(())
 }
 
 /// Waits for `span` on a thread of the node, because the caller may have no timers, or paused ones.

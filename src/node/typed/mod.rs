@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 
 use crate::loader::driver::BYPASS_AFTER;
 use crate::loader::flights::{FlightKey, Request};
-use crate::loader::refresh;
+use crate::loader::refresh::{self, RefreshOptions};
 use crate::{Cache, Error, LoadError, Outcome};
 
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,7 +87,8 @@ impl<T: Serialize + DeserializeOwned> TypedCache<T> {
     }
 
     /// Lets [`Self::get_or_load`] reload a value that was written more than `age` ago. Choose an
-    /// age well below the TTL.
+    /// age well below the TTL. A new expiry counts as a write, so a key that gets a
+    /// [`Cache::expire`] at each use is never refreshed.
     ///
     /// Callers get the old value at once, while one loader in the cluster runs in the background.
     /// If that fails, the old value stays until it expires, and the node pauses for a second, or
@@ -154,7 +155,7 @@ impl<T: Serialize + DeserializeOwned> TypedCache<T> {
     /// | the key is deleted meanwhile | the result is returned, but not stored |
     ///
     /// The loader runs as a task of the caller's Tokio runtime, so write it as a `move` closure.
-    /// The loaders of callers without such a runtime share one thread.
+    /// Without such a runtime, it runs on a pool of threads, and may block.
     ///
     /// # Cancel safety
     ///
@@ -172,7 +173,8 @@ impl<T: Serialize + DeserializeOwned> TypedCache<T> {
     {
         let key = self.key(id);
         let epoch = self.cache.loaders.flights.epoch();
-        let mut request = Request { epoch, rejected: None, may_bypass: true };
+        let timeout = self.load_timeout;
+        let mut request = Request { epoch, rejected: None, may_bypass: true, timeout };
         let read = tokio::select! {
             biased;
             read = self.cache.get(&key) => Some(read),
@@ -187,7 +189,7 @@ impl<T: Serialize + DeserializeOwned> TypedCache<T> {
             return self.load(key).detach(request, loader).await;
         };
         if let Some(age) = self.refresh_after
-            && let Some(permit) = refresh::begin(&self.cache, key.as_bytes(), age)
+            && let Some(permit) = refresh::begin(&self.cache, key.as_bytes(), RefreshOptions { age, timeout })
         {
             self.load(key).detach_refresh(permit, loader)?;
         }
