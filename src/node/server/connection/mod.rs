@@ -285,6 +285,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         self.has_used_lists |= self.has_waited;
         if self.has_used_lists && *next != NextStep::Run {
             self.has_used_lists = false;
+            self.requests.shrink();
             self.replies.shrink();
             self.order.shrink();
             self.bundles.shrink();

@@ -62,6 +62,14 @@ impl Requests {
         Self { parser: RequestParser::new(limits), group: Vec::new(), key_positions: Vec::new() }
     }
 
+    /// Frees the lists that a pipeline has used.
+    pub(super) fn shrink(&mut self) {
+        if self.key_positions.capacity() > 0 {
+            self.group = Vec::new();
+            self.key_positions = Vec::new();
+        }
+    }
+
     /// Sets the size limits of the following requests.
     pub(super) const fn set_limits(&mut self, limits: RequestLimits) {
         self.parser.set_limits(limits);
