@@ -19,7 +19,7 @@
 //! node with the secret can be a member; only a new secret excludes a node. A node never writes
 //! derived keys to disk unsealed, and secret bytes are wiped when dropped.
 //!
-//! - `secret`: the cluster secret and key derivation.
+//! - `secret`, `secret_file`: the cluster secret and key derivation, and reading its file.
 //! - `rotation`: the files that change the secret of a running cluster.
 //! - `identity`: the derived authority and node certificates.
 //! - `pem`, `pem_layout`, `authority`: reading and issuing an operator's certificates.
@@ -43,6 +43,7 @@ pub(crate) mod possession;
 mod rotation;
 pub(crate) mod sealed;
 pub mod secret;
+mod secret_file;
 
 pub use clients::{ClientTls, ClientTlsFiles, lacks_certificate};
 pub use configs::{ConfigError, describe_alert, quic_client, quic_server};

@@ -17,50 +17,20 @@
 //!
 //! The form is opaque, so that nobody copies a secret out of it without its lasting keys.
 
-use std::collections::BTreeMap;
-
 use memchr::memmem;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::secret::{DerivedKey, SECRET_MIN, Secret, SecretError, from_hex, write_hex};
+use super::secret::{
+    DerivedKey, LastingKey, Rotation, SECRET_MIN, Secret, SecretError, from_hex, write_hex,
+};
 use crate::types::{ClusterName, SecretIds};
 
 const MARKER: &str = "chickadee-secrets-1:";
 
 /// The longest file. It has room for the longest plain secret, and the keys of 100 clusters.
 pub(super) const FILE_MAX: usize = 64 << 10;
-
-/// A key that stays when the secret changes.
-#[derive(Clone, Copy)]
-pub(super) enum LastingKey {
-    Digest,
-    Users,
-    Gossip,
-}
-
-impl LastingKey {
-    const ALL: [Self; 3] = [Self::Digest, Self::Users, Self::Gossip];
-
-    fn derive(self, secret: &Secret, cluster: &ClusterName) -> DerivedKey {
-        let purpose = match self {
-            Self::Digest => "digest",
-            Self::Users => "users",
-            Self::Gossip => "gossip",
-        };
-        secret.derive(purpose, &[cluster.as_str().as_bytes()])
-    }
-}
-
-/// The additions to the secret in use. A plain file has none.
-#[derive(Clone, Default)]
-pub(super) struct Rotation {
-    step: u8,
-    second: Option<Box<Secret>>,
-    /// The lasting keys of each cluster, in the order of `LastingKey::ALL`.
-    lasting: BTreeMap<ClusterName, [DerivedKey; 3]>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Contents<'a> {
@@ -176,11 +146,6 @@ impl Secret {
             is_later.then(|| secret.derive("gossip-binding", &[cluster.as_str().as_bytes()]))
         };
         std::iter::once(self).chain(self.second()).map(binding).collect()
-    }
-
-    pub(super) fn lasting_key(&self, key: LastingKey, cluster: &ClusterName) -> DerivedKey {
-        let kept = self.rotation.lasting.get(cluster);
-        kept.map_or_else(|| key.derive(self, cluster), |keys| keys[key as usize].clone())
     }
 }
 

@@ -1,28 +1,20 @@
 //! The cluster secret, from which every other key is derived. It is wiped on drop.
-//!
-//! `keygen` writes 32 random bytes as 64 hex digits and a newline. A file that contains only pairs
-//! of hex digits is decoded. Any other file is used as raw bytes, without surrounding white space,
-//! so the output of other tools (base64, raw bytes) works too. Either way at least 32 bytes are
-//! required, because HKDF cannot add entropy. `rotation` defines a third form, with a marker.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ring::hkdf::{HKDF_SHA256, KeyType, Salt};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::rotation::{self, LastingKey, Rotation};
-use crate::log;
-use crate::runtime::input_file::{InputFile, ReadError};
-use crate::types::{ClusterName, NodeId, text_file};
+use crate::types::{ClusterName, NodeId};
 
 /// The minimum length of a secret in bytes.
 pub(crate) const SECRET_MIN: usize = 32;
 
-/// The longest secret file that is read.
-const FILE_MAX: usize = 4096;
+/// The longest plain secret file.
+pub(super) const FILE_MAX: usize = 4096;
 
 /// The mode bits that a secret file must not have: write for the group, and any for others.
 pub(super) const FORBIDDEN_MODE: u32 = 0o027;
@@ -94,6 +86,36 @@ pub enum SecretError {
 /// A key derived from the secret; wiped on drop.
 pub type DerivedKey = Zeroizing<[u8; 32]>;
 
+/// A key that stays when the secret changes.
+#[derive(Clone, Copy)]
+pub(super) enum LastingKey {
+    Digest,
+    Users,
+    Gossip,
+}
+
+impl LastingKey {
+    pub(super) const ALL: [Self; 3] = [Self::Digest, Self::Users, Self::Gossip];
+
+    pub(super) fn derive(self, secret: &Secret, cluster: &ClusterName) -> DerivedKey {
+        let purpose = match self {
+            Self::Digest => "digest",
+            Self::Users => "users",
+            Self::Gossip => "gossip",
+        };
+        secret.derive(purpose, &[cluster.as_str().as_bytes()])
+    }
+}
+
+/// The additions to the secret in use. A plain file has none.
+#[derive(Clone, Default)]
+pub(super) struct Rotation {
+    pub(super) step: u8,
+    pub(super) second: Option<Box<Secret>>,
+    /// The lasting keys of each cluster, in the order of `LastingKey::ALL`.
+    pub(super) lasting: BTreeMap<ClusterName, [DerivedKey; 3]>,
+}
+
 /// The secret that the nodes of a cluster share.
 #[derive(Clone)]
 pub struct Secret {
@@ -110,49 +132,6 @@ impl fmt::Debug for Secret {
 impl Secret {
     pub(super) fn of(bytes: &[u8]) -> Self {
         Self { bytes: Zeroizing::new(bytes.to_vec()), rotation: Rotation::default() }
-    }
-
-    /// Reads a secret file. Fails if its group can write it, or if other users have any access to
-    /// it.
-    pub fn read(path: &Path) -> Result<Self, SecretError> {
-        let file = InputFile::read(path, rotation::FILE_MAX).map_err(|error| match error {
-            ReadError::Io(error) if error.kind() == ErrorKind::NotFound => {
-                SecretError::Missing { path: path.to_owned() }
-            }
-            ReadError::Io(source) => SecretError::Read { path: path.to_owned(), source },
-            ReadError::TooLarge(_) => SecretError::TooLong,
-        })?;
-        let mode = file.mode();
-        if mode & FORBIDDEN_MODE != 0 {
-            return Err(SecretError::Exposed { path: path.to_owned(), mode });
-        }
-        // Warn about bytes that an editor has probably added, but keep them in the secret. Removing
-        // them here would change the derived keys, so nodes that already run with this file would
-        // reject this node.
-        if let Some(cause) = incidental_bytes(file.bytes()) {
-            log::warn!(
-                file = %path.display(),
-                cause,
-                "only nodes with the very same secret file can connect"
-            );
-        }
-        Self::parse(file.bytes())
-    }
-
-    /// Parses the contents of a secret file.
-    pub fn parse(contents: &[u8]) -> Result<Self, SecretError> {
-        if rotation::has_marker(contents) {
-            return rotation::decode(contents).ok_or(SecretError::Damaged);
-        }
-        if contents.len() > FILE_MAX {
-            return Err(SecretError::TooLong);
-        }
-        let trimmed = contents.trim_ascii();
-        let bytes = from_hex(trimmed).unwrap_or_else(|| Zeroizing::new(trimmed.to_vec()));
-        if bytes.len() < SECRET_MIN {
-            return Err(SecretError::TooShort(bytes.len()));
-        }
-        Ok(Self::of(&bytes))
     }
 
     /// Creates a secret from the given bytes.
@@ -210,6 +189,11 @@ impl Secret {
         first_word(&self.derive("quic-cid", &[&node.0.to_be_bytes()]))
     }
 
+    pub(super) fn lasting_key(&self, key: LastingKey, cluster: &ClusterName) -> DerivedKey {
+        let kept = self.rotation.lasting.get(cluster);
+        kept.map_or_else(|| key.derive(self, cluster), |keys| keys[key as usize].clone())
+    }
+
     /// Derives a key for one purpose and context with HKDF-SHA256.
     pub fn derive(&self, purpose: &str, context: &[&[u8]]) -> DerivedKey {
         struct Len32;
@@ -231,27 +215,6 @@ impl Secret {
             .and_then(|material| material.fill(key.as_mut_slice()))
             .expect("32 bytes are within the output limit of HKDF-SHA256");
         key
-    }
-}
-
-/// Describes the bytes of a secret file that an editor or a shell has probably added.
-fn incidental_bytes(contents: &[u8]) -> Option<&'static str> {
-    if text_file::is_wide(contents) {
-        return Some("it is in UTF-16, and that encoding is part of the secret");
-    }
-    let text = str::from_utf8(contents.trim_ascii()).ok()?;
-    if text.contains(text_file::BYTE_ORDER_MARK) {
-        Some("its byte-order mark is part of the secret")
-    } else if text.contains('\n') && text.lines().any(|line| line.starts_with('#')) {
-        Some("its comment is part of the secret")
-    } else if text.contains('\r') {
-        Some("the carriage returns between its lines are part of the secret")
-    } else if text.starts_with(['"', '\'']) && text.ends_with(['"', '\'']) {
-        Some("its quotes are part of the secret")
-    } else if text.lines().any(|line| text_file::hidden_character(line).is_some()) {
-        Some("an invisible character is part of the secret")
-    } else {
-        None
     }
 }
 
@@ -287,6 +250,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+    use crate::tls::secret_file::incidental_bytes;
 
     fn secret() -> Secret {
         Secret::from_random([7; SECRET_MIN])
