@@ -196,8 +196,8 @@ pub struct Membership {
     pub(super) quorum: Quorum,
     /// The recent failures of each member, since this node last lacked a majority.
     pub(super) failures: BTreeMap<NodeId, FailureSeries>,
-    /// Whether slots have more than one copy.
-    pub(super) has_replicas: bool,
+    /// The number of copies of each slot.
+    pub(super) replicas: u8,
     /// The dead members that stay on the ring beyond `ring_grace`, as all placeholders do.
     pub(super) awaited: BTreeSet<NodeId>,
     /// The time at which this node last regained a majority.
@@ -268,7 +268,7 @@ impl Membership {
             ring_grace: options.ring_grace,
             quorum: Quorum::Majority,
             failures: BTreeMap::new(),
-            has_replicas: false,
+            replicas: 1,
             awaited: BTreeSet::new(),
             majority_regained: None,
             started: now,

@@ -67,7 +67,7 @@ impl FailureSeries {
 impl Membership {
     /// Sets the number of copies of each slot.
     pub(crate) const fn set_replicas(&mut self, replicas: u8) {
-        self.has_replicas = replicas > 1;
+        self.replicas = replicas;
     }
 
     /// Returns the time of a flapping member's first failure. Returns `None` if the member may have
@@ -75,11 +75,11 @@ impl Membership {
     pub(super) fn flapping_since(&self, node: NodeId) -> Option<Instant> {
         let series = self.failures.get(&node).filter(|it| it.failures >= FLAPPING_FAILURES)?;
         let is_placed = |it: &&Member| it.identity.phase.on_ring() && !it.removed;
-        let mut others = self.table.iter().filter(is_placed).filter(|it| it.identity.node != node);
-        let is_dispensable = self.has_replicas
+        let others = self.table.iter().filter(is_placed).filter(|it| it.identity.node != node);
+        let absent = others.filter(|it| !it.is_steady() || it.identity.phase != Phase::Active);
+        let is_dispensable = absent.count().saturating_add(1) < usize::from(self.replicas)
             && self.quorum == Quorum::Majority
-            && self.identity().phase == Phase::Active
-            && others.all(|it| it.is_steady() && it.identity.phase == Phase::Active);
+            && self.identity().phase == Phase::Active;
         is_dispensable.then_some(series.began)
     }
 

@@ -48,6 +48,7 @@ impl Outages {
 #[test]
 fn a_flapping_member_loses_its_place_at_its_third_death() {
     assert_eq!(FLAPPING.first_removal(), Some(3));
+    assert_eq!(Outages { nodes: &[1, 2], replicas: 3, ..FLAPPING }.first_removal(), Some(3));
 }
 
 #[test]
