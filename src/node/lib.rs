@@ -457,6 +457,7 @@ impl NodeState {
     }
 
     fn note_reload(&self, successful: bool) {
+        self.address_watch.note_reload(successful);
         let view = &self.metrics.view;
         view.reload_successful.set(if successful { 1.0 } else { 0.0 });
         if successful {

@@ -32,7 +32,7 @@ pub(super) struct Survey {
     pub(super) routes: Vec<Route>,
     /// The source addresses of the default routes.
     pub(super) defaults: Vec<IpAddr>,
-    /// Whether a seed or a member has an address beyond loopback.
+    /// Whether a seed or a member is on another host. None is if all seeds are on loopback.
     pub(super) has_targets: bool,
     pub(super) has_unresolved_seeds: bool,
 }
@@ -44,6 +44,8 @@ pub(crate) enum Evidence {
     Guess,
     /// Only the default route leads to them.
     DefaultRoute,
+    /// The same, but the node has served in their cluster with it.
+    Served,
     /// They are in its subnet, or have a route of their own.
     OwnRoute,
     /// `node.network` names it.
@@ -72,9 +74,11 @@ impl Survey {
             })?;
             return Some(self.choice(ip, Evidence::Setting));
         }
-        if let Some(route) = self.routes.iter().find(|it| fits(it.source)) {
+        let routes = self.routes.iter().filter(|it| fits(it.source));
+        if let Some(route) = routes.min_by_key(|it| self.is_virtual(it.target)) {
             let is_own = !self.defaults.contains(&route.source)
                 || self.local(route.source).is_some_and(|it| it.net.contains(&route.target));
+            let is_own = is_own && !self.is_virtual(route.target);
             let evidence = if is_own { Evidence::OwnRoute } else { Evidence::DefaultRoute };
             return Some(self.choice(self.stable_beside(route.source), evidence));
         }
@@ -104,9 +108,9 @@ impl Survey {
         let wildcard = [peer, gossip].into_iter().find(IpAddr::is_unspecified)?;
         let is_missing = match self.choose(config, wildcard) {
             None => self.has_targets || self.has_unresolved_seeds,
-            Some(_) => self.has_targets && self.routes.is_empty() && !config.cluster.form,
+            Some(_) => self.has_targets && self.routes.is_empty(),
         };
-        is_missing.then(|| {
+        (is_missing && !config.cluster.form).then(|| {
             "this host has no route to a seed or a member, and node.network is not set".to_owned()
         })
     }
@@ -137,17 +141,22 @@ impl Survey {
         self.addresses.iter().find(|it| it.net.addr() == ip)
     }
 
+    /// Returns whether the host has this address without a subnet. Such an address often moves
+    /// between hosts.
+    fn is_virtual(&self, ip: IpAddr) -> bool {
+        self.local(ip).is_some_and(|it| it.net.prefix_len() == it.net.max_prefix_len())
+    }
+
     fn choice(&self, ip: IpAddr, evidence: Evidence) -> Choice {
         Choice { ip, evidence, interface: self.local(ip).map(|it| it.interface.clone()) }
     }
 
-    /// Returns the most durable address that `admits` accepts. One without a subnet is often a
-    /// virtual address, which moves between hosts.
+    /// Returns the most durable address that `admits` accepts.
     fn best(&self, admits: impl Fn(&LocalAddress) -> bool) -> Option<IpAddr> {
         let usable = self.addresses.iter().filter(|it| it.state != AddressState::Tentative);
-        let best = usable.filter(|it| admits(it)).min_by_key(|it| {
-            (it.state, it.net.addr().is_ipv6(), it.net.prefix_len() == it.net.max_prefix_len())
-        });
+        let best = usable
+            .filter(|it| admits(it))
+            .min_by_key(|it| (it.state, it.net.addr().is_ipv6(), self.is_virtual(it.net.addr())));
         best.map(|it| it.net.addr())
     }
 

@@ -58,7 +58,8 @@ impl Targets {
             targets.has_unresolved_seeds |= resolved.is_empty();
             targets.are_seeds_local &= resolved.first().is_some_and(|it| it.ip().is_loopback());
             targets.seeds.extend(&resolved);
-            if resolved.into_iter().filter_map(route).any(|it| it.source.is_ipv4() || !needs_ipv4) {
+            let mut routes = resolved.into_iter().filter_map(route);
+            if routes.any(|it| it.source != it.target && (it.source.is_ipv4() || !needs_ipv4)) {
                 break;
             }
         }
@@ -71,12 +72,13 @@ impl Targets {
         // A host's own name often resolves to loopback on that host.
         targets.retain(|it| !it.ip().is_loopback() && !it.ip().is_unspecified());
         let has_unresolved_seeds = self.has_unresolved_seeds;
+        let has_targets = !targets.is_empty() && !self.are_seeds_local;
         run_blocking(move || {
             let addresses = local_addresses();
             Survey {
                 failure: addresses.as_ref().err().map(ToString::to_string),
                 addresses: addresses.unwrap_or_default(),
-                has_targets: !targets.is_empty(),
+                has_targets,
                 routes: targets.into_iter().filter_map(route).collect(),
                 defaults: OUTSIDE.into_iter().filter_map(route).map(|it| it.source).collect(),
                 has_unresolved_seeds,

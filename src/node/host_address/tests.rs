@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use chickadee_base::config::Config;
 use chickadee_base::runtime::platform::AddressState;
 
-use super::choice::{Choice, LocalAddress, Route, Survey};
+use super::choice::{Choice, Evidence, LocalAddress, Route, Survey};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -85,6 +85,17 @@ fn only_a_lost_or_inferior_address_is_given_up() {
     ] {
         let [old, new] = [before, after].map(|items| choice(items, None).unwrap());
         assert_eq!(host(after).supersedes(&new, &old), restarts, "{before} -> {after}");
+    }
+}
+
+#[test]
+fn an_address_that_has_served_outlasts_a_new_default_route_and_a_virtual_seed() {
+    for after in [SECOND_CARD, "eth0 10.5.0.3/24, lo 10.0.0.1/32, seed 10.0.0.1"] {
+        let mut old = choice("eth0 10.5.0.3/24, default 10.5.0.3, seed 10.5.0.3", None).unwrap();
+        let new = choice(after, None).unwrap();
+        assert!(host(after).supersedes(&new, &old), "{after}");
+        old.evidence = Evidence::Served;
+        assert!(!host(after).supersedes(&new, &old), "{after}");
     }
 }
 

@@ -5,19 +5,23 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chickadee_base::config::Config;
 use chickadee_base::log;
 use chickadee_base::runtime::beat;
+use chickadee_base::runtime::clock::within;
 use chickadee_base::runtime::tasks::Executor;
-use chickadee_base::types::{Instant, MemberState};
+use chickadee_base::types::{Instant, MemberState, Phase};
+use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use super::HostAddresses;
-use super::choice::Survey;
+use super::choice::{Evidence, Survey};
 use super::survey::Targets;
 use crate::limits::STALL_TIMEOUT;
+use crate::snapshots::SnapshotError;
 use crate::{Node, NodeState, WorkTimeout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,13 +29,24 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The time without progress after which a node with an outdated address ends its handover.
 const HANDOVER_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The host's new address, while the node advertises an outdated one.
+/// The pause after a restart was found unsafe. Each check may try to write a snapshot.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Whether a node should restart for another address.
 #[derive(Default)]
-pub(crate) struct AddressWatch(watch::Sender<Option<IpAddr>>);
+pub(crate) struct AddressWatch {
+    /// The host's new address, while the node advertises an outdated one.
+    new: watch::Sender<Option<IpAddr>>,
+    has_failed_reload: AtomicBool,
+}
 
 impl AddressWatch {
     pub(crate) fn is_outdated(&self) -> bool {
-        self.0.borrow().is_some()
+        self.new.borrow().is_some()
+    }
+
+    pub(crate) fn note_reload(&self, successful: bool) {
+        self.has_failed_reload.store(!successful, Ordering::Relaxed);
     }
 
     /// Returns the timeout of a handover. The other nodes request it at the advertised address, so
@@ -49,10 +64,9 @@ impl Node {
     /// Waits until the node advertises an outdated address for a port on `0.0.0.0` or `[::]`, and
     /// returns the host's new one. Shut the node down and start it again to advertise that.
     ///
-    /// It keeps waiting in a single node that has keys and no snapshots, which a restart would
-    /// empty.
+    /// It keeps waiting while a restart could lose keys or fail. The log then has the reason.
     pub async fn address_changed(&self) -> IpAddr {
-        let mut changes = self.inner.address_watch.0.subscribe();
+        let mut changes = self.inner.address_watch.new.subscribe();
         loop {
             let new = *changes.borrow_and_update();
             if let Some(new) = new {
@@ -82,6 +96,14 @@ impl HostAddresses {
         })
     }
 
+    fn note_served(&mut self) {
+        for choice in self.choices.iter_mut().filter_map(|(_, choice)| choice.as_mut()) {
+            if choice.evidence == Evidence::DefaultRoute {
+                choice.evidence = Evidence::Served;
+            }
+        }
+    }
+
     /// Returns whether the seeds may have other addresses than at their last lookup.
     fn needs_lookup(&self, survey: &Survey) -> bool {
         let mut chosen = self.choices.iter().filter_map(|(_, choice)| choice.as_ref());
@@ -103,17 +125,16 @@ impl NodeState {
 
     async fn poll_address(self: Arc<Self>, mut host: HostAddresses) {
         let mut polled = None;
-        let mut logged = None;
         loop {
             tokio::time::sleep(beat::pause(POLL_INTERVAL)).await;
             let Some(survey) = host.targets.survey().await else { return };
             let found = host.review(&self.config, &survey);
-            if std::mem::replace(&mut polled, found) == found {
-                if let Some(new) = found.filter(|_| logged != found) {
-                    log::warn!(%new, "the host's address changed: advertising it takes a restart");
-                }
-                logged = found;
-                self.address_watch.0.send_replace(found.filter(|_| !self.has_only_copy()));
+            if found.is_none() && self.serves_with_others() {
+                host.note_served();
+            }
+            let reported = *self.address_watch.new.borrow();
+            if std::mem::replace(&mut polled, found) == found && found != reported {
+                self.report_address(found).await;
             }
             if host.needs_lookup(&survey) {
                 host.targets = Targets::resolve(&self.config, host.targets.members).await;
@@ -121,12 +142,52 @@ impl NodeState {
         }
     }
 
-    /// Returns whether a restart would lose all keys of the cluster.
-    fn has_only_copy(&self) -> bool {
+    fn serves_with_others(&self) -> bool {
+        let view = self.shared.view();
+        view.phase == Phase::Active && view.others().any(|it| it.state == MemberState::Alive)
+    }
+
+    async fn report_address(&self, found: Option<IpAddr>) {
+        if let Some(new) = found {
+            if let Some(reason) = self.obstacle_to_restart().await {
+                log::error!(%new, reason, "the host's address changed, but a restart is not safe");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                return;
+            }
+            log::warn!(%new, "the host's address changed: advertising it takes a restart");
+        }
+        self.address_watch.new.send_replace(found);
+    }
+
+    /// Returns the reason why the node might not return from a restart, or not with its keys.
+    async fn obstacle_to_restart(&self) -> Option<&'static str> {
+        if self.secret_watch.has_changed_file() {
+            return Some("the secret file has changed");
+        }
+        if self.address_watch.has_failed_reload.load(Ordering::Relaxed)
+            || self.is_renewal_failing.load(Ordering::Relaxed)
+        {
+            return Some("changed settings or certificates were refused");
+        }
+        let keys = self.shared.store().totals(self.clock.wall()).keys;
+        if keys == 0 || self.do_replicas_answer().await {
+            return None;
+        }
+        match Box::pin(self.save_snapshot()).await {
+            Ok(()) | Err(SnapshotError::NotLoaded | SnapshotError::OnHold) => None,
+            Err(_) => Some("the node may have the last copies of keys, and writes no snapshot"),
+        }
+    }
+
+    /// Returns whether the other copies of this node's slots are on nodes that have kept their
+    /// addresses. Otherwise those may be restarting too.
+    async fn do_replicas_answer(&self) -> bool {
         let table = self.members.table();
-        let mut others = table.members.iter().filter(|it| it.identity.node != self.me);
-        !self.config.snapshot.enabled
-            && others.all(|it| it.state == MemberState::Left)
-            && self.shared.store().totals(self.clock.wall()).keys > 0
+        let others = table.members.iter().filter(|it| it.is_placed());
+        let others: Vec<_> =
+            others.map(|it| it.identity.node).filter(|it| *it != self.me).collect();
+        let pings: Vec<_> = others.iter().map(|node| self.control.answers_ping(*node)).collect();
+        let answers = within(POLL_INTERVAL, join_all(pings)).await.unwrap_or_default();
+        table.facts.replicas > 1 && !answers.is_empty() && !answers.contains(&false)
     }
 }
