@@ -58,5 +58,6 @@ impl SlotKeyspace<'_> {
 
 /// Returns whether a command that is not carried over stores a string regardless of the old one.
 fn replaces_value(command: Id) -> bool {
-    matches!(command, Id::MSetEx | Id::BitOp) || command.row().group == Group::Generic
+    let row = command.row();
+    row.keys.access == ["OW", "update"] || row.group == Group::Generic
 }
