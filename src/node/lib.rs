@@ -212,6 +212,7 @@ pub(crate) struct NodeState {
     certificate_watch: Mutex<renewal::CertificateWatch>,
     /// Whether changed certificate files cannot be used.
     is_renewal_failing: AtomicBool,
+    has_failed_reload: AtomicBool,
     secret_watch: secret_watch::SecretWatch,
     overrides: Overrides,
     users_digest: server::UsersDigest,
@@ -457,7 +458,7 @@ impl NodeState {
     }
 
     fn note_reload(&self, successful: bool) {
-        self.address_watch.note_reload(successful);
+        self.has_failed_reload.store(!successful, std::sync::atomic::Ordering::Relaxed);
         let view = &self.metrics.view;
         view.reload_successful.set(if successful { 1.0 } else { 0.0 });
         if successful {

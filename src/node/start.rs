@@ -191,6 +191,7 @@ async fn start_parts(
         reload_requests: None.into(),
         certificate_watch: certificate_watch.into(),
         is_renewal_failing: false.into(),
+        has_failed_reload: false.into(),
         secret_watch,
         overrides: Overrides::new(&config),
         config,

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chickadee_base::config::Config;
@@ -37,16 +37,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct AddressWatch {
     /// The host's new address, while the node advertises an outdated one.
     new: watch::Sender<Option<IpAddr>>,
-    has_failed_reload: AtomicBool,
 }
 
 impl AddressWatch {
     pub(crate) fn is_outdated(&self) -> bool {
         self.new.borrow().is_some()
-    }
-
-    pub(crate) fn note_reload(&self, successful: bool) {
-        self.has_failed_reload.store(!successful, Ordering::Relaxed);
     }
 
     /// Returns the timeout of a handover. The other nodes request it at the advertised address, so
@@ -164,7 +159,7 @@ impl NodeState {
         if self.secret_watch.has_changed_file() {
             return Some("the secret file has changed");
         }
-        if self.address_watch.has_failed_reload.load(Ordering::Relaxed)
+        if self.has_failed_reload.load(Ordering::Relaxed)
             || self.is_renewal_failing.load(Ordering::Relaxed)
         {
             return Some("changed settings or certificates were refused");
