@@ -16,8 +16,8 @@ use futures_util::future::select;
 use tokio::time::sleep;
 
 use super::flights::{Caller, Flight, FlightKey, LoadEnd, Reading, Request};
-use super::grant::Report;
 use super::lease::{Change, Claim, Lease};
+use super::permit::Report;
 use crate::{Cache, Error};
 
 /// The time without an answer after which a typed cache bypasses the cluster. It spans a failover.

@@ -16,7 +16,7 @@ use chickadee_base::types::{Db, WallMillis};
 use metrics::Counter;
 use tokio::sync::oneshot;
 
-use super::grant::{PendingLoad, Permit, permit};
+use super::permit::{PendingLoad, Permit, permit};
 use crate::Error;
 
 /// The most loads that a caller waits for. The second keeps one failure from failing all callers.

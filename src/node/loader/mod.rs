@@ -2,14 +2,15 @@
 //!
 //! - `flights` lists a node's callers that wait for a key.
 //! - `driver` is the task that acts for them, and picks the one that loads.
-//! - `grant` is that caller's right to load.
+//! - `permit` is that caller's right to load, and `grant` reports its result.
 //! - `lease` lets one node load, while the others poll.
-//! - `refresh` obtains a grant for a value that is old, and not missing.
+//! - `refresh` obtains a permit for a value that is old, and not missing.
 
 pub(super) mod driver;
 pub(super) mod flights;
 pub(super) mod grant;
 mod lease;
+pub(super) mod permit;
 pub(super) mod refresh;
 
 use std::sync::atomic::AtomicU64;

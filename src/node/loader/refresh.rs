@@ -23,8 +23,8 @@ use chickadee_store::EntryRef;
 use tokio::sync::oneshot;
 
 use super::flights::FlightKey;
-use super::grant::{PendingLoad, Permit, Report, permit};
 use super::lease::{Claim, Lease};
+use super::permit::{PendingLoad, Permit, Report, permit};
 use crate::{Cache, Error};
 
 /// The most keys that a node refreshes at once. No caller waits, so nothing else bounds them.

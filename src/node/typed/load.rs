@@ -15,7 +15,8 @@ use tokio::sync::oneshot;
 
 use crate::loader::driver::{self, BYPASS_AFTER};
 use crate::loader::flights::{FlightKey, Request, Wake};
-use crate::loader::grant::{Grant, Permit};
+use crate::loader::grant::Grant;
+use crate::loader::permit::Permit;
 use crate::{Cache, Error, LoadError};
 
 /// The undecodable values that a caller takes from others before it loads alone. Without a limit,

@@ -189,7 +189,8 @@ impl<T: Serialize + DeserializeOwned> TypedCache<T> {
             return self.load(key).detach(request, loader).await;
         };
         if let Some(age) = self.refresh_after
-            && let Some(permit) = refresh::begin(&self.cache, key.as_bytes(), RefreshOptions { age, timeout })
+            && let Some(permit) =
+                refresh::begin(&self.cache, key.as_bytes(), RefreshOptions { age, timeout })
         {
             self.load(key).detach_refresh(permit, loader)?;
         }
