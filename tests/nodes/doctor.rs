@@ -102,7 +102,7 @@ fn a_running_node_and_its_cluster_are_checked() {
     for (check, part) in [
         ("node", "n0 is ready"),
         ("ports", "1 held by n0"),
-        ("secret", "secret is good"),
+        ("secret", "has the secret in use"),
         ("members", "2 alive"),
         ("clock", "of 1 peers"),
         ("memory by weight", "2 members answered"),
