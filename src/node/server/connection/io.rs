@@ -228,6 +228,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         self.server.stats.count_bytes(length as u64, 0);
         if length == capacity {
             self.read_size = (self.read_size * 2).min(limits::READ_SIZE_MAX);
+        } else if self.read_size > limits::READ_SIZE_MIN && length < limits::READ_SIZE_MIN / 2 {
+            // After some thirty short requests, the connection no longer borrows from the pool.
+            self.read_size = (self.read_size - self.read_size / 8).max(limits::READ_SIZE_MIN);
         }
         Poll::Ready(Ok(length))
     }
