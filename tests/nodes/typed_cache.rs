@@ -284,3 +284,12 @@ async fn nobody_waits_for_the_refresh_of_an_expired_value() {
     let call = caches[0].get_or_load(7, || ready(Loaded::Ok(3)));
     assert_eq!(timeout(WAIT_TIMEOUT, call).await.unwrap().unwrap(), 3);
 }
+
+#[tokio::test]
+async fn floats_keep_all_their_digits() {
+    let (_folder, _nodes, [a]) = cluster_of().await;
+    let cache = a.typed::<Vec<f64>>("floats:", TTL);
+    let roots: Vec<f64> = (0..1000).map(|number| f64::from(number).sqrt()).collect();
+    cache.set(7, &roots).await.unwrap();
+    assert_eq!(cache.get(7).await.unwrap(), Some(roots));
+}
