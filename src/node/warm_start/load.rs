@@ -46,6 +46,8 @@ pub(super) struct LoadResult {
     pub(super) records: Loaded,
     /// The first reason why the file was not loaded completely.
     pub(super) fault: Option<String>,
+    /// Whether a lack of memory was the only fault.
+    pub(super) is_out_of_memory: bool,
 }
 
 impl LoadResult {
@@ -68,6 +70,7 @@ impl NodeState {
             });
             for piece in &batch.pieces {
                 if !self.shared.has_room() {
+                    result.is_out_of_memory = result.fault.is_none();
                     result.note_fault("it does not fit into the memory limit");
                     return result;
                 }

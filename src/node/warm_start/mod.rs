@@ -22,7 +22,7 @@ use std::time::Duration;
 use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::runtime::tasks::Executor;
-use chickadee_base::types::Phase;
+use chickadee_base::types::{MemberState, Phase};
 use chickadee_cluster::{Loaded, OutdatedSnapshot, SnapshotFate, SnapshotLag, UNKNOWN_CLOCK};
 
 use self::load::LoadResult;
@@ -34,6 +34,7 @@ const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
 const REASON_LATE: &str = "the cluster has started slots without it";
 const REASON_SUPERSEDED: &str = "it is outdated, and the cluster has served since";
+const REASON_FULL: &str = "the memory is full, and the other nodes have the remaining keys";
 const REASON_UNPROVED: &str =
     "it is outdated, and a former member that may have served since is missing or has no snapshot";
 
@@ -104,15 +105,18 @@ impl NodeState {
         let outdated = self.as_outdated(head, last_write);
         if let Some(snapshot) = outdated {
             if self.shared.judge_outdated(snapshot) == Some(SnapshotFate::Superseded) {
-                self.skip_superseded(head).await;
+                self.skip_superseded(head, REASON_SUPERSEDED).await;
                 return self.shared.loaded(0);
             }
             self.shared.begin_loading_outdated();
         }
-        let LoadResult { records, fault } = self.load_pieces(reader).await;
+        let LoadResult { records, fault, is_out_of_memory } = self.load_pieces(reader).await;
         let (Loaded { keys, expired, unknown }, now) = (records, self.clock.now());
         log::info!(keys, expired, unknown, took = ?now.saturating_since(began), "snapshot loaded");
-        if let Some(reason) = &fault {
+        // New writes arrive during the load, so this is usual in the restart of a full node.
+        if is_out_of_memory && self.do_all_others_serve() {
+            self.skip_superseded(head, REASON_FULL).await;
+        } else if let Some(reason) = &fault {
             self.disk.set_aside_unused(reason).await;
         }
         // A partial snapshot still shortens a sync, but must not be trusted as a complete copy.
@@ -130,7 +134,7 @@ impl NodeState {
             match fate {
                 SnapshotFate::Usable => log::info!("outdated snapshot is used"),
                 _ if fault.is_some() => log::warn!("outdated snapshot is not used"),
-                SnapshotFate::Superseded => self.skip_superseded(head).await,
+                SnapshotFate::Superseded => self.skip_superseded(head, REASON_SUPERSEDED).await,
                 SnapshotFate::Unproved => self.disk.set_aside_unused(REASON_UNPROVED).await,
             }
             self.shared.settle_outdated(fate);
@@ -138,6 +142,19 @@ impl NodeState {
         if fate == SnapshotFate::Usable {
             self.await_use(head, fault.is_none()).await;
         }
+    }
+
+    /// Returns whether the slots have further copies, and all other nodes on the ring are active.
+    fn do_all_others_serve(&self) -> bool {
+        let table = self.members.table();
+        let mut others = table
+            .members
+            .iter()
+            .filter(|it| it.identity.node != self.me && it.is_placed())
+            .peekable();
+        table.facts.replicas > 1
+            && others.peek().is_some()
+            && others.all(|it| it.state == MemberState::Alive && it.identity.phase == Phase::Active)
     }
 
     /// Waits until this node serves with the loaded copies, or they turn out to be late. The file
@@ -166,14 +183,14 @@ impl NodeState {
         self.shared.settle_outdated(SnapshotFate::Unproved);
     }
 
-    async fn skip_superseded(&self, head: SnapshotHead) {
+    async fn skip_superseded(&self, head: SnapshotHead, reason: &str) {
         if self.keeps_snapshots() {
             self.show_snapshot(head);
-            log::warn!(reason = REASON_SUPERSEDED, "snapshot is kept, but was not used");
+            log::warn!(reason, "snapshot is kept, but was not used");
             let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
             self.disk.set_lag(SnapshotLag::Behind).await;
         } else {
-            self.disk.set_aside_superseded(REASON_SUPERSEDED).await;
+            self.disk.set_aside_superseded(reason).await;
         }
     }
 

@@ -509,6 +509,20 @@ async fn a_snapshot_beyond_the_memory_limit_is_set_aside() {
 }
 
 #[tokio::test]
+async fn a_snapshot_that_does_not_fit_needs_no_operator_while_the_others_serve() {
+    let mut fleet = Fleet::new(2).await;
+    for key in 0..KEYS {
+        command(fleet.node(0), &[b"SET", key.to_string().as_bytes(), &vec![b'x'; 150_000]]).await;
+    }
+    fleet.stop(&[1]).await;
+    fleet.config.memory.limit = ByteSize(16 << 20);
+    fleet.start(&[1]).await;
+    until("the file is renamed", || fleet.file(1, "snapshot").is_none()).await;
+    assert!(fleet.file(1, "snapshot-superseded").is_some());
+    assert!(fleet.file(1, "snapshot-unused-1").is_none());
+}
+
+#[tokio::test]
 async fn unused_snapshots_are_bounded_and_prevent_no_snapshot() {
     let mut fleet = Fleet::new(1).await;
     for number in 1..=4 {
