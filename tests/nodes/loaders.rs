@@ -216,7 +216,7 @@ async fn callers_share_failures_and_values_that_cannot_be_stored() {
                 LoadError::Loader(_) | LoadError::Cache(chickadee::Error::LoadFailed) => "down",
                 LoadError::Cache(error) => unreachable!("{error}"),
             });
-            assert_eq!(result.map(|value| value.len()), outcome.map(str::len));
+            assert!(result == outcome.map(|it| Bytes::from(it.to_owned())), "{key}");
         }
         // A node loads at most twice for the callers that arrive together. Some may arrive late.
         assert!(runs.get() <= 15, "{key}: {runs:?}");
