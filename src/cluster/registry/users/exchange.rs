@@ -49,6 +49,7 @@ type Comparisons = BTreeMap<NodeId, (Generation, u64)>;
 /// The result of a command's first round trip.
 pub struct UserSurvey {
     has_majority: bool,
+    present: BTreeSet<NodeId>,
     silent: BTreeSet<NodeId>,
 }
 
@@ -88,7 +89,8 @@ impl UserExchange {
         let (answered, _) = join(join_all(calls), current).await;
         let mut present: BTreeSet<_> = answered.into_iter().flatten().collect();
         present.insert(self.0.context.options.me);
-        UserSurvey { has_majority: self.0.roles.is_majority(&present), silent: &peers - &present }
+        let has_majority = self.0.roles.is_majority(&present);
+        UserSurvey { has_majority, silent: &peers - &present, present }
     }
 
     /// Creates or changes a user at this node. `edit` turns its rules, which are empty for a new
@@ -145,6 +147,9 @@ impl UserExchange {
         let mut expected: BTreeSet<_> =
             listed.filter(|it| *it != me && !peers.contains(it) && !has_left(*it)).collect();
         answers.extend(self.apply_at(&expected, survey, &request).await);
+        // Without a majority, a deletion covers only the users that the survey has found. A member
+        // that has returned since then applies it, but may have others of these names.
+        answers.retain(|node, _| survey.has_majority || survey.present.contains(node));
 
         expected.extend(view.members_with_clients().map(|member| member.identity.node));
         // A member that has stopped in order compares its table before it admits users again.

@@ -3,8 +3,10 @@
 use chickadee_peer::wire::message::PrimaryHint;
 use chickadee_peer::wire::split::{ExclusionNotice, Severity};
 use chickadee_peer::wire::transaction::SlotResponse;
+use chickadee_peer::wire::users::{StoredUser, UserId, UserTable};
 
 use super::*;
+use crate::UserExchange;
 use crate::transaction::rounds::Messenger;
 
 const REPLICA: usize = HOME + TO_REPLICA;
@@ -98,5 +100,29 @@ async fn a_repair_fetches_nothing_from_an_outvoted_node_until_its_fence_is_lifte
 
         assert!(deposed.state.roles.fence().lift(deposed.state.roles.fence_count()));
         assert!(!deposed.state.roles.defers_repair());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_of_users_names_the_members_that_return_between_its_round_trips() {
+    let cluster = Cluster::at_level(6);
+    let user = StoredUser { name: "app".to_owned(), epoch: 1, revision: 1, rules: String::new() };
+    let users = [(UserId { creator: 1, number: 1 }, user)].into();
+    let table = UserTable { users, seen: [(1, 1)].into(), epoch: 1, ..UserTable::default() };
+    let others = &cluster.nodes[1..];
+    for node in others {
+        node.state.registry().users().restore(&table);
+    }
+    let exchange = UserExchange(Arc::clone(&cluster.nodes[0].services.registry_exchange));
+    let names = ["app".to_owned()].into();
+
+    cluster.filter(|from, _, _| lost_if(from == 0));
+    // The second attempt reaches all members in both round trips.
+    for expected in [(0, others.len()), (1, 0)] {
+        let survey = exchange.survey_users(&names).await;
+        cluster.filter(|_, _, _| Fate::Delivered);
+        let (change, deleted) = exchange.delete_users(&survey, &names);
+        let confirmation = exchange.spread_change(&survey, change).await;
+        assert_eq!((deleted.len(), confirmation.missed.len()), expected);
     }
 }
