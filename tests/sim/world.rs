@@ -707,7 +707,14 @@ fn changing_slots() -> impl Iterator<Item = Slot> {
 fn schedule_sweeps(running: &BTreeMap<usize, Arc<ClusterState>>, slots: &[u16]) {
     for slot in slots.iter().copied().filter_map(Slot::new) {
         for node in running.values() {
-            node.store().lock(slot).sweep_promptly(true);
+            let mut shard = node.store().lock(slot);
+            let mut expiring = Vec::new();
+            shard.scan(slot, 0, usize::MAX, &mut |hash, entry| {
+                expiring.extend(entry.expires_at().map(|expiry| (expiry, hash)));
+            });
+            // The sweep accepts a limited number, so the earliest go first.
+            expiring.sort_unstable();
+            shard.sweep_soon(slot, expiring.into_iter().map(|(_, hash)| hash));
         }
     }
 }
