@@ -61,6 +61,19 @@ impl Drop for BackgroundLoad {
     }
 }
 
+/// Assigns markup to `field` of the page's state, calls `render`, and checks the element's text.
+///
+/// This is one evaluation, because the page's next refresh replaces the state.
+fn assert_markup_is_text(browser: &mut Browser, field: &str, render: &str, selector: &str) {
+    let page = browser.run(&format!(
+        "{field} = {HOSTILE:?}; {render}();
+         [document.querySelector({selector:?}).textContent, document.images.length]"
+    ));
+    let text = page[0].as_str().unwrap().replace('\u{a0}', " ");
+    assert!(text.contains(HOSTILE), "{selector} does not show {field} as text: {text}");
+    assert_eq!(page[1], 0, "{field} has become an image");
+}
+
 /// Checks that the page names the largest prefix, and shows a prefix as text.
 fn check_usage(browser: &mut Browser) {
     wait_for("the usage is shown", || {
@@ -68,10 +81,9 @@ fn check_usage(browser: &mut Browser) {
         let has_total = browser.text("#total").contains("keys in all, not counting replicas");
         (said.starts_with("user: takes") && has_total).then_some(())
     });
-    browser.run(&format!("usage.prefixes[0].prefix = {HOSTILE:?}; showUsage(); 0"));
-    assert!(browser.text("#prefix-rows").contains(HOSTILE), "markup in a prefix is shown as text");
-    assert!(browser.text("#usage-said").contains(HOSTILE));
-    assert_eq!(browser.run("document.images.length"), 0);
+    for selector in ["#prefix-rows", "#usage-said"] {
+        assert_markup_is_text(browser, "usage.prefixes[0].prefix", "showUsage", selector);
+    }
     browser.run("usage.prefixes[0].prefix = 'user:'; showUsage(); 0");
 }
 
@@ -101,9 +113,7 @@ fn the_page_follows_a_node_failure_until_recovery() {
     assert_eq!(status["verdict"]["said"], "All well: 3 nodes, every key has 2 copies.");
     let serves = browser.text("#ring .node:first-child .safe b").replace(',', "");
     assert_eq!(serves, status["ring"]["slots_primary"].to_string());
-    browser.run(&format!("present.nodes[1].name = {HOSTILE:?}; turn(); 0"));
-    assert!(browser.text("#rows").contains(HOSTILE), "markup in a name is shown as text");
-    assert_eq!(browser.run("document.images.length"), 0);
+    assert_markup_is_text(&mut browser, "present.nodes[1].name", "turn", "#rows");
     check_usage(&mut browser);
     wait_for("the CPU is shown", || browser.text("#rows .c-cpu").ends_with('%').then_some(()));
     browser.run("document.getElementById('key').value = 'user:7'");
