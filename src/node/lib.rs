@@ -38,18 +38,17 @@ pub mod server;
 mod tests;
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::level::LEVEL_SIX;
-use chickadee_base::types::{ByteSize, Generation, Instant, NodeId, Phase};
+use chickadee_base::types::{NodeId, Phase};
 use chickadee_cluster as cluster;
-use chickadee_overview::{Observer, hot_spots};
+use chickadee_overview::hot_spots;
 use chickadee_peer::membership::service::Members;
 use chickadee_peer::quic::Transport;
-use chickadee_peer::vitals::Vitals;
 use chickadee_peer::wire::hello::Protocols;
 use chickadee_system::config::Config;
 use chickadee_system::metrics::Metrics;
@@ -57,12 +56,11 @@ use chickadee_system::metrics::commands::{Durations, render};
 use chickadee_system::metrics::striped::StripedMetrics;
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::net::Net;
-use chickadee_system::runtime::tasks::{Executor, Latch, TaskGroup};
+use chickadee_system::runtime::tasks::{Executor, TaskGroup};
 use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::sync::watch;
 
+use crate::admin::AdminSource;
 use crate::admin::status::{Addresses, Member, Status};
-use crate::admin::{AdminSource, OverviewSnapshot};
 use crate::api::calls::{LibraryCalls, ShardHandle};
 pub use crate::api::client::Cache;
 pub use crate::api::loader::LoadError;
@@ -73,12 +71,17 @@ pub use crate::error::{Error, Outcome};
 use crate::health::admin_source::NodeSource;
 pub use crate::health::liveness::Stuck;
 use crate::health::minority::MinorityGuard;
+use crate::health::overview::OverviewState;
 use crate::health::progress::Activities;
+use crate::health::vitals::ShardWatch;
 use crate::lifecycle::descriptors::Descriptors;
 pub use crate::lifecycle::descriptors::files_for;
 pub use crate::lifecycle::file_check::{FileGroup, allows_anonymous};
 pub use crate::lifecycle::host_address::missing_address;
+use crate::lifecycle::ports::ListenerTasks;
 use crate::lifecycle::shards::Threads;
+use crate::lifecycle::shutdown_state::ShutdownState;
+use crate::lifecycle::start::StartupInfo;
 pub use crate::lifecycle::stop::PauseError;
 pub use crate::lifecycle::work_timeout::WorkTimeout;
 use crate::persist::writers::node_file_writer::NodeFileWriter;
@@ -153,12 +156,7 @@ pub(crate) struct NodeState {
     reloader: Reloader,
     users_digest: server::UsersDigest,
     me: NodeId,
-    generation: Generation,
-    /// Whether the node had never joined a cluster before this start.
-    is_new: bool,
-    started: Instant,
-    /// The resident memory of the process at startup.
-    resident_at_start: ByteSize,
+    startup: StartupInfo,
     clock: SharedClock,
     files: Files,
     snapshots: Arc<Snapshots>,
@@ -170,10 +168,7 @@ pub(crate) struct NodeState {
     address_watch: lifecycle::host_address::AddressWatch,
     members: Members,
     transport: Arc<Transport>,
-    vitals: Arc<Vitals>,
-    is_overloaded: AtomicBool,
-    /// The milliseconds in which the process was due to run, but did not.
-    stalled_millis: AtomicU64,
+    shard_watch: Arc<ShardWatch>,
     /// Whether the node has ever known an active member.
     has_joined: AtomicBool,
     cluster_state: Arc<cluster::ClusterState>,
@@ -189,27 +184,12 @@ pub(crate) struct NodeState {
     rng: Randomness,
     server: Arc<Server>,
     tasks: TaskGroup,
-    /// The tasks that accept clients. They stop before the other tasks.
-    listeners: TaskGroup,
-    /// The tasks that accept cluster clients, which a stopping node still redirects.
-    cluster_listeners: TaskGroup,
-    /// The tasks of admin HTTP. They stop last, so that the request to leave is answered.
-    admin_tasks: TaskGroup,
+    listeners: ListenerTasks,
     net: Net,
-    /// The state and history from which the overview and its verdict are computed.
-    observer: Mutex<Observer>,
-    /// The latest overview of the cluster.
-    overview: watch::Sender<Arc<OverviewSnapshot>>,
+    overview: OverviewState,
     /// Whether the node sees a majority, and whether it refuses commands for lack of one.
     minority: Arc<MinorityGuard>,
-    /// Opens when the node starts to stop. From then on the node reports that it is not ready.
-    stopping: Latch,
-    /// Whether `withdraw_or_stay` has begun a leave and has not cancelled it.
-    is_leaving: AtomicBool,
-    /// The number of slots that a leave did not hand over.
-    abandoned_slots: AtomicUsize,
-    /// Opens when the node has stopped.
-    stopped: Latch,
+    shutdown: ShutdownState,
 }
 
 impl Node {
@@ -250,7 +230,7 @@ impl Node {
     /// This method is cancel safe.
     pub async fn ready(&self) -> Result<(), Error> {
         loop {
-            if self.inner.stopping.is_open() {
+            if self.inner.shutdown.has_begun() {
                 return Err(Error::Stopped);
             }
             if self.inner.reasons().is_empty() {
@@ -271,17 +251,17 @@ impl Node {
     ///
     /// This method is cancel safe.
     pub async fn told_to_stop(&self) {
-        self.inner.stopping.opened().await;
+        self.inner.shutdown.wait_for_begin().await;
     }
 
     /// Returns whether the node is stopping or has stopped.
     pub fn is_stopping(&self) -> bool {
-        self.inner.stopping.is_open()
+        self.inner.shutdown.has_begun()
     }
 
     /// Returns whether the node is still looking for a cluster and has never been in one.
     pub fn has_nothing_to_lose(&self) -> bool {
-        self.inner.is_new && !self.inner.cluster_state.view().table.formed
+        self.inner.startup.is_new && !self.inner.cluster_state.view().table.formed
     }
 
     /// Applies the settings that can change at run time: client limits, users and passwords,
@@ -293,7 +273,7 @@ impl Node {
     /// Fails if a file that the settings name cannot be used, or if [`Config::validate`] refuses
     /// `config` or its mix with the settings that stay. Nothing is changed then.
     pub fn reload(&self, config: &Config) -> Result<(), Error> {
-        if self.inner.stopped.is_open() {
+        if self.inner.shutdown.has_ended() {
             return Err(Error::Stopped);
         }
         config.validate()?;
@@ -356,7 +336,7 @@ impl Node {
     ///
     /// This method is cancel safe.
     pub async fn stopped(&self) {
-        self.inner.stopped.opened().await;
+        self.inner.shutdown.wait_for_end().await;
     }
 }
 
@@ -365,8 +345,6 @@ impl Drop for Node {
         self.inner.calls.close();
         self.inner.cluster_state.channels().close_event_streams();
         self.inner.listeners.abort();
-        self.inner.cluster_listeners.abort();
-        self.inner.admin_tasks.abort();
         self.inner.tasks.abort();
     }
 }
@@ -381,7 +359,7 @@ impl NodeState {
     }
 
     fn uptime(&self) -> Duration {
-        self.clock.now().saturating_since(self.started)
+        self.clock.now().saturating_since(self.startup.time)
     }
 
     /// Returns the reasons why the node is not ready.
@@ -401,7 +379,7 @@ impl NodeState {
     fn reasons_not_serving(&self) -> Vec<String> {
         let view = self.cluster_state.view();
         let mut reasons = Vec::new();
-        if self.stopping.is_open() {
+        if self.shutdown.has_begun() {
             reasons.push("stopping".to_owned());
         }
         if !view.table.formed {

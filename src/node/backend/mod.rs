@@ -258,7 +258,11 @@ impl Backend for NodeBackend {
         ServerFacts {
             node: node.me,
             name: node.config.node.name.clone(),
-            run_id: format!("{:016x}{:024x}", node.generation.0, node.me.0 & 0xffff_ffff_ffff),
+            run_id: format!(
+                "{:016x}{:024x}",
+                node.startup.generation.0,
+                node.me.0 & 0xffff_ffff_ffff
+            ),
             uptime: node.uptime(),
             client: node.addresses.client,
             cluster: node.addresses.cluster,
@@ -267,7 +271,7 @@ impl Backend for NodeBackend {
             memory_peak: ByteSize(totals.peak_bytes),
             memory_entries: ByteSize(totals.memory.entries),
             memory_resident: resident_memory(),
-            memory_startup: node.resident_at_start,
+            memory_startup: node.startup.resident_memory,
             memory_limit: ByteSize(totals.limit_bytes),
             memory_policy: node.reloader.overrides.effective().memory_policy,
             cluster_databases: cluster_databases.collect(),

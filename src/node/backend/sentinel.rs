@@ -47,7 +47,7 @@ impl NodeState {
         let availability =
             if self.minority.is_refusing() || !self.cluster_state.registry().has_caught_up() {
                 Availability::Refusing
-            } else if self.stopping.is_open() {
+            } else if self.shutdown.has_begun() {
                 Availability::Stopping
             } else if view.phase == Phase::Active {
                 Availability::Ready
@@ -74,7 +74,7 @@ impl NodeState {
         let is_active = |it: &&MemberInfo| it.identity.phase == Phase::Active && it.is_placed();
         let generations = view.table.members.iter().filter(is_active).map(|member| {
             let node = member.identity.node;
-            let own = (node == self.me).then_some(self.generation);
+            let own = (node == self.me).then_some(self.startup.generation);
             let first = own.or_else(|| self.cluster_state.first_generation(node));
             (node, Generations { current: member.identity.generation, first })
         });

@@ -159,9 +159,9 @@ impl SlotMap {
             let maps = node.cluster_state.registry().value(&Subject::SlotMaps);
             maps.is_some_and(|maps| *maps != placement)
         };
-        let is_outdated = node.stopping.is_open()
+        let is_outdated = node.shutdown.has_begun()
             || node.cluster_state.is_mapped(slot)
-            || !node.is_new && has_forgotten_maps();
+            || !node.startup.is_new && has_forgotten_maps();
         let meta = view.table.get(master).filter(|_| is_outdated)?.meta.as_ref()?;
         let address = if tls { meta.cluster_tls? } else { if_open(meta.cluster)? };
         Some(node.server.host_names().of(master).for_cluster(address, tls).to_string().into())

@@ -28,7 +28,7 @@ impl Actions for NodeSource {
             let (answer, answered) = oneshot::channel();
             // A separate task, because the leave must finish even if the caller disconnects.
             self.0.control_thread.spawn("leave", async move {
-                let withdrawn = if force && !node.stopping.is_open() {
+                let withdrawn = if force && !node.shutdown.has_begun() {
                     Ok(node.withdraw(timeout).await)
                 } else {
                     node.withdraw_or_stay(timeout).await

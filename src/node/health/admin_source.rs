@@ -50,7 +50,7 @@ impl NodeState {
         self.cluster_state.configure_usage(executor.clone(), &self.config.metric_prefixes);
         self.spawn_overview(executor);
         if let Some(bound) = bound {
-            bound.serve(served, &self.admin_tasks, executor);
+            bound.serve(served, &self.listeners.admin, executor);
         }
     }
 

@@ -14,7 +14,7 @@ pub(crate) mod disk_health;
 pub(crate) mod liveness;
 mod load;
 pub(crate) mod minority;
-mod overview;
+pub(crate) mod overview;
 pub(crate) mod progress;
 mod slow_commands;
 mod symptoms;

@@ -2,12 +2,11 @@
 //! recorded in the overview's history and journal of events, and updates whether this node sees a
 //! majority. The overview itself is built only if someone reads it.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::types::{Instant, NodeStats, Span, StatId, Trailer};
-use chickadee_overview::{HealthInput, SecretStatus, SnapshotState, Verdict};
+use chickadee_overview::{HealthInput, Observer, SecretStatus, SnapshotState, Verdict};
 use chickadee_system::config::compared;
 use chickadee_system::metrics::LogMessages;
 use chickadee_system::runtime::beat;
@@ -25,6 +24,15 @@ use crate::server::stats::{BUCKETS, CommandClass, p99_micros};
 const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
 /// How long evictions of keys without an expiry are reported after the last one.
 const EVICTIONS_REPORTED: Duration = Duration::from_mins(10);
+
+/// A node's observations of its cluster.
+#[derive(Default)]
+pub(crate) struct OverviewState {
+    /// The state and history from which the overview and its verdict are computed.
+    observer: Mutex<Observer>,
+    /// The latest overview.
+    latest: watch::Sender<Arc<OverviewSnapshot>>,
+}
 
 /// The current series of evictions of keys without an expiry. A series ends when there has been no
 /// such eviction for `EVICTIONS_REPORTED`.
@@ -115,7 +123,7 @@ impl NodeState {
                 }
                 symptoms.record(inner.sample_symptoms());
                 symptoms.report(inner.me, &mut stats);
-                lock(&inner.observer).report_losses(&mut stats);
+                lock(&inner.overview.observer).report_losses(&mut stats);
                 inner.report_secrets(&mut stats);
                 inner.report_exports(&mut stats);
                 inner.update_symptom_gauges(&stats);
@@ -141,7 +149,7 @@ impl NodeState {
             failures: command_stats.failures(),
             refused_clients: self.striped_metrics.refused_clients(),
             dropped_messages: self.striped_metrics.dropped_messages(),
-            stalled: Duration::from_millis(self.stalled_millis.load(Ordering::Relaxed)),
+            stalled: self.shard_watch.stalled_time(),
             answered,
             waits: self.cluster_state.sample_waits(),
             relayed_peer: self.transport.relayed_peers().first().copied(),
@@ -165,16 +173,18 @@ impl NodeState {
     /// Records the current health input. Builds an overview from it only if the overview has a
     /// subscriber.
     fn observe_cluster(&self) {
-        let mut observer = lock(&self.observer);
+        let mut observer = lock(&self.overview.observer);
         self.minority.record(self.cluster_state.minority());
         let input = self.health_input();
         self.metrics.view.in_one_zone.set(input.exposed_zones.iter().map(|it| it.1).sum::<u32>());
         self.update_secret_gauge(&input);
         self.adopt_exports(&input);
-        if self.overview.receiver_count() == 0 {
+        if self.overview.latest.receiver_count() == 0 {
             observer.record(input);
         } else {
-            self.overview.send_replace(Arc::new(OverviewSnapshot::new(observer.observe(input))));
+            self.overview
+                .latest
+                .send_replace(Arc::new(OverviewSnapshot::new(observer.observe(input))));
         }
         self.metrics.view.slots_lost.set(observer.lost_slots());
         self.metrics.view.slots_rolled_back.set(observer.rolled_back_slots());
@@ -231,8 +241,8 @@ impl NodeState {
         let evicted = evictions.observe(totals.eviction.persistent, self.clock.now());
         let warnings = [
             (StatId::PERSISTENT_EVICTIONS, evicted),
-            (StatId::QUARANTINED_COMMANDS, self.vitals.quarantine.count() as u64),
-            (StatId::OVERLOADED, u64::from(self.is_overloaded.load(Ordering::Relaxed))),
+            (StatId::QUARANTINED_COMMANDS, self.shard_watch.quarantined_commands() as u64),
+            (StatId::OVERLOADED, u64::from(self.shard_watch.is_overloaded())),
             (StatId::FOREIGN_CLUSTER, self.members.ids().foreign.first().map_or(0, |id| id.0)),
             (StatId::UNUSED_SNAPSHOTS, self.snapshots.disk.unused() as u64),
             (StatId::FAILED_SNAPSHOTS, faults.failed_snapshots),
@@ -266,7 +276,7 @@ impl NodeState {
     /// Returns the verdict and the secrets in the current health input, to match the rest of a
     /// status.
     pub(crate) fn verdict(&self) -> (Verdict, Option<SecretStatus>) {
-        let mut observer = lock(&self.observer);
+        let mut observer = lock(&self.overview.observer);
         let input = self.health_input();
         let secret = SecretStatus::of(&input);
         (observer.judge(input), secret)
@@ -275,13 +285,13 @@ impl NodeState {
     /// Subscribes to the overview. Builds a new one first if the last is at least
     /// `REBUILD_INTERVAL` old.
     pub(crate) fn overviews(&self) -> watch::Receiver<Arc<OverviewSnapshot>> {
-        let mut observer = lock(&self.observer);
-        let built = self.overview.borrow().overview.present.now;
+        let mut observer = lock(&self.overview.observer);
+        let built = self.overview.latest.borrow().overview.present.now;
         if Duration::from_millis(self.clock.wall().0.abs_diff(built)) >= REBUILD_INTERVAL {
             let overview = observer.observe(self.health_input());
-            self.overview.send_replace(Arc::new(OverviewSnapshot::new(overview)));
+            self.overview.latest.send_replace(Arc::new(OverviewSnapshot::new(overview)));
         }
-        self.overview.subscribe()
+        self.overview.latest.subscribe()
     }
 }
 

@@ -6,7 +6,8 @@
 //! - `host_address`: chooses the address to advertise, and notices when it changes.
 //! - `warm_start`, `restart_wait`: load the snapshot, and wait for absent members.
 //! - `member_tables`: passes changes of membership on to the other parts.
-//! - `stop`, `work_timeout`: pausing and leaving, and the end of a wait for long work.
+//! - `stop`, `shutdown_state`: pausing and leaving, and their progress.
+//! - `work_timeout`: the end of a wait for long work.
 
 pub(crate) mod bootstrap;
 pub(crate) mod descriptors;
@@ -16,6 +17,7 @@ mod member_tables;
 pub(crate) mod ports;
 mod restart_wait;
 pub(crate) mod shards;
+pub(crate) mod shutdown_state;
 pub(crate) mod start;
 pub(crate) mod stop;
 mod warm_start;

@@ -10,7 +10,7 @@ use chickadee_peer::limits::UDP_BUFFER;
 use chickadee_peer::membership::socket::GossipSocket;
 use chickadee_system::config::{Config, keys};
 use chickadee_system::runtime::net::{Net, TcpListener};
-use chickadee_system::runtime::tasks::Executor;
+use chickadee_system::runtime::tasks::{Executor, TaskGroup};
 
 use super::host_address::HostAddresses;
 use crate::admin::status::Addresses;
@@ -23,6 +23,26 @@ const OFF: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// Returns the advertised address of a client or cluster port, unless that port is off.
 pub(crate) fn if_open(address: SocketAddr) -> Option<SocketAddr> {
     (address.port() != 0).then_some(address)
+}
+
+/// The tasks that serve the ports, in the order in which they stop.
+#[derive(Default)]
+pub(crate) struct ListenerTasks {
+    /// The tasks that accept clients. They stop before all other tasks of the node.
+    pub(crate) client: TaskGroup,
+    /// The tasks that accept cluster clients, which a stopping node still redirects.
+    pub(crate) cluster: TaskGroup,
+    /// The tasks of admin HTTP. They stop last, so that the request to leave is answered.
+    pub(crate) admin: TaskGroup,
+}
+
+impl ListenerTasks {
+    /// Aborts all tasks, which frees their ports.
+    pub(crate) fn abort(&self) {
+        self.client.abort();
+        self.cluster.abort();
+        self.admin.abort();
+    }
 }
 
 /// Ports that are bound but not served yet. The transport binds the peer port itself.

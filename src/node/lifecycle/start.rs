@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::rng::Randomness;
-use chickadee_base::types::{NodeId, Phase};
+use chickadee_base::types::{ByteSize, Generation, Instant, NodeId, Phase};
 use chickadee_cluster::{self as cluster, MemberPort, PeerService};
 use chickadee_peer::membership::service::{Datagrams, Members, MembersParts, Resolve};
 use chickadee_peer::quic::{Transport, TransportOptions};
@@ -26,19 +26,21 @@ use chickadee_system::runtime::beat;
 use chickadee_system::runtime::clock::SystemClock;
 use chickadee_system::runtime::net::Net;
 use chickadee_system::runtime::platform::resident_memory;
-use chickadee_system::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
+use chickadee_system::runtime::tasks::{BoxFuture, Executor, TaskGroup};
 
 use super::bootstrap::Bootstrap;
 use super::descriptors::Descriptors;
 use super::host_address::{AddressWatch, HostAddresses};
 use super::member_tables::follow_members;
-use super::ports::Ports;
+use super::ports::{ListenerTasks, Ports};
 use super::shards::{Executors, Threads, shards_of};
+use super::shutdown_state::ShutdownState;
 use crate::api::calls::{LibraryCalls, ShardHandle};
 use crate::api::loader::Loaders;
 use crate::backend::NodeBackend;
 use crate::health::minority::MinorityGuard;
-use crate::health::vitals::{attach_threads, watch_shards};
+use crate::health::overview::OverviewState;
+use crate::health::vitals::{ShardWatch, attach_threads};
 use crate::persist::writers::disk::Disk;
 use crate::persist::writers::snapshots::Snapshots;
 use crate::persist::{Storage, StorageGuard};
@@ -50,6 +52,16 @@ use crate::{Error, Node, NodeState, Seams};
 
 /// How often the node file is checked for changes to write.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The facts of a node's current start.
+pub(crate) struct StartupInfo {
+    pub(crate) time: Instant,
+    pub(crate) generation: Generation,
+    /// Whether the node had never joined a cluster.
+    pub(crate) is_new: bool,
+    /// The resident memory of the process, before it held any entries.
+    pub(crate) resident_memory: ByteSize,
+}
 
 /// Starts a node on its own threads, with its files in `storage`.
 pub(crate) async fn on_threads(config: Config, storage: Arc<dyn Storage>) -> Result<Node, Error> {
@@ -146,7 +158,7 @@ async fn start_parts(
     let server =
         Server::new(options, admission, Arc::clone(&clock), rng.clone(), metrics.server.clone());
     let minority = Arc::new(MinorityGuard::new(config.cluster.minority));
-    let stopping = Latch::new();
+    let shutdown = ShutdownState::new();
     let snapshots = Arc::new(Snapshots {
         config: config.snapshot,
         me: file.node,
@@ -158,14 +170,16 @@ async fn start_parts(
         clock: Arc::clone(&clock),
         metrics: metrics.clone(),
         activities: Arc::default(),
-        stopping: stopping.clone(),
+        stopping: shutdown.begun.clone(),
     });
     let inner = Arc::new(NodeState {
         me: file.node,
-        generation: file.generation,
-        is_new: file.facts.is_none(),
-        started: clock.now(),
-        resident_at_start: resident_memory().unwrap_or_default(),
+        startup: StartupInfo {
+            generation: file.generation,
+            is_new: file.facts.is_none(),
+            time: clock.now(),
+            resident_memory: resident_memory().unwrap_or_default(),
+        },
         clock,
         files,
         node_file,
@@ -175,7 +189,7 @@ async fn start_parts(
         address_watch: AddressWatch::default(),
         members,
         transport,
-        vitals,
+        shard_watch: Arc::new(ShardWatch::new(vitals, Arc::clone(&cluster_state))),
         control: cluster::ClusterHandle::new(Arc::clone(&cluster_state), control_peers),
         control_thread: control.clone(),
         descriptors,
@@ -188,20 +202,12 @@ async fn start_parts(
         server,
         users_digest,
         tasks,
-        listeners: TaskGroup::new(),
-        cluster_listeners: TaskGroup::new(),
-        admin_tasks: TaskGroup::new(),
+        listeners: ListenerTasks::default(),
         net,
-        observer: std::sync::Mutex::default(),
-        overview: tokio::sync::watch::Sender::default(),
+        overview: OverviewState::default(),
         minority,
-        stopping,
-        is_leaving: false.into(),
-        abandoned_slots: 0.into(),
-        is_overloaded: false.into(),
-        stalled_millis: 0.into(),
+        shutdown,
         has_joined: false.into(),
-        stopped: Latch::new(),
         cluster_state,
         metrics,
         reloader: Reloader::new(&config, certificate_watch, secret_watch),
@@ -264,7 +270,13 @@ fn run(
         .set_enforcer(Box::new(move |it| server.set_stored_users(it)));
     let tasks = &inner.tasks;
     let transport = Arc::clone(&inner.transport);
-    tasks.spawn_on(gossip, "watch shards", watch_shards(Arc::clone(inner)));
+    let shard_watch = Arc::clone(&inner.shard_watch).run(
+        inner.me,
+        Arc::clone(&inner.clock),
+        inner.metrics.clone(),
+        tasks.stop_signal(),
+    );
+    tasks.spawn_on(gossip, "watch shards", shard_watch);
     tasks.spawn_on(gossip, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "await join", await_join(Arc::clone(inner)));
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
@@ -401,8 +413,8 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, Listener
         let (inner, tasks) = (Arc::clone(inner), inner.tasks.clone());
         let mut turns = backends.clone().into_iter().cycle();
         let listeners = match entrance.port {
-            cluster::Port::Client => inner.listeners.clone(),
-            cluster::Port::Cluster => inner.cluster_listeners.clone(),
+            cluster::Port::Client => inner.listeners.client.clone(),
+            cluster::Port::Cluster => inner.listeners.cluster.clone(),
         };
         listeners.clone().spawn("accept clients", async move {
             let server = Arc::clone(&inner.server);

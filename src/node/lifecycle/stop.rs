@@ -107,12 +107,12 @@ impl NodeState {
     ///
     /// The node stops even if its snapshot fails. Only the call that began the stop gets the error.
     pub(crate) async fn stop(&self) -> Result<(), PauseError> {
-        if self.stopping.is_open() {
-            self.stopped.opened().await;
+        if self.shutdown.has_begun() {
+            self.shutdown.wait_for_end().await;
             return Ok(());
         }
-        self.stopping.open();
-        self.listeners.stop();
+        self.shutdown.begun.open();
+        self.listeners.client.stop();
         self.send_clients_away().await;
         let leaves = self.config.cluster.on_stop == StopPolicy::Leave
             && !self.address_watch.is_outdated()
@@ -246,19 +246,19 @@ impl NodeState {
 
     /// Performs all steps of [`Self::leave`] except the final [`Self::end`].
     pub(crate) async fn withdraw(&self, timeout: Option<Duration>) -> usize {
-        if self.stopping.is_open() {
-            self.stopped.opened().await;
-            return self.abandoned_slots.load(Ordering::Relaxed);
+        if self.shutdown.has_begun() {
+            self.shutdown.wait_for_end().await;
+            return self.shutdown.abandoned_slots.load(Ordering::Relaxed);
         }
-        self.stopping.open();
+        self.shutdown.begun.open();
         log::info!("leaving: handing over slots");
-        self.listeners.stop();
+        self.listeners.client.stop();
         self.send_clients_away().await;
         let held = self.hand_everything_over(timeout, || false).await;
         if held > 0 {
             log::warn!(slots = held, "slots were not handed over in time");
         }
-        self.abandoned_slots.store(held, Ordering::Relaxed);
+        self.shutdown.abandoned_slots.store(held, Ordering::Relaxed);
         self.depart().await;
         held
     }
@@ -280,7 +280,7 @@ impl NodeState {
         timeout: Option<Duration>,
     ) -> Result<usize, String> {
         const FORCE: &str = "`chickadee leave --force` leaves anyway and loses their keys";
-        if self.stopping.is_open() {
+        if self.shutdown.has_begun() {
             return Err("the node is stopping already".to_owned());
         }
         if self.cluster_state.has_unproved_copies() {
@@ -294,12 +294,12 @@ impl NodeState {
                 _ => Err(format!("the node stays: no other node can take its slots; {FORCE}")),
             };
         }
-        if self.is_leaving.swap(true, Ordering::SeqCst) {
+        if self.shutdown.is_leaving.swap(true, Ordering::SeqCst) {
             return Err("the node is leaving already".to_owned());
         }
         log::info!("leaving: handing over slots");
-        let held = self.hand_everything_over(timeout, || self.stopping.is_open()).await;
-        if self.stopping.is_open() {
+        let held = self.hand_everything_over(timeout, || self.shutdown.has_begun()).await;
+        if self.shutdown.has_begun() {
             return Err("the node was stopped before it had left".to_owned());
         }
         if held == 0 {
@@ -309,7 +309,7 @@ impl NodeState {
         // The node may already have dropped some of its copies. In the phase `Returning` it syncs
         // them again, and then becomes active.
         self.members.set_phase(Phase::Returning).await;
-        self.is_leaving.store(false, Ordering::SeqCst);
+        self.shutdown.is_leaving.store(false, Ordering::SeqCst);
         let advice = match timeout.or_else(|| self.total_timeout()) {
             Some(_) => "Try a longer --timeout",
             None => "The handover has stalled: see `chickadee status`",
@@ -463,7 +463,7 @@ impl NodeState {
             (active == 0 || !inner.has_successors(), active)
         })
         .await;
-        self.cluster_listeners.stop();
+        self.listeners.cluster.stop();
     }
 
     /// Waits up to `MOVING_GRACE` for the clients that got a `MOVING` notification to disconnect,
@@ -525,11 +525,11 @@ impl NodeState {
     /// Stops admin HTTP once it has sent its responses, and frees the peer port and the data
     /// folder. Does nothing if the node has stopped.
     pub(crate) async fn end(&self) {
-        if self.stopped.is_open() {
+        if self.shutdown.has_ended() {
             return;
         }
         self.transport.release_port();
-        self.admin_tasks.stop_and_join(TASK_GRACE).await;
+        self.listeners.admin.stop_and_join(TASK_GRACE).await;
         self.cluster_state.channels().close_event_streams();
         // The storage of a simulated node belongs to the simulation.
         if matches!(self.control_thread, Executor::Thread(_))
@@ -538,6 +538,6 @@ impl NodeState {
             log::warn!("the data folder stays locked until the disk answers");
         }
         log::info!("stopped");
-        self.stopped.open();
+        self.shutdown.ended.open();
     }
 }

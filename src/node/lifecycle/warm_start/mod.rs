@@ -43,11 +43,11 @@ impl NodeState {
     /// no peer concludes that this node has no data. `last_write` comes from the node file: no
     /// write of the previous run had a higher clock.
     pub(crate) fn begin_warm_start(self: &Arc<Self>, last_write: u64, control: &Executor) {
-        if !self.is_new {
+        if !self.startup.is_new {
             self.cluster_state.note_restart(last_write);
         }
-        let loads =
-            self.config.snapshot.enabled && (!self.is_new || self.snapshots.disk.had_snapshot);
+        let loads = self.config.snapshot.enabled
+            && (!self.startup.is_new || self.snapshots.disk.had_snapshot);
         if loads {
             self.cluster_state.begin_loading();
         }
@@ -226,7 +226,7 @@ impl NodeState {
     /// stays if a `SAVE` or the stop may have written a new snapshot under the same name meanwhile.
     async fn retire_snapshot(&self) {
         let _one_at_a_time = self.snapshots.disk.snapshot_lock.acquire().await;
-        if self.stopping.is_open() {
+        if self.shutdown.has_begun() {
             return;
         }
         if self.snapshots.are_kept() {

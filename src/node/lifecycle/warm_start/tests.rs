@@ -191,7 +191,7 @@ impl Fleet {
     /// stops waiting for its former members within that time.
     async fn outlast_ring_grace(&self, number: usize) {
         let inner = &self.node(number).inner;
-        let has_run = || inner.clock.now().saturating_since(inner.started) > 2 * RING_GRACE;
+        let has_run = || inner.clock.now().saturating_since(inner.startup.time) > 2 * RING_GRACE;
         until("the time has passed", has_run).await;
     }
 

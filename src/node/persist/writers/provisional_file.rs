@@ -33,7 +33,7 @@ impl NodeState {
         let maintaining = async {
             self.check_after_hold(read).await;
             let mut saved = 0;
-            while !self.stopping.is_open() {
+            while !self.shutdown.has_begun() {
                 let revision = self.cluster_state.provisional_revision();
                 if revision != saved
                     && self.store_journal(self.cluster_state.provisional_summary()).await
