@@ -108,7 +108,6 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn a_hash_behaves_like_a_map(
         steps in proptest::collection::vec((any::<bool>(), 0u32..600, 0u32..2_000), 1..2_500),
         shrinks in any::<bool>(),
@@ -140,7 +139,6 @@ proptest! {
     }
 
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn fields_expire_on_time(
         steps in proptest::collection::vec((0u8..8, 0u32..300, 0u64..400), 1..2_000),
         indexed_from in 0u64..1_000,
@@ -186,7 +184,6 @@ proptest! {
 
     /// Many fields share an expiry, and the hash shrinks to one block and grows again.
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn an_index_of_many_leaves_counts_the_expired_fields(
         times in proptest::collection::vec(0u64..40, 600..900),
         indexed_from in 0usize..600,
@@ -298,7 +295,6 @@ proptest! {
     }
 
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn a_sorted_set_behaves_like_a_sorted_map(
         steps in proptest::collection::vec((0u8..4, 0u32..900, -20i32..20), 1..2_500),
     ) {
@@ -338,7 +334,6 @@ proptest! {
     }
 
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn a_stream_keeps_its_entries_and_their_delivery_state(
         steps in proptest::collection::vec((0u8..12, 0u32..700, 0u32..2_000), 1..2_500),
     ) {
@@ -462,7 +457,6 @@ fn a_large_set_is_dense_and_changes_by_a_few_bytes() {
 /// A sorted set covers both orders of leaves: by hash, like hashes and sets, and by position, like
 /// lists.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_sorted_set_of_a_million_members_behaves_like_a_map() {
     const MEMBERS: u32 = 1_000_000;
     let mut blocks = ReplicatedBlocks::default();

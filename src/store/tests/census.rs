@@ -38,7 +38,6 @@ fn a_small_store_is_counted_exactly_without_its_replicas_and_flushed_values() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_large_store_is_estimated_within_a_tenth_even_for_few_large_values() {
     let store = store(4, 1 << 30, Policy::Evict);
     for number in 0..400_000 {

@@ -36,7 +36,6 @@ proptest! {
 
     /// One copy is changed directly, and another merges the changes. Both match the model.
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn a_collection_is_the_same_at_every_copy(
         steps in proptest::collection::vec((0u32..400, 0usize..200, any::<bool>()), 1..700),
         name in prop_oneof![Just(4usize), Just(300)],
@@ -139,7 +138,6 @@ fn a_large_collection_is_freed_in_steps() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn collections_evict_each_other() {
     let store = store(1, 4 << 20, Policy::Evict);
     let of = slot(9);

@@ -19,7 +19,6 @@ fn fill(store: &Store, of: Slot, number: u8, count: u64) {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_flush_leaves_the_other_databases_of_a_slot_as_they_were() {
     let sizes = [(3, 5), (15, 2_000), (0, 100), (16, 1_000), (17, 5), (20, 65), (253, 64)];
     for (first, clock) in (0..=sizes.len()).flat_map(|first| [(first, 3), (first, 1 << 30)]) {

@@ -14,7 +14,6 @@ proptest! {
 
     /// One copy is edited, and another merges the changes. Both match the model.
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn edits_match_the_model_at_both_copies(
         length in a_length(),
         name in prop_oneof![Just(4usize), Just(300)],

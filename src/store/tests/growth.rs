@@ -81,7 +81,6 @@ fn collections_that_grow_one_after_the_other_leave_no_dead_copies() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn pages_that_collections_have_outgrown_together_are_cleaned() {
     for kind in KINDS {
         let copies = copies();

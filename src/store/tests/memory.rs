@@ -66,7 +66,6 @@ fn the_budget_holds_while_sizes_change() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn most_of_the_budget_is_keys_and_values() {
     let limit = 8 << 20;
     let store = store(1, limit, Policy::Evict);
@@ -98,7 +97,6 @@ fn most_of_the_budget_is_keys_and_values() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn evicted_bytes_are_counted() {
     let store = store(1, 2 << 20, Policy::Evict);
     let mut written = 0;
@@ -313,7 +311,6 @@ fn entries_are_evicted_by_their_current_primary() {
 
 /// The first write after a flush must not free all flushed data under one lock.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_write_frees_a_bounded_amount_of_flushed_data() {
     let limit = 32 << 20;
     let store = store(1, limit, Policy::Evict);

@@ -45,7 +45,6 @@ fn is_hit(store: &Store, of: Slot, key: &Key) -> bool {
 /// one page holds hundreds of those. So the age of the page says little about the age of each
 /// value.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn unread_values_of_any_size_are_evicted_in_write_order() {
     for length in [200, 5_000, 100_000] {
         let store = store(16, LIMIT, Policy::Evict);
@@ -169,7 +168,6 @@ impl EvictionSink for ReplicaSink<'_> {
 }
 
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn two_nodes_share_the_eviction_though_one_is_fuller() {
     let stores = [store(4, 4 << 20, Policy::Evict), store(4, (4 << 20) + 40_000, Policy::Evict)];
     let primary_of = |of: Slot| of.index() / 4 % 2;

@@ -138,7 +138,6 @@ fn mixed_trace(length: u64) -> Vec<u64> {
 
 /// The reference gets a tenth less capacity, to allow for the store's partly filled pages.
 #[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn the_hit_ratio_is_close_to_s3_fifo_with_a_tenth_less_capacity() {
     for capacity in [1_500, 6_000] {
         let trace = mixed_trace(300_000);

@@ -59,7 +59,6 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
     fn a_rename_equals_a_copy_and_a_tombstone(steps in proptest::collection::vec(a_step(), 1..40)) {
         let stores = [0, 1].map(|_| store(1, 8 << 20, Policy::Evict));
         let of = slot(77);
