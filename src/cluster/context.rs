@@ -8,9 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::log;
-use chickadee_base::resp::errors;
 use chickadee_base::rng::Randomness;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{
     ByteSize, Db, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis,
 };
@@ -177,20 +175,14 @@ impl NodeContext {
         self.options.op_timeout + transfer_time(bytes)
     }
 
-    /// Returns the database with this number, if the setting and the cluster level allow it.
+    /// Returns the database with this number, if the setting allows it.
     pub(super) fn database(&self, number: i64) -> Result<Db, CommandError> {
-        let db = self.database_limit.check(number).ok_or(CommandError::NO_SUCH_DATABASE)?;
-        if db.get() >= Db::COUNT && self.level() < LEVEL_SIX {
-            let text = errors::needs_level(&format!("database {number}"), LEVEL_SIX, self.level());
-            return Err(CommandError::Quoting(text.into_bytes()));
-        }
-        Ok(db)
+        self.database_limit.check(number).ok_or(CommandError::NO_SUCH_DATABASE)
     }
 
     /// Returns the number of databases that [`Self::database`] accepts.
     pub(super) fn database_count(&self) -> u8 {
-        let count = self.database_limit.count.load(Ordering::Relaxed);
-        if self.level() < LEVEL_SIX { count.min(Db::COUNT) } else { count }
+        self.database_limit.count.load(Ordering::Relaxed)
     }
 
     /// Returns the cluster level.

@@ -31,7 +31,6 @@ use crate::call::hazard::hash_of;
 use crate::call::operation::Operation;
 use crate::link::ToDrive;
 use crate::program::base::{blocks_of, copy_cell};
-use crate::recovery::repair::answer_list;
 use crate::serve::PeerService;
 use crate::state::{ClusterHandle, ClusterState};
 use crate::tests::{FixedMembers, handle_beside, node, table_of};
@@ -216,10 +215,16 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
         run(&flushed, command, &mut ToDrive::new());
     }
     loaded.load_piece(&golden.check("floors-and-tombstone", &snapshot_piece(&flushed))).unwrap();
-    assert_eq!(
-        answer_list(&loaded.context.store, slot(), 0),
-        answer_list(&flushed.context.store, slot(), 0)
-    );
+    let contents = |state: &ClusterState| {
+        let shard = state.context.store.lock(slot());
+        let mut entries = Vec::new();
+        shard.scan(slot(), 0, usize::MAX, &mut |hash, entry| {
+            entries.push((hash, entry.version(), entry.is_tombstone()));
+        });
+        let header = shard.header(slot());
+        (entries, header.floors().collect::<Vec<_>>(), header.forgotten)
+    };
+    assert_eq!(contents(&loaded), contents(&flushed));
     golden.finish();
 }
 

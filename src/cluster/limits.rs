@@ -92,9 +92,8 @@ pub(crate) const SYNC_MESSAGE_BYTES: usize = 64 * 1024;
 /// Entries that a sync or a repair reads each time it locks a shard.
 pub(crate) const WALK_STEP: usize = 256;
 
-/// Maximum entries in one response to a peer's `List` request, which asks for the key hashes and
-/// versions of a slot.
-pub(crate) const LIST_MAX: usize = 2048;
+/// Maximum entries that one step of pruning a copy visits under the shard lock.
+pub(crate) const PRUNE_STEP: usize = 2048;
 
 /// Entries that share one digest in a comparison. Each difference lists about this many.
 pub(crate) const COMPARED_RANGE_ENTRIES: usize = 32;

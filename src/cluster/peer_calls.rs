@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{NodeId, Slot, WriteId};
 use chickadee_peer::wire::abridged::{SourceValues, ValueSource, payloads};
 use chickadee_peer::wire::envelope::Envelope;
@@ -172,7 +171,7 @@ impl PeerCalls {
 
 /// Returns whether the primary of a slot may refer this node to the values that it has sent.
 fn gets_references(view: &View, slot: Slot) -> bool {
-    view.table.level.current >= LEVEL_SIX && view.placement.holds(view.me, slot)
+    view.placement.holds(view.me, slot)
 }
 
 /// Returns the long ones of `values`, which lie in `buffer`, without copying them.

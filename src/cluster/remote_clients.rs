@@ -73,21 +73,12 @@ impl RemoteClients {
         if self.is_gone(node) {
             return Err("dead or cut off");
         }
-        if !self.can_send(request) {
-            return Err("cannot be asked until the cluster's upgrade is complete");
-        }
         let request = Request::Clients(request.clone()).encode();
         let answer = self.calls.peers.call(node, request, CLIENT_SURVEY_TIMEOUT).await;
         match answer.as_deref().map(Response::decode) {
             Ok(Some(Response::Clients(answer))) => Ok(answer),
             _ => Err("no answer"),
         }
-    }
-
-    /// Returns whether the cluster's level has this request.
-    #[doc(hidden)]
-    pub fn can_send(&self, request: &ClientRequest) -> bool {
-        request.exists_at(self.context.level())
     }
 
     /// Returns whether a node is dead or has left.

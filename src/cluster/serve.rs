@@ -10,7 +10,6 @@ use chickadee_peer::wire::bundle;
 use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::message::{Request, Response, SlotOperation};
 use chickadee_peer::wire::raw::Raw;
-use chickadee_peer::wire::split::RestoreOutcome;
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::Access;
 
@@ -23,7 +22,7 @@ use crate::executor::proxied::OperationAnswer;
 use crate::keyspace::explain::explain_local;
 use crate::limits::REFERENCED_VALUE_MIN;
 use crate::publisher::commands::serve_channels;
-use crate::recovery::repair::{answer_list, digests, fetch_records};
+use crate::recovery::repair::{digests, fetch_records};
 use crate::remote_clients::serve_clients;
 use crate::state::{ClusterHandle, ClusterState};
 
@@ -221,7 +220,7 @@ impl PeerService {
             return PendingAnswer::Other(respond_now(&Response::Unsupported));
         };
         let ClusterHandle { state, services } = &self.cluster;
-        let ClusterState { context, ownership, observers, .. } = &**state;
+        let ClusterState { ownership, observers, .. } = &**state;
         let executor = &services.executor;
         if concerns_roles_or_copies(&decoded) {
             if let Some(notice) = state.roles.refuse_excluded(from.node) {
@@ -280,7 +279,9 @@ impl PeerService {
                 ownership.handle_notice(from.node, notice.0);
                 respond_now(&ownership.answer_report(known, heard))
             }
-            Request::Handover { .. } => respond_now(&Response::Unsupported),
+            Request::Handover { .. } | Request::List { .. } | Request::Restore => {
+                respond_now(&Response::Unsupported)
+            }
             Request::HandoverWithEvents { slots, paused_at } => {
                 services.reconciler.serve_handover(from.node, &slots, paused_at)
             }
@@ -303,11 +304,7 @@ impl PeerService {
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
             Request::Digests { .. } if state.roles.defers_repair() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),
-            Request::Restore(pieces) => {
-                respond_now(&Response::Restored(vec![RestoreOutcome::Lost; pieces.len()]))
-            }
             Request::Compare(request) => services.transfer.serve_comparison(request),
-            Request::List { slot, from } => respond_now(&answer_list(&context.store, slot, from)),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
             Request::Terms { slots, claims } => respond_now(&Response::Terms(
                 ownership.describe_copies(from.node, &slots, claims.as_deref()),

@@ -31,7 +31,7 @@ use crate::link::write_batch::WriteBatch;
 use crate::link::{self, Link, ToDrive, quorum};
 use crate::observers::event_handover::FinalExpiries;
 use crate::ownership::handover::is_handed_over;
-use crate::recovery::repair::{answer_list, fetch_records};
+use crate::recovery::repair::fetch_records;
 use crate::replication::followers::forget_follower;
 use crate::state::{ClusterHandle, ClusterState};
 
@@ -59,10 +59,11 @@ struct MockPeer {
 impl Serve for MockPeer {
     fn serve(&self, _from: Caller, request: &[u8], _timeout: Duration) -> ServerAnswer {
         ServerAnswer::Now(match Request::decode(request) {
-            Some(Request::List { slot, from }) if Some(slot) != self.damaged => {
-                answer_list(&self.state.context.store, slot, from).encode()
+            Some(Request::Compare(request)) => {
+                let handle = handle_beside(Arc::clone(&self.state), &MemoryNetwork::new());
+                return handle.services.transfer.serve_comparison(request);
             }
-            Some(Request::Fetch { slot, hashes }) => {
+            Some(Request::Fetch { slot, hashes }) if Some(slot) != self.damaged => {
                 Response::Fetched(Raw(&fetch_records(&self.state.context.store, slot, &hashes)))
                     .encode()
             }

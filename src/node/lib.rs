@@ -43,7 +43,6 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use chickadee_base::rng::Randomness;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{NodeId, Phase};
 use chickadee_cluster as cluster;
 use chickadee_overview::hot_spots;
@@ -397,9 +396,7 @@ impl NodeState {
         }
         if !self.cluster_state.registry().has_caught_up() {
             reasons.push("the cluster's settings and functions have not arrived".to_owned());
-        } else if view.table.level.current >= LEVEL_SIX
-            && self.cluster_state.registry().users().is_withheld()
-        {
+        } else if self.cluster_state.registry().users().is_withheld() {
             reasons.push("other members have not confirmed the stored users".to_owned());
         }
         reasons

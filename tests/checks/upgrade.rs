@@ -16,10 +16,10 @@ const KEYS: usize = 200;
 /// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-const OLD: Protocols = Protocols { oldest: 4, newest: 4 };
-const BOTH: Protocols = Protocols { oldest: 4, newest: 5 };
-const NEW: Protocols = Protocols { oldest: 5, newest: 5 };
-const OTHER: Protocols = Protocols { oldest: 6, newest: 6 };
+const OLD: Protocols = Protocols { oldest: 6, newest: 6 };
+const BOTH: Protocols = Protocols { oldest: 6, newest: 7 };
+const NEW: Protocols = Protocols { oldest: 7, newest: 7 };
+const OTHER: Protocols = Protocols { oldest: 8, newest: 8 };
 
 /// Starts a node that supports the given protocol versions.
 async fn started(
@@ -111,41 +111,24 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
         ready(&nodes).await?;
         serve(&nodes, &mut counted).await?;
     }
-    assert!(nodes.iter().all(|node| node.status().node.protocol == 5));
+    assert!(nodes.iter().all(|node| node.status().node.protocol == 7));
 
-    assert!(nodes.iter().all(|node| level(node) == 4), "a rollback is still possible");
+    assert!(nodes.iter().all(|node| level(node) == 6), "a rollback is still possible");
 
     // One more restart, without the grace period for rollbacks, so that the cluster level rises.
     nodes.remove(0).shutdown().await;
     let hasty = |config: &mut Config| config.cluster.upgrade_grace = Duration::ZERO;
     nodes.push(started_with("ada", folder.path(), BOTH, seed(&nodes[0]), hasty).await?);
     ready(&nodes).await?;
-    until(|| nodes.iter().all(|node| level(node) == 5)).await?;
+    until(|| nodes.iter().all(|node| level(node) == 7)).await?;
 
-    // At cluster level 5, a node that has dropped the older protocol version can join.
+    // At cluster level 7, a node that has dropped the older protocol version can join.
     nodes.push(started("dee", folder.path(), NEW, seed(&nodes[0])).await?);
     ready(&nodes).await?;
     serve(&nodes, &mut counted).await?;
     for node in nodes {
         node.shutdown().await;
     }
-    Ok(())
-}
-
-#[tokio::test]
-async fn no_user_is_stored_below_level_six() -> Result<(), Box<dyn Error>> {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    let folder = tempfile::tempdir()?;
-    let node = started("ada", folder.path(), NEW, Vec::new()).await?;
-    ready(std::slice::from_ref(&node)).await?;
-    let mut client = Net::Os.connect_tcp(node.addresses().client).await?;
-    client.write_all(b"ACL SETUSER app on\r\nACL DELUSER app\r\nQUIT\r\n").await?;
-    let mut replies = String::new();
-    tokio::time::timeout(TIMEOUT, client.read_to_string(&mut replies)).await??;
-    assert_eq!(replies.matches("needs cluster level 6").count(), 2, "{replies}");
-    node.shutdown().await;
-    assert!(!folder.path().join("ada/stored-users").exists());
     Ok(())
 }
 
@@ -176,37 +159,26 @@ async fn a_node_without_a_common_protocol_is_refused() -> Result<(), Box<dyn Err
 }
 
 #[tokio::test]
-async fn a_database_above_15_needs_level_six_and_the_setting() -> Result<(), Box<dyn Error>> {
+async fn a_database_above_15_needs_the_setting() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let db = Db::from_number(16).ok_or("no database 16")?;
     assert_eq!((Db::new(16), Db::from_number(Db::MAX_COUNT)), (None, None));
-    let more = |config: &mut Config| config.client.databases = 17;
-    let node = started_with("ada", folder.path(), NEW, Vec::new(), more).await?;
+    let node = started("ada", folder.path(), Protocols::OWN, Vec::new()).await?;
     node.ready().await?;
-    let cache = node.cache();
-    cache.set("key", "zero").await?;
+    let zero = node.cache();
+    zero.set("key", "zero").await?;
+    let cache = zero.in_database(db);
     for refusal in [
-        cache.in_database(db).set("key", "sixteen").await.err(),
-        cache.in_database(db).get("key").await.err(),
-        cache.command(&[b"MOVE", b"key", b"16"]).await.err(),
-        cache.command(&[b"COPY", b"key", b"other", b"DB", b"16"]).await.err(),
-        cache.command(&[b"EVAL", b"return redis.call('SELECT', 16)", b"0"]).await.err(),
+        cache.set("key", "sixteen").await.err(),
+        cache.get("key").await.err(),
+        zero.command(&[b"MOVE", b"key", b"16"]).await.err(),
+        zero.command(&[b"COPY", b"key", b"other", b"DB", b"16"]).await.err(),
+        zero.command(&[b"EVAL", b"return redis.call('SELECT', 16)", b"0"]).await.err(),
     ] {
-        assert!(format!("{refusal:?}").contains("needs cluster level 6"), "{refusal:?}");
+        assert!(format!("{refusal:?}").contains("out of range"), "{refusal:?}");
     }
-    node.shutdown().await;
-    // A node on the caller's runtime keeps its folder until it is dropped.
-    drop(node);
-
-    let hasty = |config: &mut Config| config.cluster.upgrade_grace = Duration::ZERO;
-    let node = started_with("ada", folder.path(), Protocols::OWN, Vec::new(), hasty).await?;
-    node.ready().await?;
-    until(|| level(&node) >= 6).await?;
-    let cache = node.cache().in_database(db);
-    let refusal = cache.set("key", "sixteen").await;
-    assert!(format!("{refusal:?}").contains("out of range"), "{refusal:?}");
     let mut config = Config::on_loopback("ada".parse()?, folder.path().join("ada"));
-    more(&mut config);
+    config.client.databases = 17;
     node.reload(&config)?;
     cache.set("key", "sixteen").await?;
     assert_eq!(cache.get("key").await?.as_deref(), Some(&b"sixteen"[..]));

@@ -8,18 +8,15 @@ use super::WallMillis;
 /// The level of the first release.
 pub const FIRST_LEVEL: u16 = 1;
 
-/// The oldest level at which this release runs. A cluster of the previous release may be at it.
-pub const OLDEST_LEVEL: u16 = 4;
+/// The oldest level at which this release runs: the newest of release 0.6.0.
+pub const OLDEST_LEVEL: u16 = 6;
 
-/// The level from which a node may send the messages that 0.4.0 does not understand.
-pub const LEVEL_FIVE: u16 = 5;
-
-/// The level from which a node may send the messages that 0.5.0 does not understand.
-pub const LEVEL_SIX: u16 = 6;
+/// The level from which a node may send the messages that 0.6.0 does not understand.
+pub const LEVEL_SEVEN: u16 = 7;
 
 /// The advice to an operator whose nodes run releases that cannot work together.
 pub const MISMATCH_REMEDY: &str = "Upgrade the node that runs the older release, or stop it. \
-    If its cluster is below level 4, upgrade through 0.4.0 and raise the level with `chickadee \
+    If its cluster is below level 6, upgrade through 0.6.0 and raise the level with `chickadee \
     cluster upgrade`, or stop all nodes once and start them with this release.";
 
 /// The level of a cluster, and the progress of an upgrade.

@@ -3,16 +3,14 @@
 //! The intent table is one entry of the slot, under a key that no client can name. Replication,
 //! sync, repair and snapshots carry it with the other entries. It is never evicted, and a flush of
 //! one database leaves it as it is at each copy: a replica that has missed a finish still needs
-//! that intent. (At cluster level 4, a flush of database 0 can remove it there.) A flush of all
-//! databases stores it again at once, under a version above the floor. Either flush cancels the
-//! intents' writes to the flushed database.
+//! that intent. A flush of all databases stores it again at once, under a version above the floor.
+//! Either flush cancels the intents' writes to the flushed database.
 //!
 //! Eviction and expiry also spare the keys that the intents write, which `types::intent_index`
 //! lists. The slot's other keys stay evictable, so a busy hash tag cannot fill the node. A replica
 //! refuses to read a key that has an intent.
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{BodyRef, Db, RecordRef, Slot, Version, WallMillis, intent_table_key};
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_peer::wire::transaction::{IntentRecord, Writes, WrittenKey, decode_intent_table};
@@ -96,10 +94,7 @@ impl KeyLocks {
         shard.set_floor(slot, db, floor);
         let op = ReplicationOp::Floor { db, version: floor };
         let mut write_batch = WriteBatch::of(&Item { slot, term, op });
-        // A replica of release 0.4.0 drops its intent table with database 0.
-        let may_be_dropped = db == Some(Db::default()) && self.context.level() < LEVEL_FIVE;
-        if let Some(intent_table) =
-            intent_table.filter(|_| may_be_dropped || !shard.header(slot).has_intent_table())
+        if let Some(intent_table) = intent_table.filter(|_| !shard.header(slot).has_intent_table())
         {
             let clock = shard.clock_mut().tick(self.context.clock.wall(), floor.clock);
             let record = RecordRef {

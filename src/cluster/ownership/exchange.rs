@@ -50,9 +50,7 @@ impl Ownership {
         let mut missing = view.missing_among(&extras.heard).peekable();
         self.roles.reports().record(node, report, missing.peek().is_some());
         let quorum_report = extras.quorum_report.0.map(|quorum_report| *quorum_report);
-        let voters = quorum_report.as_ref().map(|quorum_report| quorum_report.voters.clone());
-        let voters = voters.or_else(|| self.roles.infer_voters(view, node));
-        attendance.reports.extend(voters.map(|voters| (node, voters)));
+        attendance.reports.extend(quorum_report.iter().map(|report| (node, report.voters.clone())));
         self.roles.record_quorum_report(node, quorum_report);
         attendance.alive_elsewhere.extend(missing);
         attendance.present.extend(self.roles.reports().known(node).map(|(start, _)| (node, start)));

@@ -48,7 +48,7 @@ use tokio::sync::Semaphore;
 use super::CopyTransfer;
 use super::chunked::TransferPurpose;
 use super::comparison::{Comparison, batches, exceeds, listed_at};
-use crate::limits::{LIST_MAX, SYNC_MESSAGE_BYTES, WALK_STEP};
+use crate::limits::{SYNC_MESSAGE_BYTES, WALK_STEP};
 use crate::link::peer_health::Liveness;
 use crate::link::write_batch::{WriteBatch, is_large};
 use crate::link::{Link, OutgoingWriteBatch};
@@ -602,13 +602,6 @@ pub(crate) fn digests(store: &Store, slots: &SlotSet) -> Vec<(Slot, u64, Term)> 
     slots.iter().filter_map(digest).collect()
 }
 
-/// Answers a `List` request.
-pub(crate) fn answer_list(store: &Store, slot: Slot, from: u64) -> Response<'static> {
-    let (listed, next) = list(store, slot, from);
-    let forgotten = store.lock(slot).header(slot).forgotten;
-    Response::Listed(listed, next, floors(store, slot), forgotten)
-}
-
 /// Returns a slot's floors: the versions at or below which no entry exists.
 pub(crate) fn floors(store: &Store, slot: Slot) -> Vec<(Option<Db>, Version)> {
     store.lock(slot).header(slot).floors().collect()
@@ -625,17 +618,6 @@ pub(crate) fn fetch_records(store: &Store, slot: Slot, hashes: &[u64]) -> Vec<u8
         shard.each_of_hash(slot, *hash, |entry| put_record(&mut out, entry.record()));
     }
     out
-}
-
-/// Lists a slot's hashes and versions, starting at the hash `from`. Also returns the hash at which
-/// to continue, if the list is incomplete.
-fn list(store: &Store, slot: Slot, from: u64) -> (Vec<ListedEntry>, Option<u64>) {
-    let mut listed = Vec::new();
-    let next = store.lock(slot).scan(slot, from, LIST_MAX, &mut |hash, entry| {
-        let record = entry.record();
-        listed.push((hash, record.version, record.body.is_tombstone()));
-    });
-    (listed, next)
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{NodeId, Slot, WriteId};
 use chickadee_peer::limits::COMPRESSED_PAYLOAD_MIN;
 use chickadee_peer::wire::abridged::{SourceValues, ValueSource, abridge, payloads, restore};
@@ -50,7 +49,7 @@ impl Provenance<'_> {
     /// Marks the values of a finished write batch that a replica of `slot` has.
     #[inline]
     pub(crate) fn mark(self, view: &View, slot: Slot, write_batch: &mut WriteBatch) {
-        if write_batch.bytes() >= REFERENCED_VALUE_MIN && view.table.level.current >= LEVEL_SIX {
+        if write_batch.bytes() >= REFERENCED_VALUE_MIN {
             let items = write_batch
                 .alone
                 .as_ref()
@@ -200,11 +199,9 @@ mod tests {
     }
 
     /// Replicates a write to its coordinator. Returns whether each message contained the value.
-    async fn replicate(level: u16, is_retained: bool) -> Vec<bool> {
+    async fn replicate(is_retained: bool) -> Vec<bool> {
         let [primary, replica] = [NodeId(0), REPLICA].map(|me| {
-            let mut members = table_of(me, &[(0, Phase::Active), (1, Phase::Active)]);
-            members.level.current = level;
-            let members = Arc::new(members);
+            let members = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
             let state = node(Arc::clone(&members));
             state.publish(members);
             state
@@ -247,12 +244,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_coordinator_is_sent_its_value_only_if_it_has_dropped_it() {
-        assert_eq!(replicate(LEVEL_SIX, true).await, [false]);
-        assert_eq!(replicate(LEVEL_SIX, false).await, [false, true]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_cluster_of_level_five_sends_whole_batches() {
-        assert_eq!(replicate(5, true).await, [true]);
+        assert_eq!(replicate(true).await, [false]);
+        assert_eq!(replicate(false).await, [false, true]);
     }
 }

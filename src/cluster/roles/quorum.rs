@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::log;
-use chickadee_base::types::level::{LEVEL_FIVE, LEVEL_SIX};
-use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum, StatId, WallMillis};
+use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum, WallMillis};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::Response;
-use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity, Voter, VoterReport};
+use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity, VoterReport};
 use chickadee_system::config::{Acks, MinorityPolicy};
 use chickadee_system::runtime::tasks::lock;
 
@@ -123,8 +122,7 @@ impl Roles {
 
     /// Returns whether the voters must be counted even if no member changes.
     pub(crate) fn needs_count(&self) -> bool {
-        let breaks_ties = self.context.level() >= LEVEL_FIVE;
-        lock(&self.quorum_state.machine).needs_count(breaks_ties, self.context.clock.now())
+        lock(&self.quorum_state.machine).needs_count(self.context.clock.now())
     }
 
     pub(crate) fn is_defeated(&self) -> bool {
@@ -154,21 +152,6 @@ impl Roles {
         lock(&self.quorum_state.machine).report(|node| view.table.get(node).is_some_and(is_evident))
     }
 
-    /// Infers the voters of a member of the previous release, which reports none. Only a node that
-    /// has had no majority yet needs them.
-    pub(crate) fn infer_voters(&self, view: &View, node: NodeId) -> Option<VoterReport> {
-        let is_serving =
-            view.phase_of(node) == Some(Phase::Active) && self.reports.is_settled(node);
-        let has_majority = self.stats.stat(node, StatId::MINORITY).is_none();
-        let dead = view.table.members.iter().filter(|it| it.is_gone() && !has_majority);
-        let quorum_state = lock(&self.quorum_state.machine);
-        (is_serving && !quorum_state.has_had_majority()).then(|| VoterReport {
-            revision: quorum_state.voters().revision().saturating_add(has_majority.into()),
-            absent: dead.map(|it| (it.identity.node, Voter::Counted)).collect(),
-            ..VoterReport::default()
-        })
-    }
-
     fn census(&self, view: &View) -> Census {
         let status = |it: &MemberInfo| {
             let phase = it.identity.phase;
@@ -177,7 +160,6 @@ impl Roles {
         Census {
             members: view.table.members.iter().filter(|it| !is_unseen(it)).map(status).collect(),
             policy: *lock(&self.quorum_state.policy),
-            breaks_ties: view.table.level.current >= LEVEL_FIVE,
             is_recovering: true,
             is_fenced: self.fenced().is_some(),
             wall: self.context.wall(),
@@ -210,10 +192,7 @@ impl Roles {
     /// Stops counting the unseen voters. Returns whether there were any.
     pub(crate) fn give_up_unseen_voters(&self) -> bool {
         let census = self.census(&self.context.view());
-        // Below level 6, a rival would prevail even if it had only just started.
-        let rival =
-            if self.context.level() >= LEVEL_SIX { Rival::Outnumbered } else { Rival::GivenUp };
-        let had_any = lock(&self.quorum_state.machine).give_up_unseen(&census, rival);
+        let had_any = lock(&self.quorum_state.machine).give_up_unseen(&census, Rival::Outnumbered);
         self.request_round();
         had_any
     }
@@ -326,7 +305,7 @@ impl Roles {
             sender,
             is_fenced: self.fenced().is_some(),
             has_copies: !self.own_report().in_sync.is_empty(),
-            own_side: (self.context.level() >= LEVEL_SIX).then_some(own_side),
+            own_side,
         }
     }
 
@@ -340,8 +319,7 @@ impl Roles {
         let quorum_state = lock(&self.quorum_state.machine);
         let context = self.notice_context(&quorum_state, sender, notice);
         let rebuttal = quorum_state.rebuttal(notice, context, self.context.clock.now());
-        let may_rebut = !is_current && self.context.level() >= LEVEL_FIVE;
-        rebuttal.filter(|_| may_rebut).map_or(Response::Present(is_current), Response::Excluded)
+        rebuttal.filter(|_| !is_current).map_or(Response::Present(is_current), Response::Excluded)
     }
 
     /// Handles a member's answer that it has had a majority while this node excluded it.
@@ -421,7 +399,7 @@ impl Roles {
     pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
         if quorum != Quorum::Majority {
             Severity::Bypassed
-        } else if member.state == MemberState::Left && self.context.level() >= LEVEL_SIX {
+        } else if member.state == MemberState::Left {
             Severity::Forgotten
         } else if member.is_gone() && !member.is_placed() && !member.identity.is_placeholder() {
             Severity::Removed

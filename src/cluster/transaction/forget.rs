@@ -1,16 +1,14 @@
 //! Removes the commit records of finished transactions, usually without a message of their own.
 //!
 //! A *forget* travels with the thread's next commit whose home has the same primary and replicas,
-//! so it shares both the call and the replication. Below cluster level 5, it travels in a call
-//! beside that commit. A task sends those that find no such commit within 100 ms, or when 64 wait,
-//! and an orderly stop waits for that. If one is lost, the home's lease expires, and module
-//! `recovery` removes the record.
+//! so it shares both the call and the replication. A task sends those that find no such commit
+//! within 100 ms, or when 64 wait, and an orderly stop waits for that. If one is lost, the home's
+//! lease expires, and module `recovery` removes the record.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Phase, Slot};
 use chickadee_peer::wire::transaction::{SlotRequest, SlotResponse, TransactionId};
 use chickadee_system::runtime::clock::within;
@@ -131,11 +129,7 @@ impl Transactor {
             }
             are_done(&self.executor.conclude_round(finish)).then_some(())?;
         }
-        if self.context.level() >= LEVEL_FIVE {
-            return Some(Envelope { request: SlotRequest::ForgetEarlier(id), ..forget });
-        }
-        drop(self.send_round(id, vec![forget], Duration::ZERO));
-        None
+        Some(Envelope { request: SlotRequest::ForgetEarlier(id), ..forget })
     }
 
     /// Sends `forget` once a slow finish is acknowledged. Keeps the home's lease meanwhile, because

@@ -1269,24 +1269,24 @@ mod tests {
     fn released_levels_keep_their_numbers() {
         let first_free = OLDEST_LEVEL * spec::NUMBERS_PER_LEVEL;
         let released = || (0..first_free).filter(|number| by_number(*number).is_some());
-        assert_eq!(released().count(), 380, "the numbers of new commands begin at {first_free}");
-        assert_eq!(released().map(u32::from).sum::<u32>(), 160_796, "a number has changed");
+        assert_eq!(released().count(), 382, "the numbers of new commands begin at {first_free}");
+        assert_eq!(released().map(u32::from).sum::<u32>(), 170_817, "a number has changed");
     }
 
     #[test]
     fn a_command_of_a_higher_level_says_so() {
-        let spec = CommandSpec { level: level_of(4000, Runs::Slot), ..*Id::Get.spec() };
-        assert_eq!(spec.check_level(|| 5), Ok(()));
-        let error = spec.check_level(|| 4).unwrap_err();
+        let spec = CommandSpec { level: level_of(6000, Runs::Slot), ..*Id::Get.spec() };
+        assert_eq!(spec.check_level(|| 7), Ok(()));
+        let error = spec.check_level(|| 6).unwrap_err();
         assert!(
-            error.starts_with("ERR 'get' needs cluster level 5, and the cluster is at level 4")
+            error.starts_with("ERR 'get' needs cluster level 7, and the cluster is at level 6")
         );
-        assert_eq!(level_of(4000, Runs::Node), 1);
+        assert_eq!(level_of(6000, Runs::Node), 1);
     }
 
     #[test]
     fn a_command_of_a_released_level_always_runs() {
-        let spec = CommandSpec { level: level_of(3999, Runs::Slot), ..*Id::Get.spec() };
+        let spec = CommandSpec { level: level_of(5999, Runs::Slot), ..*Id::Get.spec() };
         assert_eq!(spec.check_level(|| 0), Ok(()));
     }
 

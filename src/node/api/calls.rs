@@ -34,7 +34,6 @@ pub(crate) struct LibraryCommand {
     pub(crate) spec: &'static CommandSpec,
     pub(crate) db: Db,
     pub(crate) args: Vec<Bytes>,
-    pub(crate) scope: ReadScope,
 }
 
 /// The calls of all handles to one node's cache.
@@ -163,7 +162,7 @@ impl LibraryCommand {
         Box::pin(async move {
             let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
             let proto = Proto::Resp3;
-            order.set_read_scope(self.scope);
+            order.set_read_scope(ReadScope::Single);
             let alone = CommandCall::standalone(self.spec, &args, &order, cluster.shared().wall());
             let mut out = Vec::new();
             let started = cluster.start(&CommandCall { db: self.db, proto, ..alone }, &mut out);

@@ -9,9 +9,7 @@ use bytes::Bytes;
 use chickadee_base::resp::{Proto, Reply};
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::Db;
-use chickadee_cluster::{
-    self as cluster, KeyLookup, Port, Queued, ReadScope, Transaction, WatchedKey, lease_key,
-};
+use chickadee_cluster::{self as cluster, KeyLookup, Port, Queued, Transaction, WatchedKey};
 use chickadee_command::{self as command, CommandSpec, Id, Runs};
 use chickadee_pubsub::KeyEvents;
 use chickadee_system::runtime::buffer_pool::PooledBuffer;
@@ -60,7 +58,6 @@ const BATCH_KEYS: usize = 512;
 #[derive(Clone)]
 pub struct Cache {
     calls: Arc<LibraryCalls>,
-    scope: ReadScope,
     tasks: TaskGroup,
     pub(crate) loaders: Arc<Loaders>,
     pub(crate) state: Arc<cluster::ClusterState>,
@@ -82,7 +79,6 @@ impl Cache {
     pub(crate) fn new(node: &NodeState) -> Self {
         Self {
             calls: Arc::clone(&node.calls),
-            scope: ReadScope::Single,
             tasks: node.tasks.clone(),
             loaders: Arc::clone(&node.loaders),
             state: Arc::clone(&node.cluster_state),
@@ -95,7 +91,7 @@ impl Cache {
     /// Returns a handle to another database.
     ///
     /// Its calls fail with [`Error::Command`] unless the number is below `client.databases`, which
-    /// is 16 by default. The databases above 15 also need cluster level 6.
+    /// is 16 by default.
     #[must_use]
     pub fn in_database(&self, db: Db) -> Self {
         Self { db, ..self.clone() }
@@ -108,11 +104,6 @@ impl Cache {
             return Ok(self.db);
         }
         self.state.database(self.db.get().into()).map_err(|error| Error::Command(error.to_string()))
-    }
-
-    /// Returns a handle whose reads only the primary answers, as the lease of a loader needs.
-    pub(crate) fn at_primary(&self) -> Self {
-        Self { scope: ReadScope::Primary, ..self.clone() }
     }
 
     /// Returns the value of a key, or `None` if it does not exist.
@@ -140,8 +131,8 @@ impl Cache {
     }
 
     fn look_up(&self, command: Id, key: &[u8]) -> Option<PooledBuffer> {
-        let accepts_replica = self.scope != ReadScope::Primary;
-        self.calls.look_up(KeyLookup { command, db: self.usable_db().ok()?, key, accepts_replica })
+        let db = self.usable_db().ok()?;
+        self.calls.look_up(KeyLookup { command, db, key, accepts_replica: true })
     }
 
     /// Sets a key, without an expiry.
@@ -265,16 +256,7 @@ impl Cache {
     ///
     /// A dropped call may or may not delete the key. Repeat it to be sure.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let lease = lease_key(key.as_ref());
-        // A primary of release 0.5.0 does not delete the lease together with its key.
-        // Deleting a missing lease would leave a second tombstone. A lease that is taken after
-        // this check belongs to a loader that starts after this call.
-        if !self.at_primary().exists(&lease).await? {
-            return Ok(number(self.command(&[b"DEL", key.as_ref()]).await?)? > 0);
-        }
-        let replies =
-            self.transact(&[&[b"DEL", &lease], &[b"DEL", key.as_ref()]], Vec::new()).await?;
-        Ok(number(replies.and_then(|mut all| all.pop()).unwrap_or(Reply::Null))? > 0)
+        Ok(number(self.command(&[b"DEL", key.as_ref()]).await?)? > 0)
     }
 
     /// Returns whether a key exists.
@@ -406,7 +388,7 @@ impl Cache {
     /// Runs a command on a shard thread.
     async fn send(&self, spec: &'static CommandSpec, args: &[&[u8]]) -> Result<Reply, Error> {
         let db = self.usable_db()?;
-        let command = LibraryCommand { spec, db, args: owned(args), scope: self.scope };
+        let command = LibraryCommand { spec, db, args: owned(args) };
         decode(&self.calls.execute(command).await?)
     }
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{Trailer, WallMillis};
 use serde::{Deserialize, Serialize};
 
@@ -28,13 +27,6 @@ pub enum ClientRequest {
     SlowLog(u8),
     /// `ACL LOAD`. The answer has the count 1, or the error as its lines.
     LoadUsers,
-}
-
-impl ClientRequest {
-    /// Returns whether the request may be sent at a cluster level.
-    pub const fn exists_at(&self, level: u16) -> bool {
-        level >= LEVEL_FIVE || !matches!(self, Self::SlowLog(_) | Self::LoadUsers)
-    }
 }
 
 /// The answer to a [`ClientRequest`].

@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_ids_ancestry_and_host_names_follow_the_levels() {
+    fn cluster_ids_ancestry_host_names_and_stakes_follow_the_levels() {
         let levels = Trailer(Some(Levels { level: 4, supports: Vec::new() }));
         let id = Some(ClusterId(7));
         let attachment = Attachment::Established;
@@ -487,7 +487,12 @@ mod tests {
             names: Trailer(Some(table)),
             ..state.clone()
         });
+        let stake = Trailer(Some(Stake { has_data: true, ..Stake::default() }));
         for (request, golden) in [
+            (
+                MemberRequest::Join(Box::new(Join { stake, ..Join::clone(&named_join) })),
+                format!("{JOIN}e10400e1010702010901e1{ANCESTRY}{FACTS}0108e10101610900e100010000"),
+            ),
             (
                 MemberRequest::Join(named_join),
                 format!("{JOIN}e10400e1010702010901e1{ANCESTRY}{FACTS}0108e10101610900"),

@@ -19,8 +19,7 @@
 //! | `Explain` | any → any | `Explained` |
 //! | `Digests` | primary → replica | `Digests` |
 //! | `Compare` | any → any | `Compared` |
-//! | `Restore` | release 0.5.0 → primary, which declines | `Restored` |
-//! | `List`, `Fetch` | primary or next primary → any | `Listed`, `Fetched`, `FetchedCompressed` |
+//! | `Fetch` | primary or next primary → any | `Fetched`, `FetchedCompressed` |
 //! | `Member` | any → any | `Member` |
 //! | `Terms` | a node that was fenced or claims slots → any | `Terms` |
 //! | `Publish`, `Listeners` | coordinator → every node | `Listeners` |
@@ -74,10 +73,7 @@ use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry};
-use super::split::{
-    CarriedWrite, CarryOutcome, ExclusionNotice, OfferedRecords, QuorumReport, RestoreOutcome,
-    Severity,
-};
+use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, QuorumReport, Severity};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LastReading, LockRequest, Round, SlotResponse, TransactionId};
 use super::usage::{UsageQuery, UsageReport};
@@ -176,7 +172,7 @@ pub enum Request<'a> {
         /// The slots.
         slots: SlotSet,
     },
-    /// Lists the key hashes and versions of one slot.
+    /// Retired: answered by `Unsupported`.
     List {
         /// The slot.
         slot: Slot,
@@ -355,17 +351,16 @@ pub enum Request<'a> {
     CarryOver(Vec<CarriedWrite>),
     /// Counts the keys of a database in the receiver's primary slots.
     CountKeys(Db),
-    /// Asks for the entries of the ranges whose digests differ. From level 5.
+    /// Asks for the entries of the ranges whose digests differ.
     Compare(CompareRequest),
-    /// Asks for a random key of the receiver's primary slots, and for their number of keys. Sent
-    /// from level 5.
+    /// Asks for a random key of the receiver's primary slots, and for their number of keys.
     RandomKey(Db),
-    /// Returns keys to slots that were started without them. Sent from level 5.
-    Restore(Vec<OfferedRecords>),
-    /// Like `Keys`, with other contents in place of the names. Sent from level 6.
+    /// Retired: answered by `Unsupported`.
+    Restore,
+    /// Like `Keys`, with other contents in place of the names.
     Scan(Listing, KeysRequest<'a>),
     /// A `Replicate` in the form of `wire::abridged`. A receiver that lacks a value applies
-    /// nothing, and answers `Unsupported`. Sent from level 6.
+    /// nothing, and answers `Unsupported`.
     ReplicateAbridged {
         /// The encoded references.
         references: Raw<'a>,
@@ -374,7 +369,7 @@ pub enum Request<'a> {
         /// Whether `rest` is a `wire::compressed` payload.
         is_compressed: bool,
     },
-    /// Compares or changes the stored users. Sent from level 6.
+    /// Compares or changes the stored users.
     Users(Box<UserRequest>),
 }
 
@@ -706,8 +701,7 @@ pub enum Response<'a> {
     Explained(CopyOfKey),
     /// The digest and term of each requested slot that is in sync at the responder.
     Digests(Vec<(Slot, u64, Term)>),
-    /// The entries of a slot, the hash at which to resume, the slot's floors, and its eviction
-    /// watermark.
+    /// Retired: no node sends it.
     Listed(Vec<ListedEntry>, Option<u64>, Vec<(Option<Db>, Version)>, u64),
     /// Records in the encoding of `wire::snapshot`.
     Fetched(Raw<'a>),
@@ -789,8 +783,8 @@ pub enum Response<'a> {
     },
     /// The answer to `Compare`.
     Compared(CompareAnswer),
-    /// The answer to `Restore`: the outcome of each piece.
-    Restored(Vec<RestoreOutcome>),
+    /// Retired: no node sends it.
+    Restored,
     /// The answer to `Users`.
     Users(Box<UserAnswer>),
 }

@@ -16,7 +16,7 @@ pub enum Severity {
     Outvoted,
     /// That majority has taken it off the ring. Its copies are replaced in any case.
     Removed,
-    /// It was forgotten or replaced, and keeps nothing. From level 6.
+    /// It was forgotten or replaced, and keeps nothing.
     Forgotten,
 }
 
@@ -131,7 +131,7 @@ impl From<GapBounds> for Resumption {
     }
 }
 
-/// A [`Resumption`] in the form of release 0.5.0.
+/// A [`Resumption`] in the form that release 0.5.0 has stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GapBounds {
     /// The clock of the snapshot from which the slot started; 0 if it started empty.
@@ -151,8 +151,8 @@ pub enum DataState {
     CompleteSince(WallMillis),
 }
 
-/// The part of a node's answer in a round that concerns absent nodes. Only release 0.5.0 uses the
-/// fields between the first and the last.
+/// The part of a node's answer in a round that concerns absent nodes. The fields between the first
+/// and the last are unused, but release 0.6.0 encodes them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumReport {
     /// The voters.
@@ -167,28 +167,4 @@ pub struct QuorumReport {
     pub data: DataState,
     /// The members without whose copies slots have started, until they are back.
     pub late_members: Trailer<BTreeMap<NodeId, Resumption>>,
-}
-
-/// Records of an old copy, which release 0.5.0 sends to a slot that was started without them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OfferedRecords {
-    /// The slot.
-    pub slot: Slot,
-    /// The period whose writes it may lack.
-    pub bounds: GapBounds,
-    /// The records, encoded as in a snapshot.
-    pub records: Bytes,
-}
-
-/// A primary's answer to [`OfferedRecords`], from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RestoreOutcome {
-    /// It has each record, or a higher version of it.
-    Taken,
-    /// Some keys have changed since the slot started, and stay as they are.
-    Superseded,
-    /// It cannot tell whether some keys have changed, and has not stored them.
-    Lost,
-    /// The receiver is not the primary.
-    Retry,
 }

@@ -89,7 +89,7 @@ pub enum SlotRequest {
         /// Encoded [`Writes`], which only remove those keys.
         writes: Bytes,
     },
-    /// Like `Forget`, for this transaction instead of the round's. Needs cluster level 5.
+    /// Like `Forget`, for this transaction instead of the round's.
     ForgetEarlier(TransactionId),
 }
 

@@ -801,8 +801,8 @@ pub const SETTINGS: &[Setting] = &[
         compared_as: Some(12),
         doc: "The number of databases that clients may use.",
         more: "It limits the numbers in `SELECT`, `MOVE` and `COPY`. Lowering it deletes no key, \
-               and connections keep the database that they have selected. The databases above 15 \
-               need cluster level 6. An unused database takes no memory.",
+               and connections keep the database that they have selected. An unused database \
+               takes no memory.",
         put: |c, v| c.client.databases = v.count(),
         get: |c| Value::Count(c.client.databases.into()),
         ..BLANK

@@ -1,11 +1,9 @@
 //! `RANDOMKEY`: each node offers a random key of its primary slots, and the coordinator chooses
 //! among the offers by the nodes' numbers of keys.
 //!
-//! At level 4, or if none is offered, a scan from a random slot finds one; that favours the keys of
-//! small slots.
+//! If none is offered, a scan from a random slot finds one; that favours the keys of small slots.
 
 use bytes::Bytes;
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{Db, SlotSet};
 use chickadee_peer::wire::message::{KeysPage, Request, Response};
 use chickadee_peer::wire::raw::Args;
@@ -43,9 +41,6 @@ impl KeyspaceCommands {
         let own = self.own_count(db);
         if port == Port::Cluster || own.total().is_some() {
             return self.offer(db, own.keys);
-        }
-        if self.context.level() < LEVEL_FIVE {
-            return None;
         }
         let mut chosen = self.offer(db, own.keys);
         let mut total = if chosen.is_some() { own.keys } else { 0 };

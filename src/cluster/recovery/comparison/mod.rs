@@ -19,8 +19,6 @@
 //! repair of a dirty slot, ignores a replica's value only if it has expired by both, because the
 //! replica may have missed its deletion.
 //!
-//! Below cluster level 5, the peer lists the whole slot.
-//!
 //! `ranges` computes the digests, and `reader` reads the store.
 //!
 //! # Decision: digests of ranges are computed on demand
@@ -36,7 +34,6 @@ mod reader;
 
 use std::sync::Arc;
 
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{Db, NodeId, Slot, SlotSet, Version, WallMillis};
 use chickadee_peer::wire::comparison::{
     CompareAnswer, CompareRequest, EntrySummary, SlotListing, SlotRanges,
@@ -44,7 +41,6 @@ use chickadee_peer::wire::comparison::{
 use chickadee_peer::wire::message::{ListedEntry, Request, Response};
 use chickadee_peer::{CallError, ServerAnswer};
 use chickadee_store::Store;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use ranges::covers;
 pub(super) use reader::summarize;
 use reader::{SummaryReader, read_ranges};
@@ -53,9 +49,6 @@ use super::CopyTransfer;
 use super::steps::SyncAttempt;
 use crate::context::NodeContext;
 use crate::limits::{COMPARED_ENTRIES_MAX, COMPARED_SLOTS_MAX};
-
-/// The number of slots that are listed concurrently below level 5.
-const LISTS_IN_FLIGHT: usize = 16;
 
 /// The ranges in which two copies of a slot may differ. Elsewhere they had the same live values.
 pub(super) struct Comparison {
@@ -164,10 +157,6 @@ impl CopyTransfer {
         slots: &[Slot],
         attempt: SyncAttempt,
     ) -> Result<Vec<Comparison>, CallError> {
-        if self.context.level() < LEVEL_FIVE {
-            let lists = stream::iter(slots.to_vec()).map(|slot| self.list_both(node, slot));
-            return lists.buffered(LISTS_IN_FLIGHT).try_collect().await;
-        }
         let mut comparisons: Vec<_> = slots.iter().copied().map(Comparison::new).collect();
         while let Some(at) = comparisons.iter().position(|it| it.theirs.next.is_some()) {
             self.compare_page(node, &mut comparisons[at..]).await?;
@@ -202,31 +191,6 @@ impl CopyTransfer {
             comparison.extend(&page.entries, listing)?;
         }
         Ok(())
-    }
-
-    /// Lists both copies of a slot entirely. The peer's list has no expiries and no term.
-    async fn list_both(&self, node: NodeId, slot: Slot) -> Result<Comparison, CallError> {
-        let mut comparison = Comparison::new(slot);
-        comparison.theirs.ranges.push((0, u64::MAX));
-        comparison.ours = comparison.reread(&self.context).await;
-        while let Some(from) = comparison.theirs.next {
-            let answer = self.ask(node, &Request::List { slot, from }).await?;
-            let Some(Response::Listed(listed, next, floors, forgotten)) = Response::decode(&answer)
-            else {
-                return Err(CallError::not_understood());
-            };
-            let summary = |(hash, version, is_tombstone): ListedEntry| EntrySummary {
-                hash,
-                version,
-                is_tombstone,
-                expires_at: None,
-            };
-            let entries = listed.into_iter().map(summary).collect();
-            let page = SlotListing { entries, next, floors, forgotten, ..SlotListing::default() };
-            comparison.extend(&[], page)?;
-        }
-        comparison.their_time = self.context.clock.wall();
-        Ok(comparison)
     }
 
     /// Answers a `Compare` request.

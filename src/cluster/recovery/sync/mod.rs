@@ -18,9 +18,9 @@
 //! - If the digests are equal, the source sends no values, only floors, tombstones and `Synced`.
 //! - Otherwise the source compares the copies, and sends what the target lacks: see `delta`.
 //!
-//! Below cluster level 5, and for a copy that `prune` could not prepare, the source instead sends
-//! the entries newer than that clock, and `Declined`. The target asks again. If the digests still
-//! differ after two attempts, the source sends the whole slot, and a repair follows.
+//! For a copy that `prune` could not prepare, the source instead sends the entries newer than that
+//! clock, and `Declined`. The target asks again. If the digests still differ after two attempts,
+//! the target drops its copy, and the source sends the whole slot.
 //!
 //! A copy that may contain deleted keys is checked before `Synced` takes effect: see `verify`.
 //!
@@ -44,7 +44,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{Instant, NodeId, Slot, SlotSet, Term};
 use chickadee_peer::wire::comparison::EntrySummary;
 use chickadee_peer::wire::message::{ApplyOutcome, PrimaryHint};
@@ -111,7 +110,7 @@ enum ExistingCopy {
         /// not newer than this clock, the entry was deleted or evicted.
         as_of: u64,
     },
-    /// A copy that the source may compare with its own. From level 5.
+    /// A copy that the source may compare with its own.
     Comparable {
         /// The digest of the copy.
         digest: u64,
@@ -519,7 +518,6 @@ impl Recovery {
     /// Describes this node's existing copies of the slots that it requests.
     fn existing_copies(&self, slots: &SlotSet, pruned: &SlotSet) -> BTreeMap<Slot, ExistingCopy> {
         let synced = self.context.store.slots_where(SlotHeader::has_entries).intersection(slots);
-        let compares = self.context.level() >= LEVEL_FIVE;
         let had = synced.iter().filter_map(|slot| {
             let may_try = self.roles.syncs().may_try(slot);
             let mut shard = self.context.store.lock(slot);
@@ -532,15 +530,13 @@ impl Recovery {
             let is_pruned = pruned.contains(slot);
             let known_up_to = if header.copy.is_stale() && !is_pruned { as_of } else { u64::MAX };
             let is_void = !is_pruned && self.is_void(header);
-            if compares && !is_void {
+            if !is_void {
                 Some((slot, ExistingCopy::Comparable { digest, as_of, known_up_to }))
             } else if may_try {
                 Some((slot, ExistingCopy::Nearly { digest, as_of }))
-            } else if is_void {
+            } else {
                 self.roles.drop_copy(&mut shard, slot);
                 None
-            } else {
-                Some((slot, ExistingCopy::Something { as_of: known_up_to }))
             }
         });
         had.collect()

@@ -7,14 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use chickadee_base::types::level::LEVEL_FIVE;
 use chickadee_base::types::{NodeId, Slot, SlotSet};
 use chickadee_peer::CallError;
 use chickadee_peer::wire::comparison::EntrySummary;
 use chickadee_store::SlotHeader;
 
 use super::verify::accepts_sync;
-use crate::limits::{LIST_MAX, WALK_STEP};
+use crate::limits::{PRUNE_STEP, WALK_STEP};
 use crate::recovery::comparison::{Comparison, batches, exceeds};
 use crate::recovery::{CopyTransfer, Recovery};
 
@@ -38,9 +37,6 @@ impl CopyTransfer {
     ) -> Result<SlotSet, CallError> {
         let store = &self.context.store;
         let mut pruned = SlotSet::new();
-        if self.context.level() < LEVEL_FIVE {
-            return Ok(pruned);
-        }
         let has_versions = |it: &SlotHeader| {
             it.has_entries() || !it.copy.is_stale() && it.floors().next().is_some()
         };
@@ -117,7 +113,7 @@ impl CopyTransfer {
             return None;
         }
         let mut removals = Vec::new();
-        let next = shard.scan_while(slot, from, LIST_MAX, &mut |hash, entry| {
+        let next = shard.scan_while(slot, from, PRUNE_STEP, &mut |hash, entry| {
             if differing.contains(&hash) || !entry.is_live(now) {
                 removals.push((entry.key().to_vec(), entry.version()));
             }

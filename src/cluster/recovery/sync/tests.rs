@@ -35,14 +35,8 @@ impl Serve for SyncPeer {
 
 /// Returns the primary of a slot with one entry, and a node that is out of sync.
 fn source_and_target() -> (Arc<ClusterState>, ClusterHandle) {
-    source_and_target_at(4)
-}
-
-fn source_and_target_at(level: u16) -> (Arc<ClusterState>, ClusterHandle) {
     let [source, target] = [SOURCE, TARGET].map(|me| {
-        let mut members = table_of(me, &[(0, Phase::Active), (1, Phase::Active)]);
-        members.level.current = level;
-        let members = Arc::new(members);
+        let members = Arc::new(table_of(me, &[(0, Phase::Active), (1, Phase::Active)]));
         let state = node(Arc::clone(&members));
         state.publish(members);
         state
@@ -120,12 +114,10 @@ fn a_copy_from_before_a_restart_has_no_unseen_writes() {
     copy.follow(Term { counter: 2, node: 2 }, None, None);
     state.context.store.lock(stale).header_mut(stale).copy = copy;
     let slots = slots.into_iter().collect();
-    let tries: Vec<_> =
-        (0..=TRIES_MAX).map(|_| state.recovery.existing_copies(&slots, &SlotSet::new())).collect();
-    let had = tries.last().expect("the range of tries is not empty");
-    assert!(matches!(had[&kept], ExistingCopy::Something { as_of: u64::MAX }));
+    let had = state.recovery.existing_copies(&slots, &SlotSet::new());
+    assert!(matches!(had[&kept], ExistingCopy::Comparable { known_up_to: u64::MAX, .. }));
     assert!(
-        matches!(had[&stale], ExistingCopy::Something { as_of: 5 }),
+        matches!(had[&stale], ExistingCopy::Comparable { known_up_to: 5, .. }),
         "a stale copy reports the clock at which it became stale"
     );
 }
@@ -190,7 +182,7 @@ async fn a_copy_has_no_deleted_key_once_it_is_in_sync() {
 async fn one_compared_sync_drops_evicted_keys_and_keeps_only_valid_writes() {
     let at = |clock| Version { term: 3, clock, origin: 0 };
     for is_void in [false, true] {
-        let (source, target) = source_and_target_at(LEVEL_FIVE);
+        let (source, target) = source_and_target();
         let store = &target.state.context.store;
         source.context.store.lock(SLOT).header_mut(SLOT).forget(8);
         put(&source, SLOT, b"\0missed", at(6));

@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{Generation, MemberState, NodeId, Phase};
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::membership::service::MemberInfo;
@@ -61,7 +60,7 @@ pub struct UserConfirmation {
     pub is_durable: bool,
 }
 
-/// One thread's access to the stored users of the cluster. It needs level 6.
+/// One thread's access to the stored users of the cluster.
 ///
 /// For a command, call `survey_users`, then `define_user` or `delete_users`, then `spread_change`.
 #[derive(Clone)]
@@ -206,11 +205,9 @@ impl UserExchange {
             loop {
                 views.mark_unchanged();
                 let view = context.view();
-                if view.table.formed && view.table.level.current >= LEVEL_SIX {
+                if view.table.formed {
                     self.compare_where_needed(&view, &mut comparisons).await;
                     self.review_freshness(&comparisons);
-                } else if view.table.formed {
-                    self.stored().advance_to(Freshness::Compared);
                 }
                 let is_quiet = ownership.is_quiet() && self.stored().is_current();
                 let interval = if is_quiet { RECONCILE_INTERVAL } else { REGISTRY_INTERVAL };

@@ -8,7 +8,7 @@
 //! - it has noticed the split long after the challenger, because it was suspended.
 //!
 //! Only the original side knows all that. So it either yields or sends a rebuttal, and a challenger
-//! that has taken it off the ring waits for that answer. This needs cluster level 6.
+//! that has taken it off the ring waits for that answer.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(crate) struct OwnSide {
     pub(crate) was_suspended: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Ruling {
     Yield(DefeatKind),
     Rebut,
@@ -50,7 +50,7 @@ impl QuorumState {
         is_obsolete: bool,
         now: Instant,
     ) -> Option<Ruling> {
-        let own = context.own_side?;
+        let own = context.own_side;
         let is_rebuttal = notice.age >= notice.duration.saturating_add(ABSENCE_MAX);
         let is_known = self
             .exclusions

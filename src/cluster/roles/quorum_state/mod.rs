@@ -96,8 +96,7 @@ pub(crate) struct NoticeContext {
     pub(crate) is_fenced: bool,
     /// Whether this node has a copy in sync. One that has just started has nothing to give up.
     pub(crate) has_copies: bool,
-    /// `None` below level 6.
-    pub(crate) own_side: Option<OwnSide>,
+    pub(crate) own_side: OwnSide,
 }
 
 /// What this node has learned from exclusion notices.
@@ -189,10 +188,6 @@ impl QuorumState {
         &self.side
     }
 
-    pub(crate) const fn has_had_majority(&self) -> bool {
-        self.confirmed_at.is_some()
-    }
-
     /// Returns the number of exclusion notices that took effect. Each voids a round in progress.
     pub(crate) const fn notices(&self) -> u64 {
         self.exclusions.count
@@ -209,9 +204,9 @@ impl QuorumState {
     }
 
     /// Returns whether a count has work to do even if no member changes.
-    pub(crate) fn needs_count(&self, breaks_ties: bool, now: Instant) -> bool {
+    pub(crate) fn needs_count(&self, now: Instant) -> bool {
         match self.state {
-            ServiceState::Serving => breaks_ties && self.voters.lacks_agreement(),
+            ServiceState::Serving => self.voters.lacks_agreement(),
             ServiceState::Provisional => self.age(now) >= ABSENCE_MAX,
             ServiceState::Waiting | ServiceState::Yielding(_) => false,
         }
@@ -414,7 +409,7 @@ impl QuorumState {
         if defeat.is_none() && is_obsolete {
             return false;
         }
-        if notice.severity > Severity::Bypassed && context.own_side.is_some() {
+        if notice.severity > Severity::Bypassed {
             self.exclusions.accepted_at = Some(now);
         }
         if !context.has_copies {
@@ -438,7 +433,7 @@ impl QuorumState {
         };
         if let Some(kind) = kind.filter(|_| !Rule::MajorityWins.is_broken()) {
             if !matches!(self.state, ServiceState::Yielding(_)) {
-                let awaits_winner = kind > DefeatKind::Outvoted && context.own_side.is_some();
+                let awaits_winner = kind > DefeatKind::Outvoted;
                 self.reunion = awaits_winner.then(|| (Reunion::WithOneOf(notice.by.clone()), now));
             }
             self.concede(kind, &notice.by, defeat.is_some());

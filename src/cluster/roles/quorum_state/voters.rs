@@ -8,7 +8,7 @@
 //! has the highest *revision*, which is the time at which a majority last reduced it.
 //!
 //! Each report describes its node's voters, and a half breaks a tie only with a set that a majority
-//! has agreed on, and only with processes that have been in a majority. At level 4, both halves
+//! has agreed on, and only with processes that have been in a majority. Of two voters, both
 //! continue.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +38,6 @@ pub(crate) struct Census {
     /// All members, this node included.
     pub(crate) members: BTreeMap<NodeId, MemberStatus>,
     pub(crate) policy: MinorityPolicy,
-    /// Whether all members know the tie-breaker. Otherwise both halves of a split continue.
-    pub(crate) breaks_ties: bool,
     /// Whether a slot lacks its primary, or this node has not confirmed its snapshot. An absent
     /// voter may then have the only current copy.
     pub(crate) is_recovering: bool,
@@ -248,7 +246,7 @@ impl Voters {
             return Some(Tally { quorum: Quorum::Majority, voters, silent });
         }
         let is_tie = silent.len() * 2 == voters;
-        let breaks_ties = census.breaks_ties && voters > 2;
+        let breaks_ties = voters > 2;
         // The others no longer count a stopping node, so for them there is no tie.
         let own = census.members.get(&self.me).map(|own| own.phase);
         let has_tie_breaker = !matches!(own, Some(Phase::Paused | Phase::Leaving))

@@ -111,18 +111,12 @@ const fn lost_if(is_lost: bool) -> Fate {
 
 impl Cluster {
     fn new() -> Self {
-        Self::at_level(4)
-    }
-
-    fn at_level(level: u16) -> Self {
         let network = MemoryNetwork::new();
         let clock = clock();
         let filter: Arc<Mutex<Filter>> = Arc::new(Mutex::new(Box::new(|_, _, _| Fate::Delivered)));
         let members: Vec<_> = (0..NODES).map(|node| (node, Phase::Active)).collect();
         let start = |(to, (node, _)): (usize, &(u128, Phase))| {
-            let mut table = table_of(NodeId(*node), &members);
-            table.level.current = level;
-            let table = Arc::new(table);
+            let table = Arc::new(table_of(NodeId(*node), &members));
             let state = node_with(Arc::clone(&clock), Arc::clone(&table), |options| {
                 options.acks_shortfall = AcksShortfall::Error;
             });

@@ -74,7 +74,7 @@ async fn a_node_that_has_resigned_accepts_no_write_and_no_role() {
 async fn a_repair_fetches_nothing_from_an_outvoted_node_until_its_fence_is_lifted() {
     // Only a majority is certain to have all acknowledged writes.
     for (severity, fetched) in [(Severity::Outvoted, 0), (Severity::Bypassed, 1)] {
-        let cluster = Cluster::at_level(6);
+        let cluster = Cluster::new();
         let [old, new] = [HOME, REPLICA].map(|node| NodeId(node as u128));
         cluster.filter(|from, _, _| lost_if(from == HOME));
         assert!(cluster.run(HOME, &["set", "A", "1", "nx"]).await.starts_with(b"-"));
@@ -105,7 +105,7 @@ async fn a_repair_fetches_nothing_from_an_outvoted_node_until_its_fence_is_lifte
 
 #[tokio::test(start_paused = true)]
 async fn a_deletion_of_users_names_the_members_that_return_between_its_round_trips() {
-    let cluster = Cluster::at_level(6);
+    let cluster = Cluster::new();
     let user = StoredUser { name: "app".to_owned(), epoch: 1, revision: 1, rules: String::new() };
     let users = [(UserId { creator: 1, number: 1 }, user)].into();
     let table = UserTable { users, seen: [(1, 1)].into(), epoch: 1, ..UserTable::default() };

@@ -3,7 +3,6 @@
 
 use chickadee_base::resp::{Encoder, errors};
 use chickadee_base::types::Db;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_command::rights::AclDenial;
 use chickadee_command::table::parse;
 use chickadee_command::{CommandError, CommandSpec, Flags, Id, Runs};
@@ -123,20 +122,6 @@ pub(in crate::server) fn admit_before_join(spec: Option<&CommandSpec>) -> Result
         ) => Ok(()),
         command => Err(Rejection::Loading { closes: command != Some(Id::Ping) }),
     }
-}
-
-/// Checks a command in a database above 15. The connection may have selected it before the node
-/// joined, and learned the cluster level.
-#[cold]
-pub(in crate::server) fn admit_in_high_database(
-    spec: &CommandSpec,
-    db: Db,
-    level: u16,
-) -> Result<(), Rejection> {
-    if level >= LEVEL_SIX || spec.runs == Runs::Connection {
-        return Ok(());
-    }
-    Err(Rejection::Level(errors::needs_level(&format!("database {}", db.get()), LEVEL_SIX, level)))
 }
 
 /// Returns the command if it is allowed while the node refuses service because it is in a minority.

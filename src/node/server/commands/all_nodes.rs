@@ -19,12 +19,7 @@ pub(super) fn other_nodes(context: &CommandContext<'_>) -> Option<RemoteClients>
 }
 
 /// Makes the other nodes load their users, and returns the reply to `ACL LOAD`.
-///
-/// Below level 5 the command covers one node, as at the older nodes, and callers send it to each.
-pub(super) async fn load_users(mut remote: Option<RemoteClients>) -> Bytes {
-    if remote.take_if(|it| !it.can_send(&ClientRequest::LoadUsers)).is_some() {
-        log::warn!("users were loaded only at this node: below level 5, send ACL LOAD to each");
-    }
+pub(super) async fn load_users(remote: Option<RemoteClients>) -> Bytes {
     let mut faults = Vec::new();
     if let Some(remote) = remote {
         for (node, answer) in remote.survey(&ClientRequest::LoadUsers).await {

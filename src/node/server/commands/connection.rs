@@ -122,13 +122,7 @@ fn select(
     context: &mut CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<(), ErrorReply> {
-    let number = parse_integer(number)?;
-    // Before the join, the cluster level is unknown, and a refused client might go on in database
-    // 0. So only the setting counts, and `admit_in_high_database` checks the level later.
-    let early = u8::try_from(number).ok().and_then(Db::from_number).filter(|db| {
-        !context.backend.has_joined() && db.get() < context.server.live().config.databases
-    });
-    let db = early.map_or_else(|| context.backend.database(number), Ok)?;
+    let db = context.backend.database(parse_integer(number)?)?;
     context.session.db = db;
     context.client.update_info(|shown| shown.db = db);
     reply.ok();

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use chickadee_base::audit;
 use chickadee_base::log;
 use chickadee_base::resp::errors;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_cluster::{UserChange, UserConfirmation, UserExchange, UserSurvey};
 use chickadee_command::{CommandSpec, Id};
 use chickadee_system::runtime::tasks::{self, BoxFuture};
@@ -63,9 +62,9 @@ impl UserCommand {
         args: &[&[u8]],
         context: &CommandContext<'_>,
     ) -> Result<Self, String> {
-        let level = context.backend.level();
-        if level < LEVEL_SIX {
-            return Err(errors::needs_level(spec.name, LEVEL_SIX, level));
+        // A node that has abandoned its cluster has no level until it enters another one.
+        if context.backend.level() == 0 {
+            return Err(errors::LOADING.to_owned());
         }
         let exchange = context.backend.user_exchange().ok_or("ERR this server stores no users")?;
         let (names, edit) = match args.get(2..).unwrap_or_default() {

@@ -57,7 +57,7 @@ use std::sync::Arc;
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::log;
 use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
-use chickadee_base::types::{Db, Instant};
+use chickadee_base::types::Instant;
 use chickadee_cluster::{OperationOutcome, WavePosition, outcome_of};
 use chickadee_command::deletion::WriteOrder;
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
@@ -70,7 +70,7 @@ use tokio::sync::SemaphorePermit;
 
 use crate::limits;
 use crate::server::auth::permission::{
-    Rejection, admit, admit_before_join, admit_in_high_database, admit_in_minority, refresh_rights,
+    Rejection, admit, admit_before_join, admit_in_minority, refresh_rights,
 };
 use crate::server::backend::RequestClass;
 use crate::server::clients::Client;
@@ -729,9 +729,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 .inspect_err(|_| self.server.metrics.rejected_early.increment(1))?;
         }
         let spec = admit(request.spec, args, &self.session, || self.backend.level())?;
-        if self.session.db.get() >= Db::COUNT {
-            admit_in_high_database(spec, self.session.db, self.backend.level())?;
-        }
         if self.backend.is_refusing() { admit_in_minority(spec) } else { Ok(spec) }
     }
 

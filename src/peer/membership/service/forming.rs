@@ -146,7 +146,7 @@ impl Rank {
 
 #[derive(Clone, Copy, Debug)]
 struct Starter {
-    /// `None` until it has asked this node, and for an older release.
+    /// `None` until it has asked this node.
     rank: Option<Rank>,
     /// The former member whose name it has.
     replaces: Option<NodeId>,
@@ -329,9 +329,9 @@ impl ClusterSearch {
     }
 
     /// Records what a known starter has kept, and the former member whose name it has.
-    pub(super) fn note_past(&mut self, node: NodeId, rank: Option<Rank>, replaces: Option<NodeId>) {
+    pub(super) fn note_past(&mut self, node: NodeId, rank: Rank, replaces: Option<NodeId>) {
         if let Some(starter) = self.starters.get_mut(&node) {
-            starter.rank = rank;
+            starter.rank = Some(rank);
             starter.replaces = replaces;
         }
     }

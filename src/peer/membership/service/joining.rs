@@ -24,6 +24,7 @@ use crate::membership::service::peer_calls::{
 };
 use crate::membership::service::task::MembershipTask;
 use crate::membership::service::upgrade::levels_of_join;
+use crate::membership::service::yielding::stake_of_join;
 use crate::membership::swim::Member;
 use crate::wire::hello::is_answer_of_older_release;
 use crate::wire::member::{
@@ -497,12 +498,12 @@ impl MembershipTask {
         let is_new = join.identity.phase == Phase::Joining
             && join.affiliation.0.is_some_and(|it| it.id.is_none());
         let voters = join.heritage.0.as_ref().map_or(0, |it| it.voters.len());
-        let rank = join.stake.0.map(|stake| Rank::new(stake.has_data, voters));
+        let rank = Rank::new(stake_of_join(join).has_data, voters);
         let mut stored = self.stored_ring.iter().filter_map(|record| record.meta.as_ref());
         let replaces = stored.find(|meta| meta.name == join.meta.name).map(|meta| meta.node);
         let Some(search) = &mut self.forming else { return };
         search.note_past(join.identity.node, rank, replaces);
-        let is_unequal = rank != Some(search.rank());
+        let is_unequal = rank != search.rank();
         if is_new
             && self.lineage.id().is_some()
             && join.affiliation.0.is_some_and(|it| it.is_to_seed)

@@ -107,22 +107,11 @@ struct ForeignClaim {
     at: Instant,
 }
 
-/// The stake of a cluster that does not describe itself, because it runs an older release.
-pub(super) const UNKNOWN_STAKE: Stake =
-    Stake { has_held_keys: true, has_data: true, is_alone: false, is_answer: false };
-
 impl Contact {
     /// Describes the foreign cluster; `None` without a recent description.
     pub(super) fn party(&self, now: Instant) -> Option<Party> {
-        let is_recent = |at| now.saturating_since(at) < STARTER_TIMEOUT;
-        let (stake, is_running) = match self.claim {
-            Some(claim) if is_recent(claim.at) => (claim.stake, claim.is_running),
-            // A node of this release would have described itself by its second refusal.
-            None if self.until > self.since + CONTACT_TIMEOUT + STARTER_TIMEOUT => {
-                (UNKNOWN_STAKE, true)
-            }
-            Some(_) | None => return None,
-        };
+        let ForeignClaim { stake, is_running, .. } =
+            self.claim.filter(|claim| now.saturating_since(claim.at) < STARTER_TIMEOUT)?;
         Some(Party {
             id: self.with.cluster,
             stake,
@@ -243,7 +232,7 @@ impl Lineage {
     /// whether this node knows the sender as a member.
     pub(super) fn admits(&self, theirs: Affiliation, is_known: bool) -> bool {
         let is_ours = self.id.is_none() || theirs.id == self.id || theirs.choice == self.id;
-        // A member without an id runs the previous release, and has missed the raise to level 4.
+        // A member without an id returns with a data folder from below level 4.
         let was_away =
             theirs.attachment != Attachment::Unattached && (is_known || theirs.id.is_none());
         is_ours || was_away || self.adopts_id_of(theirs)

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use chickadee_base::types::{
-    ClusterFacts, Generation, Identity, MemberState, NodeId, Phase, WallMillis, Weight,
+    ClusterFacts, Generation, Identity, LevelReport, MemberState, NodeId, Phase, WallMillis, Weight,
 };
 
 use super::{MemberInfo, MemberTable};
+use crate::wire::hello::Protocols;
 
-/// Returns the member table of `me` in a cluster with two copies of each slot. `members` are the
-/// ids and phases.
+/// Returns the member table of `me` in a cluster with two copies of each slot, at the newest level.
+/// `members` are the ids and phases.
 pub fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     let member = |(node, phase): &(u128, Phase)| MemberInfo {
         identity: Identity {
@@ -41,6 +42,7 @@ pub fn table_of(me: NodeId, members: &[(u128, Phase)]) -> MemberTable {
     let refutations = 0;
     let formed = true;
     let waiting_for = String::new();
-    let level = chickadee_base::types::LevelReport { current: 4, ..Default::default() };
+    let newest = Protocols::OWN.newest;
+    let level = LevelReport { current: newest, supported: newest, ..LevelReport::default() };
     MemberTable { me, members, facts, level, refutations, formed, waiting_for }
 }

@@ -13,14 +13,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_SIX;
 use chickadee_base::types::{
     ClusterFacts, ClusterId, Instant, MemberState, NodeId, Phase, Trailer,
 };
 
 use crate::limits::PUSH_PULL_FANOUT;
 use crate::membership::service::forming::{ClusterSearch, Rank};
-use crate::membership::service::lineage::{Contact, Lineage, UNKNOWN_STAKE};
+use crate::membership::service::lineage::{Contact, Lineage};
 use crate::membership::service::peer_calls::JoinRoute;
 use crate::membership::service::precedence::Party;
 use crate::membership::service::task::{MembershipTask, Seed};
@@ -28,6 +27,15 @@ use crate::membership::swim::Member;
 use crate::wire::member::{
     Heritage, Join, JoinRefusal, Levels, MemberRequest, MembershipState, Stake,
 };
+
+/// The stake of a cluster whose own description does not count. It never yields.
+const UNKNOWN_STAKE: Stake =
+    Stake { has_held_keys: true, has_data: true, is_alone: false, is_answer: false };
+
+/// Returns the stake in a join request. Every release that passes the hello sends it.
+pub(super) fn stake_of_join(join: &Join) -> Stake {
+    join.stake.0.unwrap_or_default()
+}
 
 impl MembershipTask {
     pub(super) fn is_stopping(&self) -> bool {
@@ -61,9 +69,7 @@ impl MembershipTask {
             None if self.fellows_due.is_some_and(|due| now < due) => (has_held_keys, false),
             None => (has_held_keys, self.core.members().all(Member::is_gone)),
         };
-        // Absent members of an older release would drop their keys to follow this node.
-        let is_free = self.level.current() >= LEVEL_SIX || !self.has_fellows();
-        Stake { has_held_keys, has_data, is_alone: is_alone && is_free, is_answer: false }
+        Stake { has_held_keys, has_data, is_alone, is_answer: false }
     }
 
     /// Returns whether the cluster of the sender of `join` has a node that has abandoned this one.
@@ -79,18 +85,15 @@ impl MembershipTask {
 
     /// Records the stake of a refused foreign node, and tells it this node's.
     pub(super) fn exchange_stakes(&mut self, now: Instant, join: &Join) {
-        let mut stake = join.stake.0.unwrap_or(UNKNOWN_STAKE);
         // Such a cluster never joins this one, however little it has to lose.
-        if self.is_abandoned_by(join) {
-            stake = UNKNOWN_STAKE;
-        }
+        let stake = if self.is_abandoned_by(join) { UNKNOWN_STAKE } else { stake_of_join(join) };
         self.lineage.note_stake(now, join, stake);
         self.answer_with_stake(join);
     }
 
     /// Sends a `Join` to the sender of `join`, unless that was such an answer itself.
     pub(super) fn answer_with_stake(&mut self, join: &Join) {
-        if join.stake.0.is_some_and(|it| !it.is_answer) {
+        if !stake_of_join(join).is_answer {
             self.send_join(JoinRoute { seed: None, seed_rank: None }, join.meta.peer.to_string());
         }
     }
@@ -169,7 +172,7 @@ impl MembershipTask {
             return self.handle_abandonment(now, join.identity.node, Some(join.meta.peer));
         }
         if self.ancestry.has_abandoned(theirs.id) {
-            let must_follow = join.stake.0.is_none_or(|it| !it.has_held_keys);
+            let must_follow = !stake_of_join(join).has_held_keys;
             if must_follow {
                 self.ask_back(join);
             }
@@ -179,7 +182,7 @@ impl MembershipTask {
             && theirs.id.is_some()
             && self.level.own().speak(join.protocol)
             && self.lineage.is_found_alone(theirs)
-            && (join.stake.0.is_none_or(|it| it.has_data) || !(self.parts.has_held_keys)());
+            && (stake_of_join(join).has_data || !(self.parts.has_held_keys)());
         if is_found {
             self.start_over(now, Some(join.meta.peer));
         }

@@ -26,8 +26,8 @@ use crate::wire::registry::{
     EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
 };
 use crate::wire::split::{
-    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, DataState, ExclusionNotice, GapBounds,
-    OfferedRecords, QuorumReport, RestoreOutcome, Rival, Severity, Voter, VoterReport,
+    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, DataState, ExclusionNotice, QuorumReport,
+    Rival, Severity, Voter, VoterReport,
 };
 use crate::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::wire::transaction::{Round, SlotRequest, SlotResponse, TransactionId};
@@ -188,11 +188,11 @@ fn a_compressed_payload_keeps_its_meaning() {
     assert_eq!(decompress(compressed).unwrap(), b"ababababababcdefg");
 }
 
-const GAP: GapBounds = GapBounds { complete_until: 3, resumed_at: 4 };
-
-fn restore_answer() -> Response<'static> {
-    use RestoreOutcome::{Lost, Retry, Superseded, Taken};
-    Response::Restored(vec![Taken, Superseded, Lost, Retry])
+/// Checks that a retired variant without fields keeps the position that its released line has.
+fn check_retired(golden: &mut Golden, name: &str, encoded: &[u8]) -> Vec<u8> {
+    let released = golden.stored(name);
+    assert_eq!(encoded, &released[..1], "{name}");
+    released
 }
 
 #[test]
@@ -280,7 +280,6 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         },
         Request::Digests { slots: slots(40) },
         compare_request(),
-        Request::Restore(vec![OfferedRecords { slot: slot(2), bounds: GAP, records: "r".into() }]),
         Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
         Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
@@ -329,6 +328,7 @@ fn requests_keep_their_bytes() {
         assert_eq!(Request::decode(pinned.clone().leak()).as_ref(), Some(&request));
         all.push(pinned);
     }
+    all.push(check_retired(&mut golden, "Request.Restore", &Request::Restore.encode()));
     assert_all_variants::<Request<'_>>(&all);
     golden
         .check_enum("ChannelKind", &[ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]);
@@ -489,7 +489,6 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
         compare_answer(),
-        restore_answer(),
         Response::Listed(Vec::new(), None, Vec::new(), 384),
         Response::Fetched(Raw(b"records")),
         Response::Member(MemberAnswer::Starter { node: NODE, first: true }),
@@ -619,6 +618,7 @@ fn responses_keep_their_bytes() {
         assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));
         all.push(pinned);
     }
+    all.push(check_retired(&mut golden, "Response.Restored", &Response::Restored.encode()));
     assert_all_variants::<Response<'_>>(&all);
     golden.check_enum("Applied", &outcomes());
     golden.check_enum("ForwardAnswer", &forward_answers());

@@ -16,7 +16,11 @@ pub(super) enum Fault {
     /// The host starts with an empty disk, and joins the nodes on its side.
     StartEmpty(usize),
     /// The hosts with these bits are cut off from the others; 0 ends a split.
-    Split(u8),
+    Split(u16),
+    /// New hosts join this host, which lacks a majority, until its side has one.
+    Grow(usize),
+    /// An operator tells this host, which lacks a majority, to forget the dead members.
+    Forget(usize),
 }
 
 /// The time that passes after a fault. Each includes the earlier ones.
@@ -38,15 +42,33 @@ pub(super) struct Host {
     pub(super) is_fenced: bool,
     /// Whether this process has always had an undisputed majority.
     pub(super) has_kept_majority: bool,
-    pub(super) has_yielded: bool,
+    /// The reason for which it has yielded since the last fault.
+    pub(super) defeat: Option<DefeatKind>,
+    /// Its rulings on the notices of a second majority since then.
+    pub(super) rulings: BTreeSet<Ruling>,
+    /// Whether it has reported a merge since then.
+    pub(super) has_merged: bool,
     exclusions: BTreeMap<NodeId, Exclusion>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Exclusion {
     severity: Severity,
+    /// The times at which it was first and last recorded.
+    since: Instant,
     at: Instant,
     by: BTreeSet<NodeId>,
+}
+
+impl Exclusion {
+    fn notice(&self, now: Instant) -> ExclusionNotice {
+        ExclusionNotice {
+            age: now.saturating_since(self.at),
+            duration: now.saturating_since(self.since),
+            severity: self.severity,
+            by: self.by.clone(),
+        }
+    }
 }
 
 impl Host {
@@ -59,7 +81,9 @@ impl Host {
             table: [(id, ACTIVE)].into(),
             is_fenced: false,
             has_kept_majority: true,
-            has_yielded: false,
+            defeat: None,
+            rulings: BTreeSet::new(),
+            has_merged: false,
             exclusions: BTreeMap::new(),
         }
     }
@@ -81,19 +105,74 @@ impl Host {
 
     /// Records that `by` continues without `node`.
     fn exclude(&mut self, node: NodeId, severity: Severity, by: NodeId, now: Instant) {
-        let new = Exclusion { severity, at: now, by: BTreeSet::new() };
+        let new = Exclusion { severity, since: now, at: now, by: BTreeSet::new() };
         let known = self.exclusions.entry(node).or_insert(new);
         if known.by.insert(by) || known.severity < severity {
             (known.severity, known.at) = (known.severity.max(severity), now);
         }
     }
 
-    fn run_effects(&mut self) {
+    /// Carries out the effects, as `roles::quorum` does. `notice` has caused them, if any.
+    fn run_effects(&mut self, notice: Option<&ExclusionNotice>, now: Instant) {
         while let Some(effect) = self.quorum_state.poll_effect() {
-            self.is_fenced |=
-                matches!(effect, QuorumEffect::FenceAlone | QuorumEffect::FenceExcluded);
-            self.has_yielded |= matches!(effect, QuorumEffect::Concede(_));
+            match (effect, notice) {
+                (QuorumEffect::FenceAlone | QuorumEffect::FenceExcluded, _) => {
+                    self.is_fenced = true;
+                }
+                (QuorumEffect::ReportMerge(_), _) => self.has_merged = true,
+                (QuorumEffect::Concede(companions), Some(notice)) => {
+                    self.concede(&companions, notice, now);
+                }
+                _ => {}
+            }
         }
+        if let ServiceState::Yielding(defeat) = self.quorum_state.state() {
+            self.defeat = Some(defeat.kind);
+        }
+    }
+
+    /// Withdraws the exclusions of the winners, and passes their notice on to the companions.
+    fn concede(&mut self, companions: &BTreeSet<NodeId>, notice: &ExclusionNotice, now: Instant) {
+        if notice.severity > Severity::Outvoted {
+            self.exclusions.retain(|node, _| !notice.by.contains(node));
+        }
+        let before = |age| Instant::from_origin(now.since_origin().saturating_sub(age));
+        let limit =
+            if self.quorum_state.has_journal { Severity::Removed } else { Severity::Forgotten };
+        let passed = Exclusion {
+            severity: notice.severity.min(limit),
+            since: before(notice.duration),
+            at: before(notice.age),
+            by: notice.by.clone(),
+        };
+        self.exclusions.extend(companions.iter().map(|node| (*node, passed.clone())));
+    }
+
+    /// Handles a notice, and returns the rebuttal, if any.
+    fn receive(
+        &mut self,
+        sender: NodeId,
+        notice: &ExclusionNotice,
+        has_written: bool,
+        now: Instant,
+    ) -> Option<ExclusionNotice> {
+        let own = || notice.by.iter().filter_map(|node| self.exclusions.get(node));
+        let context = NoticeContext {
+            own_side: OwnSide {
+                severity: own().map(|it| it.severity).max(),
+                duration: own().map(|it| now.saturating_since(it.since)).max().unwrap_or_default(),
+                has_written,
+                was_suspended: false,
+            },
+            sender,
+            is_fenced: self.is_fenced,
+            has_copies: self.quorum_state.since.is_some(),
+        };
+        let is_obsolete = self.quorum_state.is_obsolete(notice, context, now);
+        self.rulings.extend(self.quorum_state.rule_on(notice, context, is_obsolete, now));
+        let is_current = self.quorum_state.handle_exclusion(notice, context, now);
+        self.run_effects(Some(notice), now);
+        self.quorum_state.rebuttal(notice, context, now).filter(|_| !is_current)
     }
 }
 
@@ -101,7 +180,9 @@ impl Host {
 pub(super) struct Fleet {
     pub(super) hosts: Vec<Host>,
     pub(super) policy: MinorityPolicy,
-    pub(super) split: u8,
+    /// Whether no client writes.
+    pub(super) is_idle: bool,
+    pub(super) split: u16,
     /// The number of faults so far, which also serves as the clock.
     pub(super) faults: u8,
     pub(super) delay: Delay,
@@ -116,6 +197,7 @@ impl Fleet {
         let mut fleet = Self {
             hosts: (1..=size).map(|index| host(NodeId(index * 100))).collect(),
             policy,
+            is_idle: false,
             split: 0,
             faults: 0,
             delay: Delay::Rounds,
@@ -126,15 +208,16 @@ impl Fleet {
         fleet
     }
 
+    /// Returns the time. It starts late enough for the age of a rebuttal.
     fn now(&self) -> Instant {
-        Instant::from_origin(Duration::from_secs(self.faults.into()))
+        Instant::from_origin(2 * ABSENCE_MAX + Duration::from_mins(self.faults.into()))
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = (usize, &Host)> {
         self.hosts.iter().enumerate().filter(|(_, host)| host.is_running)
     }
 
-    pub(super) const fn side_of(&self, host: usize) -> u8 {
+    pub(super) const fn side_of(&self, host: usize) -> u16 {
         self.split >> host & 1
     }
 
@@ -154,6 +237,11 @@ impl Fleet {
 
     pub(super) fn inject(&mut self, fault: Fault) {
         self.faults += 1;
+        for host in &mut self.hosts {
+            host.defeat = None;
+            host.rulings.clear();
+            host.has_merged = false;
+        }
         match fault {
             Fault::Crash(host) => self.hosts[host].is_running = false,
             Fault::Stop(host) => {
@@ -180,6 +268,20 @@ impl Fleet {
             Fault::Split(split) => {
                 self.split = split;
                 self.has_crossed |= self.has_stopped_apart;
+            }
+            Fault::Grow(host) => {
+                let Tally { voters, silent, .. } = self.hosts[host].quorum_state.tally().clone();
+                for _ in voters..=2 * silent.len() {
+                    self.split |= self.side_of(host) << self.hosts.len();
+                    let id = NodeId(100 * (self.hosts.len() as u128 + 1));
+                    self.hosts.push(Host::start(id, QuorumState::new(id, &BTreeSet::new(), 0)));
+                }
+            }
+            Fault::Forget(host) => {
+                for member in self.hosts[host].table.values_mut().filter(|it| it.is_gone()) {
+                    member.state = MemberState::Left;
+                    member.is_placed = false;
+                }
             }
         }
     }
@@ -228,21 +330,15 @@ impl Fleet {
         }
     }
 
-    /// Delivers the notice of `sender`, if it has excluded `receiver`.
+    /// Delivers the notice of `sender`, if it has excluded `receiver`, and then the rebuttal.
     fn readmit(&mut self, sender: usize, receiver: usize) {
         let now = self.now();
         let [from, to] = self.hosts.get_disjoint_mut([sender, receiver]).unwrap();
-        let Some(Exclusion { severity, at, by }) = from.exclusions.remove(&to.id) else { return };
-        let age = now.saturating_since(at);
-        let context = NoticeContext {
-            own_side: None,
-            sender: from.id,
-            is_fenced: to.is_fenced,
-            has_copies: to.quorum_state.since.is_some(),
-        };
-        let notice = ExclusionNotice { age, duration: age, severity, by };
-        to.quorum_state.handle_exclusion(&notice, context, now);
-        to.run_effects();
+        let Some(notice) = from.exclusions.get(&to.id).map(|it| it.notice(now)) else { return };
+        let rebuttal = to.receive(from.id, &notice, !self.is_idle, now);
+        if let Some(rebuttal) = rebuttal.filter(|_| from.quorum_state.is_rival(to.id)) {
+            from.receive(to.id, &rebuttal, !self.is_idle, now);
+        }
     }
 
     fn run_round(&mut self, index: usize, step: Delay) {
@@ -251,6 +347,10 @@ impl Fleet {
         for peer in self.peers(index) {
             self.readmit(peer, index);
             self.readmit(index, peer);
+            for (host, other) in [(index, peer), (peer, index)] {
+                let id = self.hosts[other].id;
+                self.hosts[host].exclusions.remove(&id);
+            }
             let Host { id, generation, table, quorum_state, .. } = &self.hosts[peer];
             let report =
                 quorum_state.report(|node| table.get(&node).is_some_and(|it| !it.is_gone()));
@@ -263,7 +363,6 @@ impl Fleet {
         let census = Census {
             members: host.table.clone(),
             policy: self.policy,
-            breaks_ties: true,
             is_recovering: step < Delay::RingGrace,
             is_fenced: host.is_fenced,
             wall: WallMillis(u64::from(self.faults) * 1_000),
@@ -271,7 +370,7 @@ impl Fleet {
         let tally = host.quorum_state.count(&census, &attendance, now).expect("no voter is late");
         let quorum = tally.quorum;
         host.quorum_state.handle_tally(&census, &attendance, tally, now);
-        host.run_effects();
+        host.run_effects(None, now);
         host.has_kept_majority &= quorum == Quorum::Majority && host.quorum_state.rivals.is_empty();
         if quorum != Quorum::Lost && host.quorum_state.may_lift_fence() {
             if matches!(host.quorum_state.state(), ServiceState::Yielding(_)) {
@@ -286,8 +385,15 @@ impl Fleet {
     fn exclude(&mut self, index: usize, silent: &BTreeSet<NodeId>, quorum: Quorum) {
         let (by, now) = (self.hosts[index].id, self.now());
         for node in silent {
-            let severity = match (quorum, self.hosts[index].table[node]) {
+            let host = &self.hosts[index];
+            let is_contested =
+                host.quorum_state.is_rival(*node) || host.exclusions.contains_key(node);
+            let severity = match (quorum, host.table[node]) {
                 (_, member) if member.phase == Phase::Paused && !member.is_gone() => continue,
+                (_, member) if member.state == MemberState::Left && !is_contested => continue,
+                (Quorum::Majority, member) if member.state == MemberState::Left => {
+                    Severity::Forgotten
+                }
                 (Quorum::Majority, member) if member.is_placed => Severity::Outvoted,
                 (Quorum::Majority, _) => Severity::Removed,
                 (Quorum::Half, _) => Severity::Bypassed,

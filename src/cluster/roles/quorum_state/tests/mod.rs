@@ -12,6 +12,10 @@ use super::*;
 const ACTIVE: MemberStatus =
     MemberStatus { phase: Phase::Active, state: MemberState::Alive, is_placed: true };
 
+/// A side that has excluded nobody, and has accepted no write.
+const UNAWARE: OwnSide =
+    OwnSide { was_suspended: false, severity: None, duration: Duration::ZERO, has_written: false };
+
 fn ids(nodes: &[u128]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
@@ -33,7 +37,6 @@ impl Subject {
         let census = Census {
             members: (0..members).map(|node| (NodeId(node), ACTIVE)).collect(),
             policy,
-            breaks_ties: true,
             is_recovering: false,
             is_fenced: false,
             wall: WallMillis(0),
@@ -82,11 +85,20 @@ impl Subject {
 
     /// Delivers an old notice that `by` have removed this node. Returns whether it yields.
     fn yields_to(&mut self, by: &[u128]) -> bool {
-        let age = Duration::from_millis(1_500);
-        let notice =
-            ExclusionNotice { age, duration: age, severity: Severity::Removed, by: ids(by) };
+        self.yields_to_notice(by, Duration::ZERO)
+    }
+
+    /// Like `yields_to`, for a rebuttal.
+    fn is_rebutted_by(&mut self, by: &[u128]) -> bool {
+        self.yields_to_notice(by, ABSENCE_MAX)
+    }
+
+    fn yields_to_notice(&mut self, by: &[u128], extra_age: Duration) -> bool {
+        let duration = Duration::from_millis(1_500);
+        let age = duration + extra_age;
+        let notice = ExclusionNotice { age, duration, severity: Severity::Removed, by: ids(by) };
         let context = NoticeContext {
-            own_side: None,
+            own_side: UNAWARE,
             sender: NodeId(by[0]),
             is_fenced: false,
             has_copies: true,
@@ -204,7 +216,11 @@ fn a_minority_that_has_grown_yields_unless_the_others_were_forgotten() {
             node.member(1).state = MemberState::Left;
         }
         assert_eq!(node.round(&[3, 4], &[]), Some(Quorum::Majority));
-        assert_eq!(node.yields_to(&[1, 2]), !forgets);
+        // The challenger leaves the decision to the original majority.
+        let severity = Some(if forgets { Severity::Forgotten } else { Severity::Removed });
+        let own = OwnSide { severity, duration: Duration::from_secs(1), ..UNAWARE };
+        assert_eq!(node.contests(&[1, 2], Severity::Removed, own), (None, false));
+        assert_eq!(node.is_rebutted_by(&[1, 2]), !forgets);
         let mut effects = std::iter::from_fn(|| node.quorum_state.poll_effect());
         assert_eq!(effects.any(|it| matches!(it, QuorumEffect::ReportMerge(_))), forgets);
     }
@@ -225,7 +241,7 @@ impl Subject {
             sender: NodeId(by[0]),
             is_fenced: false,
             has_copies: true,
-            own_side: Some(own),
+            own_side: own,
         };
         self.quorum_state.handle_exclusion(&notice, context, self.now);
         let defeat = match self.quorum_state.state() {
@@ -259,15 +275,20 @@ fn the_original_majority_prevails_only_if_it_has_served_all_along() {
 }
 
 #[test]
+fn sides_merge_once_a_minority_has_given_up_the_absent_voters() {
+    let mut node = Subject::starting(0, 1, &[1, 2], MinorityPolicy::Serve);
+    assert_eq!(node.round(&[], &[]), Some(Quorum::Survivors));
+    node.now = Instant::from_origin(node.now.since_origin() + ABSENCE_MAX);
+    assert_eq!(node.round(&[], &[]), Some(Quorum::Majority));
+    assert!(!node.is_rebutted_by(&[1, 2]));
+    let mut effects = std::iter::from_fn(|| node.quorum_state.poll_effect());
+    assert!(effects.any(|it| matches!(it, QuorumEffect::ReportMerge(_))));
+}
+
+#[test]
 fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
     let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
-    let own = OwnSide {
-        was_suspended: false,
-        severity: None,
-        duration: Duration::ZERO,
-        has_written: false,
-    };
-    assert_eq!(node.contests(&[7, 8], Severity::Removed, own), (None, true));
+    assert_eq!(node.contests(&[7, 8], Severity::Removed, UNAWARE), (None, true));
 }
 
 #[test]
@@ -277,14 +298,9 @@ fn hosts_that_boot_together_do_not_rebut_the_node_that_has_served() {
     let duration = Duration::from_mins(1);
     let notice =
         ExclusionNotice { age: duration, duration, severity: Severity::Outvoted, by: ids(&[2]) };
-    let own_side = Some(OwnSide {
-        was_suspended: false,
-        severity: None,
-        duration: Duration::ZERO,
-        has_written: false,
-    });
     for has_copies in [false, true] {
-        let context = NoticeContext { sender: NodeId(2), is_fenced: false, has_copies, own_side };
+        let context =
+            NoticeContext { sender: NodeId(2), is_fenced: false, has_copies, own_side: UNAWARE };
         assert_eq!(node.quorum_state.rebuttal(&notice, context, node.now).is_some(), has_copies);
     }
 }

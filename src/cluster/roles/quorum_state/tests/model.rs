@@ -10,6 +10,15 @@ struct FaultModel {
     faults: u8,
 }
 
+impl FaultModel {
+    /// Returns whether the end of a split leads to a ruling. Two nodes need not reach any, because
+    /// neither of their halves is a majority.
+    fn leads_to(&self, fleet: &Fleet, ruling: Ruling) -> bool {
+        self.nodes == 2
+            || reunions(fleet).iter().any(|it| !all(it, |host| !host.rulings.contains(&ruling)))
+    }
+}
+
 impl Model for FaultModel {
     type State = Fleet;
     type Action = (Fault, Delay);
@@ -28,6 +37,10 @@ impl Model for FaultModel {
         for (index, host) in fleet.hosts.iter().enumerate() {
             if host.is_running {
                 faults.extend([Fault::Crash(index), Fault::Stop(index)]);
+                let is_first_of_side = fleet.peers(index).iter().all(|peer| *peer > index);
+                if is_first_of_side && *host.quorum_state.state() == ServiceState::Provisional {
+                    faults.extend([Fault::Grow(index), Fault::Forget(index)]);
+                }
             } else {
                 faults.push(Fault::Start(index));
                 faults.extend((!fleet.peers(index).is_empty()).then_some(Fault::StartEmpty(index)));
@@ -49,9 +62,10 @@ impl Model for FaultModel {
             Property::always("at most one side is undisputed", |_, it| has_one_majority(it)),
             Property::always("a minority waits for deaths", |_, it| all(it, awaits_deaths)),
             Property::always("no stopped node is missed", |_, it| all(it, forgets_stopped)),
-            Property::always("a lasting majority never yields", |_, it| {
-                all(it, |host| !(host.has_kept_majority && host.has_yielded))
+            Property::always("a lasting majority yields only by the rules", |_, it| {
+                reunions(it).iter().chain([it]).all(spares_lasting_majority)
             }),
+            Property::always("one of two majorities prevails", |_, it| decides_contest(it)),
             Property::always("one fault leaves a majority", |_, it: &Fleet| {
                 it.faults > 1 || it.hosts.len() < 3 || it.running().any(|it| it.1.is_serving())
             }),
@@ -62,7 +76,19 @@ impl Model for FaultModel {
             }),
             Property::always("all return to one cluster", |_, it| recovers(it)),
             Property::sometimes("a node yields", |model: &Self, it| {
-                model.nodes == 2 || !all(it, |host| !host.has_yielded)
+                model.nodes == 2 || !all(it, |host| host.defeat.is_none())
+            }),
+            Property::sometimes("a challenger defers", |model: &Self, it| {
+                model.leads_to(it, Ruling::Defer)
+            }),
+            Property::sometimes("a majority rebuts", |model: &Self, it| {
+                model.leads_to(it, Ruling::Rebut)
+            }),
+            Property::sometimes("an idle majority yields", |model: &Self, it| {
+                model.leads_to(it, Ruling::Yield(DefeatKind::Rival))
+            }),
+            Property::sometimes("a forgotten majority yields", |model: &Self, it| {
+                model.leads_to(it, Ruling::Yield(DefeatKind::Forgotten))
             }),
         ]
     }
@@ -78,8 +104,45 @@ fn all(fleet: &Fleet, holds: impl Fn(&Host) -> bool) -> bool {
 fn has_one_majority(fleet: &Fleet) -> bool {
     let is_undisputed = |host: &Host| host.is_serving() && host.quorum_state.rivals.is_empty();
     let undisputed = fleet.running().filter(|(_, host)| is_undisputed(host));
-    let sides: BTreeSet<u8> = undisputed.map(|(index, _)| fleet.side_of(index)).collect();
+    let sides: BTreeSet<u16> = undisputed.map(|(index, _)| fleet.side_of(index)).collect();
     sides.len() <= 1 || fleet.delay == Delay::Nothing || fleet.has_crossed
+}
+
+/// Returns the results of ending a split between two majorities, with and without writes.
+fn reunions(fleet: &Fleet) -> Vec<Fleet> {
+    let reunite = |is_idle| {
+        let mut fleet = fleet.clone();
+        fleet.is_idle = is_idle;
+        fleet.inject(Fault::Split(0));
+        fleet.wait(Delay::Rounds);
+        fleet
+    };
+    let is_contested = fleet.split != 0 && majorities(fleet).len() == 2;
+    [false, true].into_iter().filter(|_| is_contested).map(reunite).collect()
+}
+
+/// Returns the sides on which a node has a majority.
+fn majorities(fleet: &Fleet) -> BTreeSet<u16> {
+    let serving = fleet.running().filter(|(_, host)| host.is_serving());
+    serving.map(|(index, _)| fleet.side_of(index)).collect()
+}
+
+/// Such a majority yields only if it was forgotten, or has accepted no write.
+fn spares_lasting_majority(fleet: &Fleet) -> bool {
+    all(fleet, |host| match host.defeat.filter(|_| host.has_kept_majority) {
+        None | Some(DefeatKind::Forgotten) => true,
+        Some(_) => fleet.is_idle,
+    })
+}
+
+/// When two settled majorities meet, a node yields or reports the merge, and not all nodes yield.
+fn decides_contest(fleet: &Fleet) -> bool {
+    fleet.delay < Delay::RingGrace
+        || fleet.has_crossed
+        || reunions(fleet).iter().all(|it| {
+            !all(it, |host| host.defeat.is_some())
+                && !all(it, |host| host.defeat.is_none() && !host.has_merged)
+        })
 }
 
 fn awaits_deaths(Host { quorum_state, table, .. }: &Host) -> bool {

@@ -45,6 +45,19 @@ async fn a_node_stays_out_of_its_older_cluster_until_all_nodes_have_stopped() {
     }
 }
 
+/// From level 4, a folder has the id of its cluster.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_keeps_its_id_when_it_leaves_a_retired_level() {
+    let world = World::new();
+    let older = world.older_cluster().await;
+    let setups = older.each_ref().map(|node| Setup { level: RETIRED, ..world.stop(node, &SEEDS) });
+    let id = setups[0].cluster_id;
+    let nodes = setups.map(|setup| world.start(setup));
+    world.until_one(&nodes).await;
+    assert_eq!(nodes.each_ref().map(level), [OLDEST; 3]);
+    assert!(id.is_some() && nodes.iter().all(|node| world.stop(node, &SEEDS).cluster_id == id));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_whose_seed_meets_an_older_cluster_waits_too() {
     let world = World::new();
