@@ -8,16 +8,20 @@ use std::time::Duration;
 use chickadee_base::golden::Golden;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, ClusterName, Generation, NodeId, StatId, Trailer, WallMillis,
+    ClusterFacts, ClusterId, ClusterName, Generation, Identity, NodeId, Phase, StatId, Trailer,
+    WallMillis, Weight,
 };
 use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
-use chickadee_peer::wire::split::DataState;
+use chickadee_peer::wire::member::Stake;
+use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::config::Config;
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::tasks::Executor;
 use chickadee_system::tls::{FileSeal, Secret};
 
 use crate::lifecycle::start;
+use crate::persist::node_file::History;
+use crate::persist::stored_ring::{StoredRing, placeholder};
 use crate::persist::writers::key_file::KeyFile;
 use crate::persist::{
     Files, MemoryStorage, NodeFile, Owner, Seed, SnapshotHead, SnapshotReader, SnapshotWriter,
@@ -25,6 +29,7 @@ use crate::persist::{
 };
 
 const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+const RESUMPTION: Resumption = Resumption { at: 319, complete_until: 320, is_provisional: true };
 
 fn cluster() -> ClusterName {
     "flock".parse().unwrap()
@@ -111,6 +116,83 @@ fn the_node_file_and_the_numbers_of_level_five_stay() {
     golden.check("users-key", secret().users_key(&cluster()).as_slice());
     let complete = DataState::CompleteSince(WallMillis(300));
     golden.check_enum("DataState", &[DataState::Partial, DataState::Outlived, complete]);
+    golden.finish();
+}
+
+fn stored_ring() -> StoredRing {
+    let identity = Identity {
+        node: NodeId(313),
+        gossip: "10.1.2.3:7400".parse().unwrap(),
+        generation: Generation(314),
+        revision: 315,
+        phase: Phase::Paused,
+        weight: Weight::DEFAULT,
+        zone: 316,
+    };
+    StoredRing {
+        members: vec![placeholder(&identity, None, true)],
+        has_paused_member: true,
+        has_held_keys: false,
+        stopped_earlier: Some([NodeId(317)].into()),
+        late_members: [(NodeId(318), RESUMPTION)].into(),
+    }
+}
+
+/// The tests of `wire::golden` pin the requests and responses of that level.
+#[test]
+fn the_node_file_the_trailers_and_the_numbers_of_level_six_stay() {
+    let mut golden = Golden::open("level_six");
+    let file = NodeFile {
+        node: NODE,
+        generation: Generation(307),
+        clock_high: 308,
+        facts: None,
+        members: Vec::new(),
+        level: 6,
+    };
+    let ring = Trailer(Some(stored_ring()));
+    let history = Trailer(Some(History { voters_revision: 312, ring, ..History::default() }));
+    let owner = Owner { name: "ada".parse().unwrap(), cluster: Some(ClusterId(311)), history };
+    let written = MemoryStorage::default();
+    file.write_with_owner(&written, Some(&owner)).unwrap();
+    let pinned = check_file(&mut golden, "node-file", "node", &written);
+    assert_eq!(NodeFile::read_with_owner(&pinned).unwrap(), Some((file, Some(owner))));
+
+    // Each field is set in one sample.
+    let stakes = [0, 1, 2, 3].map(|field| Stake {
+        has_held_keys: field == 0,
+        has_data: field == 1,
+        is_alone: field == 2,
+        is_answer: field == 3,
+    });
+    golden.check_postcard("stakes", &stakes);
+    let report = QuorumReport {
+        voters: VoterReport::default(),
+        gaps: Vec::new(),
+        has_gaps: false,
+        is_restoring: false,
+        data: DataState::Partial,
+        late_members: Trailer(Some([(NodeId(318), RESUMPTION)].into())),
+    };
+    golden.check_postcard("late-members", &report);
+
+    let stats = [
+        StatId::PROGRESS_STEPS,
+        StatId::SNAPSHOT_CURRENT,
+        StatId::RESTART_WAIT_MILLIS,
+        StatId::NEWEST_WRITE,
+        StatId::HAS_HELD_KEYS,
+        StatId::UNUSED_SNAPSHOTS,
+        StatId::SECRETS,
+        StatId::SECRET_STEP,
+        StatId::SECRETS_IN_FILE,
+        StatId::SECRET_FILE_UNUSABLE,
+        StatId::SECRET_FILE_UNVERIFIED,
+        StatId::EXPORTED_AT,
+        StatId::BACKED_UP_AT,
+        StatId::of_setting(0),
+    ];
+    golden.check_postcard("figures", &stats);
     golden.finish();
 }
 

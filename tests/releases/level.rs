@@ -97,9 +97,8 @@ fn acl_load_succeeds_at_each_node_during_an_upgrade() {
 
 #[test]
 #[ignore = "needs the previous release: tests/releases/run"]
-fn a_high_database_that_was_selected_before_the_join_follows_the_level() {
+fn a_high_database_can_be_selected_before_the_join() {
     let mut cluster = cluster_of(&released_program(), 1);
-    let has_databases = cluster_level(&cluster.nodes[0]) >= 6;
     let seed = cluster.nodes[0].address("peer").port();
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
     cluster.program = PROGRAM.into();
@@ -108,9 +107,7 @@ fn a_high_database_that_was_selected_before_the_join_follows_the_level() {
     assert_eq!(early.run(&["SELECT", "20"]), ok());
     cluster.nodes[0].start();
     cluster.wait_settled(2);
-    for reply in [early.run(&["SET", "key", "v"]), early.run(&["SELECT", "19"])] {
-        let is_refused = format!("{reply:?}").contains("needs cluster level 6");
-        assert_eq!((reply == ok(), is_refused), (has_databases, !has_databases), "{reply:?}");
-    }
-    assert_eq!([early.run(&["SELECT", "15"]), early.run(&["SET", "key", "v"])], [ok(), ok()]);
+    assert_eq!(early.run(&["SET", "key", "v"]), ok());
+    assert_eq!([early.run(&["SELECT", "19"]), early.run(&["SET", "key", "w"])], [ok(), ok()]);
+    assert_eq!([early.run(&["SELECT", "20"]), early.run(&["GET", "key"])], [ok(), bulk("v")]);
 }

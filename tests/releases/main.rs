@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `surface.txt` | settings, verbs, flags, routes, JSON fields, metrics and commands |
 //! | `data`, `secret`, `contents.json` | a data folder, its test secret, and its expected contents |
+//! | `users` | a data folder with stored users and a high database, from level 6 |
 //! | `answers.json` | admin HTTP responses, which are replayed to the command line |
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read its fixtures has failed")]
@@ -32,5 +33,6 @@ mod sessions;
 mod stopped;
 mod stored;
 mod surface;
+mod users;
 mod watermark;
 mod workload;

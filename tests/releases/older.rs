@@ -1,22 +1,22 @@
-//! A node of this release meets a running cluster below level 4. It changes no file, forms no
+//! A node of this release meets a running cluster below level 6. It changes no file, forms no
 //! cluster, and names the remedy.
 
 use std::fs;
 
-use crate::release::{ask, cluster_level, released_program};
+use crate::release::{OLDEST_LEVEL, ask, cluster_level, released_program};
 use crate::stopped::{
-    LEVEL_THREE, Seeding, assert_keys, assert_whole, files, filled_cluster, restarted,
+    LEVEL_FIVE, Seeding, assert_keys, assert_whole, files, filled_cluster, restarted,
 };
 use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 
-/// Starts three nodes of the released program below level 4. The first one has no seeds.
+/// Starts three nodes of the released program below level 6. The first one has no seeds.
 fn older_cluster() -> Cluster {
     let cluster = filled_cluster(&released_program());
-    if cluster_level(&cluster.nodes[0]) < 4 {
+    if cluster_level(&cluster.nodes[0]) < OLDEST_LEVEL {
         return cluster;
     }
     drop(cluster);
-    restarted(&released_program(), LEVEL_THREE, Seeding::Earlier)
+    restarted(&released_program(), LEVEL_FIVE, Seeding::Earlier)
 }
 
 /// Starts a stopped node with this release, and asserts that it waits and says why.
@@ -28,7 +28,7 @@ fn start_and_assert_waiting(node: &mut Node) {
         node.status().filter(|status| status["uptime_seconds"].as_f64() > Some(7.0))
     });
     assert_eq!(status["ready"], false);
-    for remedy in ["upgrade through 0.4.0", "stop all nodes once"] {
+    for remedy in ["upgrade through 0.6.0", "stop all nodes once"] {
         assert!(status["verdict"]["advice"].as_str().unwrap().contains(remedy), "{status}");
         node.wait_logged(remedy);
     }
@@ -97,7 +97,7 @@ fn a_waiting_node_goes_on_once_the_others_have_stopped_and_run_this_release() {
     }
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     cluster.wait_settled(3);
-    assert_whole(&cluster, 4, "after the stop");
+    assert_whole(&cluster, OLDEST_LEVEL, "after the stop");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::path::Path;
 use chickadee::admin::stats::samples;
 use serde_json::Value;
 
-use crate::release::{add_key, ask, cluster_of, doctor, offers, run};
+use crate::release::{add_key, ask, cluster_level, cluster_of, doctor, offers, run};
 use crate::stored::flatten;
 use crate::support::{Cluster, Node, WAIT_TIMEOUT, program_at, wait_for};
 
@@ -111,6 +111,9 @@ impl Surface {
         }
         if offers(program, "slowlog") {
             surface.add_slow_log(program, &cluster);
+        }
+        if cluster_level(node) >= 6 {
+            surface.add_snapshot_import(program, &cluster);
         }
         surface.add_departure(program, &cluster);
         surface
@@ -245,6 +248,14 @@ impl Surface {
                 [verb, file.to_str().unwrap(), "--json", "--socket", socket.to_str().unwrap()];
             self.add_output(verb, &run(program, &arguments));
         }
+    }
+
+    /// Adds the description of a node's snapshot, which `import` reads from release 0.6.0 on.
+    fn add_snapshot_import(&mut self, program: &Path, cluster: &Cluster) {
+        let node = &cluster.nodes[0];
+        assert!(!cluster.client(0).run(&["SAVE"]).is_error());
+        let line = format!("import {} --dry-run --json", node.data().join("snapshot").display());
+        self.add_output("import SNAPSHOT --dry-run", &ask(program, node, &line));
     }
 
     /// Adds the reports of prefixes and hot keys. They come from samples, so this reads keys until

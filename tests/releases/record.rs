@@ -17,7 +17,7 @@ use crate::stopped::{Seeding, StoppedCluster};
 use crate::stored::{Contents, EXPORT, identity, opened, read};
 use crate::support::resp::{Client, Reply};
 use crate::support::{Cluster, Node, wait_for};
-use crate::{intent_table, replay, stopped, surface, watermark};
+use crate::{intent_table, replay, stopped, surface, users, watermark};
 
 /// The start of the year 2200, in milliseconds since 1970.
 const FAR_FUTURE: &str = "7258118400000";
@@ -43,7 +43,7 @@ fn folder() -> PathBuf {
 /// Copies the secret, and the files that the cluster's only node has written.
 fn copy_data(cluster: &Cluster, to: &Path) {
     fs::create_dir_all(to.join("data")).unwrap();
-    for name in ["node", "keys", "snapshot", "functions"] {
+    for name in ["node", "keys", "snapshot", "functions", "stored-users"] {
         let file = cluster.nodes[0].data().join(name);
         if file.exists() {
             fs::copy(file, to.join("data").join(name)).unwrap();
@@ -201,6 +201,23 @@ fn a_data_folder_and_the_answers_of_its_node_are_recorded() {
     }
     assert_eq!(node.terminate(), Some(0));
     copy_data(&cluster, &folder());
+}
+
+#[test]
+#[ignore = "writes fixtures: tests/releases/record"]
+fn stored_users_and_a_high_database_are_recorded() {
+    let mut cluster = cluster_of(&released_program(), 0);
+    cluster.add(&[users::DATABASES]);
+    cluster.wait_settled(1);
+    if cluster_level(&cluster.nodes[0]) < 6 {
+        return;
+    }
+    let client = &mut cluster.client(0);
+    let reads = users::fill(client).map(|line| (line.to_owned(), read(client, line))).into();
+    let contents = Contents { identity: identity(&cluster.nodes[0]), reads, dumps: Vec::new() };
+    assert_eq!(cluster.nodes[0].terminate(), Some(0));
+    copy_data(&cluster, &folder().join(users::FOLDER));
+    write_json(&format!("{}/contents.json", users::FOLDER), &contents);
 }
 
 /// Takes snapshots during transactions, until the release recovers a write from the intent table of

@@ -12,7 +12,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::release::{
-    LONG_TIMEOUTS, cluster_level, cluster_of, fixture, fixtures, recorded_releases,
+    LONG_TIMEOUTS, OLDEST_LEVEL, cluster_level, cluster_of, fixture, fixtures, recorded_releases,
 };
 use crate::stored::{identity, import_snapshots, install, read};
 use crate::support::resp::Client;
@@ -22,6 +22,8 @@ use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 pub(crate) const FOLDER: &str = "cluster";
 /// That fixture of release 0.3.0.
 pub(crate) const LEVEL_THREE: &str = "948f281/cluster";
+/// That fixture of release 0.5.0.
+pub(crate) const LEVEL_FIVE: &str = "4597a9d/cluster";
 /// The fixture of three nodes of release 0.4.0 that stopped while their cluster was at level 3.
 pub(crate) const UNRAISED: &str = "unraised";
 /// The fixture of a node that wrote [`PROVISIONAL_KEY`] after the other two had crashed.
@@ -177,7 +179,7 @@ fn assert_every_release_restarts(seeding: Seeding) {
     for name in names.chain([unraised]) {
         let recorded = recorded(&name);
         let cluster = restarted(Path::new(PROGRAM), &name, seeding);
-        assert_whole(&cluster, recorded.level.max(4), &name);
+        assert_whole(&cluster, recorded.level.max(OLDEST_LEVEL), &name);
         let identities: Vec<_> = cluster.nodes.iter().map(identity).collect();
         assert_eq!(identities, recorded.identities, "{name}");
         if recorded.level >= 4 {
@@ -216,6 +218,11 @@ fn the_folders_of_4597a9d_keep_their_provisional_writes_with_and_without_gaps() 
     for folder in [PROVISIONAL, GAPS] {
         assert_provisional_writes_are_kept(&format!("4597a9d/{folder}"));
     }
+}
+
+#[test]
+fn the_folder_of_3a20b70_keeps_its_provisional_writes() {
+    assert_provisional_writes_are_kept(&format!("3a20b70/{PROVISIONAL}"));
 }
 
 fn assert_provisional_writes_are_kept(name: &str) {

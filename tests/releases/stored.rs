@@ -82,6 +82,11 @@ pub(crate) fn install(from: &Path, to: &Path) {
 
 /// Starts a node of `program` on a copy of the data folder of `release`.
 pub(crate) fn opened(program: &Path, release: &str) -> Cluster {
+    opened_with(program, release, &[])
+}
+
+/// Like [`opened`], with further arguments for the node.
+pub(crate) fn opened_with(program: &Path, release: &str, arguments: &[&str]) -> Cluster {
     let mut cluster = cluster_of(program, 1);
     install(&fixtures(release).join("secret"), &cluster.secret());
     let node = &mut cluster.nodes[0];
@@ -91,6 +96,7 @@ pub(crate) fn opened(program: &Path, release: &str) -> Cluster {
     for file in fs::read_dir(fixtures(release).join("data")).unwrap().map(Result::unwrap) {
         install(&file.path(), &node.data().join(file.file_name()));
     }
+    node.args.extend(arguments.iter().map(|argument| (*argument).to_owned()));
     node.start();
     ask(program, node, "status --wait ready");
     cluster

@@ -6,7 +6,7 @@ use std::path::Path;
 use chickadee::ring::slot_of;
 use chickadee::types::ledger_key;
 
-use crate::release::{cluster_level, fixtures};
+use crate::release::{OLDEST_LEVEL, cluster_level, fixtures};
 use crate::stored::{opened, read};
 use crate::support::resp::Client;
 use crate::support::{Node, PROGRAM, wait_for};
@@ -36,11 +36,11 @@ pub(crate) fn retire_a_tombstone(node: &Node) {
 }
 
 #[test]
-fn the_folder_of_948f281_is_raised_to_level_four_and_keeps_its_watermark() {
+fn the_folder_of_948f281_is_raised_to_the_oldest_level_and_keeps_its_watermark() {
     let recorded = saved_watermark(&fixtures("948f281").join("data")).unwrap();
     let cluster = opened(Path::new(PROGRAM), "948f281");
     let node = &cluster.nodes[0];
-    assert_eq!(cluster_level(node), 4);
+    assert_eq!(cluster_level(node), OLDEST_LEVEL);
     read(&mut cluster.client(0), "SAVE");
     assert_eq!(saved_watermark(&node.data()), Some(recorded));
 }

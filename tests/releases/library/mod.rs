@@ -6,6 +6,7 @@
 
 mod both;
 mod only_2094779;
+mod only_3a20b70;
 mod only_4597a9d;
 mod only_52cd4e5;
 mod only_83c2581;
