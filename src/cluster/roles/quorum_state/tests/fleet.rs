@@ -8,6 +8,9 @@ use super::*;
 /// Enough rounds for an exclusion, a fence, a new revision and the agreement on it.
 const ROUNDS: usize = 4;
 
+/// The placeholder of a voter that has not appeared since a restart.
+const UNSEEN: MemberStatus = MemberStatus { state: MemberState::Dead, ..ACTIVE };
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Crash(usize),
@@ -276,6 +279,8 @@ impl Fleet {
                     let id = NodeId(100 * (self.hosts.len() as u128 + 1));
                     self.hosts.push(Host::start(id, QuorumState::new(id, &BTreeSet::new(), 0)));
                 }
+                // A joiner takes part in rounds before it is active.
+                self.wait(Delay::Rounds);
             }
             Fault::Forget(host) => {
                 for member in self.hosts[host].table.values_mut().filter(|it| it.is_gone()) {
@@ -369,6 +374,7 @@ impl Fleet {
         };
         let tally = host.quorum_state.count(&census, &attendance, now).expect("no voter is late");
         let quorum = tally.quorum;
+        let absent = &attendance.silent | &tally.silent;
         host.quorum_state.handle_tally(&census, &attendance, tally, now);
         host.run_effects(None, now);
         host.has_kept_majority &= quorum == Quorum::Majority && host.quorum_state.rivals.is_empty();
@@ -378,7 +384,7 @@ impl Fleet {
             }
             host.is_fenced = false;
         }
-        self.exclude(index, &attendance.silent, quorum);
+        self.exclude(index, &absent, quorum);
     }
 
     /// Records the exclusions of a round at its host, and at the peers as its witnesses.
@@ -388,7 +394,7 @@ impl Fleet {
             let host = &self.hosts[index];
             let is_contested =
                 host.quorum_state.is_rival(*node) || host.exclusions.contains_key(node);
-            let severity = match (quorum, host.table[node]) {
+            let severity = match (quorum, host.table.get(node).copied().unwrap_or(UNSEEN)) {
                 (_, member) if member.phase == Phase::Paused && !member.is_gone() => continue,
                 (_, member) if member.state == MemberState::Left && !is_contested => continue,
                 (Quorum::Majority, member) if member.state == MemberState::Left => {

@@ -113,8 +113,11 @@ fn reunions(fleet: &Fleet) -> Vec<Fleet> {
     let reunite = |is_idle| {
         let mut fleet = fleet.clone();
         fleet.is_idle = is_idle;
-        fleet.inject(Fault::Split(0));
-        fleet.wait(Delay::Rounds);
+        // Each side first confirms its majority once more, as it does while a split lasts.
+        for split in [fleet.split, 0] {
+            fleet.inject(Fault::Split(split));
+            fleet.wait(Delay::Rounds);
+        }
         fleet
     };
     let is_contested = fleet.split != 0 && majorities(fleet).len() == 2;
@@ -136,9 +139,11 @@ fn spares_lasting_majority(fleet: &Fleet) -> bool {
 }
 
 /// When two settled majorities meet, a node yields or reports the merge, and not all nodes yield.
+/// That needs all hosts, because a side sends no notice to a node that it has never seen.
 fn decides_contest(fleet: &Fleet) -> bool {
     fleet.delay < Delay::RingGrace
         || fleet.has_crossed
+        || fleet.running().count() < fleet.hosts.len()
         || reunions(fleet).iter().all(|it| {
             !all(it, |host| host.defeat.is_some())
                 && !all(it, |host| host.defeat.is_none() && !host.has_merged)
