@@ -43,6 +43,7 @@
 //! if a minority refuses commands. `splits` covers a minority that serves, step by step (`stage`).
 //! `sides` covers ties and merges, `boots` restarts of most nodes, and `fleet` a random mix.
 //! `restarts` enumerates the restarts of three nodes, and `returns` covers replaced hosts.
+//! `outages` draws stories of several outages in a row, on disks that can stall (`disk`).
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -60,6 +61,7 @@ mod client;
 mod clocks;
 mod databases;
 mod deletions;
+mod disk;
 mod entropy;
 mod expiry;
 mod faults;
@@ -68,6 +70,7 @@ mod history;
 mod inventory;
 mod log;
 mod members;
+mod outages;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
 mod pollers;
@@ -123,12 +126,17 @@ const SEEDS: u64 = 40;
 
 /// Returns the seeds that the environment selects: one seed, a count, or a range.
 fn seeds() -> Vec<u64> {
+    seeds_or(SEEDS)
+}
+
+/// Returns the seeds that the environment selects, or else the first `count`.
+fn seeds_or(count: u64) -> Vec<u64> {
     let variable = |name: &str| std::env::var(name).ok();
     let number = |text: &str| text.parse::<u64>().expect("seeds are numbers");
     if let Some(seed) = variable("CHICKADEE_SEED") {
         return vec![number(&seed)];
     }
-    let many = variable("CHICKADEE_SEEDS").unwrap_or_else(|| SEEDS.to_string());
+    let many = variable("CHICKADEE_SEEDS").unwrap_or_else(|| count.to_string());
     let (first, end) = many.split_once("..").unwrap_or(("0", &many));
     (number(first)..number(end)).collect()
 }

@@ -1,6 +1,6 @@
 //! A simulated cluster that a test directs step by step.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -12,27 +12,40 @@ use chickadee_base::rng::Randomness;
 use chickadee_base::types::{SLOTS, Slot};
 use chickadee_cluster::ClusterState;
 use chickadee_node::admin::Actions;
+use chickadee_node::admin::status::Status;
 use chickadee_node::persist::aside::unused_names;
-use chickadee_node::persist::{MemoryStorage, Storage, snapshot_file};
+use chickadee_node::persist::{Storage, snapshot_file};
 use chickadee_node::{Node, Seams};
 use chickadee_peer::wire::hello::Protocols;
 use chickadee_system::config::Config;
 use chickadee_system::runtime::clock::SimulatedClock;
 use chickadee_system::runtime::net::Net;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use turmoil::Sim;
 
-use super::client::Client;
+use super::client::{Client, request};
+use super::disk::SimulatedDisk;
 use super::faults::INITIAL_NODES;
 use super::world::{CLIENT_PORT, EPOCH, PEER_PORT, TICK, default_config, name, unsettled_roles};
 
 /// The longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A node's cluster layer, and its verdict of the last second.
-type RunningNode = (Arc<ClusterState>, String);
+/// A node's cluster layer, and its status of the last second.
+pub(crate) type RunningNode = (Arc<ClusterState>, Rc<Status>);
 
-type Configure = fn(&mut Config);
+/// The replies to a pipeline, once it has ended. A failed connection leaves fewer than requests.
+pub(crate) type PendingReplies = Rc<RefCell<Option<Vec<Reply>>>>;
+
+type Configure = Rc<dyn Fn(&mut Config)>;
+
+/// The way in which a node has ended in order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exit {
+    Stopped,
+    Left,
+}
 
 enum Verb {
     Form,
@@ -58,19 +71,65 @@ impl Operator {
     }
 }
 
+/// The state that a stage shares with the processes on its hosts.
+#[derive(Default)]
+struct Processes {
+    running: RefCell<BTreeMap<usize, RunningNode>>,
+    /// The nodes that are to stop in order.
+    stopping: RefCell<BTreeSet<usize>>,
+    /// The nodes that are to leave the cluster.
+    leaving: RefCell<BTreeSet<usize>>,
+    /// The nodes that have ended, on hosts that are still switched on.
+    exits: RefCell<BTreeMap<usize, Exit>>,
+    operator: Operator,
+}
+
+impl Processes {
+    /// Publishes a node's status and runs its verbs, until it has stopped or left.
+    async fn supervise(&self, index: usize, node: &Node, every_second: impl Fn()) {
+        let actions = node.actions();
+        let mut leave = None;
+        let mut exit = Exit::Stopped;
+        'running: while !self.stopping.borrow_mut().remove(&index) {
+            every_second();
+            let status = Rc::new(node.status());
+            self.running.borrow_mut().insert(index, (Arc::clone(node.cluster()), status));
+            for _ in (0..50).take_while(|_| !self.stopping.borrow().contains(&index)) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                self.operator.serve(index, node).await;
+                if self.leaving.borrow_mut().remove(&index) && leave.is_none() {
+                    leave = Some(actions.leave(None, false));
+                }
+                match leave.as_mut().and_then(FutureExt::now_or_never) {
+                    Some(Ok(_)) => {
+                        exit = Exit::Left;
+                        leave = None;
+                        break 'running;
+                    }
+                    Some(Err(_)) => leave = None,
+                    None => {}
+                }
+            }
+        }
+        node.shutdown().await;
+        if matches!(leave.and_then(FutureExt::now_or_never), Some(Ok(_))) {
+            exit = Exit::Left;
+        }
+        self.running.borrow_mut().remove(&index);
+        self.exits.borrow_mut().insert(index, exit);
+    }
+}
+
 pub(crate) struct Stage {
     sim: Sim<'static>,
-    running: Rc<RefCell<BTreeMap<usize, RunningNode>>>,
-    /// The nodes that are to stop in order.
-    stopping: Rc<RefCell<BTreeSet<usize>>>,
+    processes: Rc<Processes>,
     /// The clock offset of each host, in milliseconds.
     skews: Rc<RefCell<BTreeMap<usize, i64>>>,
     /// The hosts that are gone for good.
     retired: Rc<RefCell<BTreeSet<usize>>>,
-    disks: Rc<RefCell<BTreeMap<usize, MemoryStorage>>>,
+    disks: Rc<RefCell<BTreeMap<usize, SimulatedDisk>>>,
     seed: u64,
-    configure: Rc<Cell<Configure>>,
-    operator: Rc<Operator>,
+    configure: Rc<RefCell<Configure>>,
     nodes: usize,
     clients: usize,
 }
@@ -78,48 +137,51 @@ pub(crate) struct Stage {
 impl Stage {
     /// Starts a cluster, and waits until it has settled.
     pub(crate) fn start(seed: u64, nodes: usize, configure: fn(&mut Config)) -> Self {
-        let sim = turmoil::Builder::new()
-            .rng_seed(seed)
-            .tick_duration(TICK)
-            .min_message_latency(Duration::from_micros(100))
-            .max_message_latency(TICK * 2)
-            .simulation_duration(Duration::from_hours(1))
-            .udp_capacity(4096)
-            .tcp_capacity(4096)
-            .build();
-        let mut stage = Self {
-            sim,
-            running: Rc::default(),
-            stopping: Rc::default(),
-            skews: Rc::default(),
-            retired: Rc::default(),
-            disks: Rc::default(),
-            seed,
-            configure: Rc::new(Cell::new(configure)),
-            operator: Rc::default(),
-            nodes: 0,
-            clients: 0,
-        };
+        let mut stage = Self::without_hosts(seed, TICK, configure);
         (0..nodes).for_each(|_| stage.add_node());
         stage.settle();
         stage
     }
 
+    /// Creates a stage whose time advances by `tick`. A message takes up to two ticks.
+    pub(crate) fn without_hosts(
+        seed: u64,
+        tick: Duration,
+        configure: impl Fn(&mut Config) + 'static,
+    ) -> Self {
+        let sim = turmoil::Builder::new()
+            .rng_seed(seed)
+            .tick_duration(tick)
+            .min_message_latency(Duration::from_micros(100))
+            .max_message_latency(tick * 2)
+            .simulation_duration(Duration::from_hours(1))
+            .udp_capacity(4096)
+            .tcp_capacity(4096)
+            .build();
+        Self {
+            sim,
+            processes: Rc::default(),
+            skews: Rc::default(),
+            retired: Rc::default(),
+            disks: Rc::default(),
+            seed,
+            configure: Rc::new(RefCell::new(Rc::new(configure))),
+            nodes: 0,
+            clients: 0,
+        }
+    }
+
     pub(crate) fn add_node(&mut self) {
         let Self { seed, nodes: index, .. } = *self;
         self.nodes += 1;
-        let running = Rc::clone(&self.running);
-        let stopping = Rc::clone(&self.stopping);
+        let processes = Rc::clone(&self.processes);
         let skews = Rc::clone(&self.skews);
         let retired = Rc::clone(&self.retired);
         let disks = Rc::clone(&self.disks);
         let configure = Rc::clone(&self.configure);
-        let operator = Rc::clone(&self.operator);
         self.sim.host(name(index), move || {
-            let configure = configure.get();
-            let operator = Rc::clone(&operator);
-            let running = Rc::clone(&running);
-            let stopping = Rc::clone(&stopping);
+            let configure = Rc::clone(&configure.borrow());
+            let processes = Rc::clone(&processes);
             let skews = Rc::clone(&skews);
             let storage = Arc::new(disks.borrow_mut().entry(index).or_default().clone());
             let oldest = (0..usize::MAX).filter(|node| !retired.borrow().contains(node));
@@ -145,26 +207,15 @@ impl Stage {
                     Seams { net: Net::Simulated, clock, rng, storage, protocols: Protocols::OWN },
                 )
                 .await?;
-                while !stopping.borrow_mut().remove(&index) {
-                    apply_skew();
-                    let verdict =
-                        serde_json::to_value(node.status())?["verdict"]["said"].to_string();
-                    running.borrow_mut().insert(index, (Arc::clone(node.cluster()), verdict));
-                    for _ in (0..50).take_while(|_| !stopping.borrow().contains(&index)) {
-                        tokio::time::sleep(Duration::from_millis(20)).await;
-                        operator.serve(index, &node).await;
-                    }
-                }
-                node.shutdown().await;
-                running.borrow_mut().remove(&index);
+                processes.supervise(index, &node, apply_skew).await;
                 std::future::pending().await
             }
         });
     }
 
     /// Replaces the settings of the nodes that start from now on.
-    pub(crate) fn reconfigure(&self, configure: Configure) {
-        self.configure.set(configure);
+    pub(crate) fn reconfigure(&self, configure: fn(&mut Config)) {
+        self.configure.replace(Rc::new(configure));
     }
 
     /// Runs `chickadee form` at a node.
@@ -178,9 +229,11 @@ impl Stage {
     }
 
     fn operate(&mut self, node: usize, verb: Verb) -> Result<(), String> {
-        self.operator.request.replace(Some((node, verb)));
-        self.run_until("the verb returns", |stage| stage.operator.result.borrow().is_some());
-        self.operator.result.take().expect("the verb has returned")
+        self.processes.operator.request.replace(Some((node, verb)));
+        self.run_until("the verb returns", |stage| {
+            stage.processes.operator.result.borrow().is_some()
+        });
+        self.processes.operator.result.take().expect("the verb has returned")
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -188,12 +241,13 @@ impl Stage {
     }
 
     pub(crate) fn evictions(&self) -> u64 {
-        self.running.borrow().values().map(|(node, _)| node.counts().evicted).sum()
+        self.processes.running.borrow().values().map(|(node, _)| node.counts().evicted).sum()
     }
 
     /// Returns for each slot whether it has a primary.
     pub(crate) fn served_slots(&self) -> Vec<bool> {
-        let sets: Vec<_> = self.running.borrow().values().map(|it| it.0.primary_slots()).collect();
+        let sets: Vec<_> =
+            self.processes.running.borrow().values().map(|it| it.0.primary_slots()).collect();
         Slot::all().map(|slot| sets.iter().any(|set| set.contains(slot))).collect()
     }
 
@@ -205,7 +259,7 @@ impl Stage {
             .filter_map(|file| disk.read(&file).expect("the disk works"));
         // Keys are stored as they are, and ballast consists of zeros.
         let text: String = files.flatten().filter(u8::is_ascii_graphic).map(char::from).collect();
-        let verdict = self.running.borrow()[&node].1.clone();
+        let verdict = self.processes.running.borrow()[&node].1.verdict.said.clone();
         for key in keys {
             assert!(text.contains(key), "n{node} has not set {key} aside: {verdict}");
         }
@@ -213,11 +267,25 @@ impl Stage {
     }
 
     pub(crate) fn node(&self, node: usize) -> Arc<ClusterState> {
-        Arc::clone(&self.running.borrow()[&node].0)
+        Arc::clone(&self.processes.running.borrow()[&node].0)
     }
 
     pub(crate) fn verdicts(&self) -> Vec<String> {
-        self.running.borrow().values().map(|(_, verdict)| verdict.clone()).collect()
+        self.processes.running.borrow().values().map(|(_, it)| it.verdict.said.clone()).collect()
+    }
+
+    /// Returns a node that has started and not ended.
+    pub(crate) fn running_node(&self, node: usize) -> Option<RunningNode> {
+        self.processes.running.borrow().get(&node).cloned()
+    }
+
+    /// Returns how a node has ended in order, until [`Self::crash`] switches its host off.
+    pub(crate) fn exit(&self, node: usize) -> Option<Exit> {
+        self.processes.exits.borrow().get(&node).copied()
+    }
+
+    pub(crate) fn disk(&self, node: usize) -> SimulatedDisk {
+        self.disks.borrow_mut().entry(node).or_default().clone()
     }
 
     /// Cuts the links between `side` and all other nodes.
@@ -252,8 +320,21 @@ impl Stage {
     }
 
     pub(crate) fn crash(&mut self, node: usize) {
-        self.running.borrow_mut().remove(&node);
+        self.processes.running.borrow_mut().remove(&node);
+        self.processes.stopping.borrow_mut().remove(&node);
+        self.processes.leaving.borrow_mut().remove(&node);
+        self.processes.exits.borrow_mut().remove(&node);
         self.sim.crash(name(node));
+    }
+
+    /// Begins the orderly stop of a node.
+    pub(crate) fn begin_stop(&self, node: usize) {
+        self.processes.stopping.borrow_mut().insert(node);
+    }
+
+    /// Begins `chickadee leave` at a node, which stays if it cannot hand its data over.
+    pub(crate) fn begin_leave(&self, node: usize) {
+        self.processes.leaving.borrow_mut().insert(node);
     }
 
     /// Stops a node in order.
@@ -262,9 +343,9 @@ impl Stage {
     }
 
     pub(crate) fn stop_together(&mut self, nodes: &[usize]) {
-        self.stopping.borrow_mut().extend(nodes);
+        self.processes.stopping.borrow_mut().extend(nodes);
         self.run_until("the nodes stop", |stage| {
-            nodes.iter().all(|node| !stage.running.borrow().contains_key(node))
+            nodes.iter().all(|node| !stage.processes.running.borrow().contains_key(node))
         });
         for node in nodes {
             self.crash(*node);
@@ -274,13 +355,13 @@ impl Stage {
     /// Begins the orderly stop of a node whose disk takes `stall` for each access.
     pub(crate) fn stop_slowly(&self, node: usize, stall: Duration) {
         self.disks.borrow()[&node].set_stall(stall);
-        self.stopping.borrow_mut().insert(node);
+        self.begin_stop(node);
     }
 
     /// Waits for the end of [`Self::stop_slowly`].
     pub(crate) fn await_stop(&mut self, node: usize) {
         self.run_within(TIMEOUT * 3, "the node stops", |stage| {
-            !stage.running.borrow().contains_key(&node)
+            !stage.processes.running.borrow().contains_key(&node)
         });
         self.disks.borrow()[&node].set_stall(Duration::ZERO);
         self.crash(node);
@@ -305,7 +386,7 @@ impl Stage {
 
     /// Returns whether the nodes of `side` run, and are the primaries of all slots.
     pub(crate) fn serves_all(&self, side: &[usize]) -> bool {
-        let running = self.running.borrow();
+        let running = self.processes.running.borrow();
         let slots = side.iter().map(|node| running.get(node).map(|it| it.0.primary_slots().len()));
         slots.sum::<Option<usize>>() == Some(usize::from(SLOTS))
     }
@@ -373,7 +454,7 @@ impl Stage {
     #[track_caller]
     pub(crate) fn await_roles(&mut self, nodes: &[usize]) {
         self.run_until(&format!("the roles of n{nodes:?} settle"), |stage| {
-            let running = stage.running.borrow();
+            let running = stage.processes.running.borrow();
             let chosen = running.keys().filter(|node| nodes.contains(node));
             let chosen = chosen.map(|node| (*node, stage.node(*node))).collect();
             unsettled_roles(&nodes.iter().copied().collect(), &chosen).is_none()
@@ -409,6 +490,23 @@ impl Stage {
         });
         self.run_until("all replies arrive", |_| replies.borrow().is_some());
         replies.take().expect("the replies have arrived")
+    }
+
+    /// Sends commands to a node in one pipeline, without waiting for the replies.
+    pub(crate) fn send(&mut self, node: usize, commands: &[String]) -> PendingReplies {
+        let replies = PendingReplies::default();
+        let result = Rc::clone(&replies);
+        let address = SocketAddr::new(self.sim.lookup(name(node)), CLIENT_PORT);
+        let requests: String =
+            commands.iter().map(|it| request(&it.split(' ').collect::<Vec<_>>())).collect();
+        let count = commands.len();
+        self.clients += 1;
+        self.sim.client(format!("c{}", self.clients), async move {
+            let mut client = Client::new(vec![address]);
+            result.replace(Some(client.pipeline(requests.as_bytes(), count).await));
+            Ok(())
+        });
+        replies
     }
 }
 

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 
 use chickadee_cluster::fault_injection::{Rule, break_rule};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::faults::Script;
@@ -45,29 +46,14 @@ impl WorldSpec {
 
     /// Disables a protocol rule.
     pub(crate) fn without(mut self, rule: Rule) -> Self {
-        let name = format!("{rule:?}");
-        // A child that did not know the rule would fail, and so seem to have noticed it.
-        assert_eq!(rule_named(&name), rule);
-        self.broken = Some(name);
+        self.broken = Some(name_of(rule));
         self
     }
 
     /// Runs the world in a child process. Returns `None` if a check failed. The child's standard
     /// error, which has the reason, is shown if `show_stderr` is set.
     pub(crate) fn run(&self, show_stderr: bool) -> Option<Outcome> {
-        let program = std::env::current_exe().expect("the path of this program");
-        let text = serde_json::to_string(self).expect("the specification serializes");
-        let output = Command::new(program)
-            .args(["--exact", "subprocess::the_world_of_an_order", "--ignored", "--nocapture"])
-            .env(SPEC_VARIABLE, &text)
-            .stdin(Stdio::null())
-            .stderr(if show_stderr { Stdio::inherit() } else { Stdio::null() })
-            .output()
-            .expect("this program can be started once more");
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        let outcome = stdout.split_once(OUTCOME_PREFIX).and_then(|(_, rest)| rest.lines().next());
-        let outcome = outcome.and_then(|json| serde_json::from_str(json).ok());
-        outcome.filter(|_| output.status.success())
+        run_child("subprocess::the_world_of_an_order", self, show_stderr)
     }
 
     fn run_here(self) -> Outcome {
@@ -82,24 +68,64 @@ impl WorldSpec {
     }
 }
 
-fn rule_named(name: &str) -> Rule {
-    let mut rules = Rule::ALL.into_iter().chain(Rule::OF_RECEIPTS);
+/// Returns the name by which a child process finds a rule.
+pub(crate) fn name_of(rule: Rule) -> String {
+    let name = format!("{rule:?}");
+    // A child that did not know the rule would fail, and so seem to have noticed it.
+    assert_eq!(rule_named(&name), rule);
+    name
+}
+
+pub(crate) fn rule_named(name: &str) -> Rule {
+    let mut rules = Rule::ALL.into_iter().chain(Rule::OF_RECEIPTS).chain(Rule::OF_SPLITS);
     rules.find(|rule| format!("{rule:?}") == name).expect("a rule that can be broken")
 }
 
-#[test]
-#[ignore = "the other tests run it, each time with the specification of one world"]
-fn the_world_of_an_order() {
+/// Runs the ignored test `test`, which calls [`serve_parent`], in a child process. Returns `None`
+/// if it fails.
+pub(crate) fn run_child<O: DeserializeOwned>(
+    test: &str,
+    spec: &impl Serialize,
+    show_stderr: bool,
+) -> Option<O> {
+    let program = std::env::current_exe().expect("the path of this program");
+    let text = serde_json::to_string(spec).expect("the specification serializes");
+    let output = Command::new(program)
+        .args(["--exact", test, "--ignored", "--nocapture"])
+        .env(SPEC_VARIABLE, &text)
+        .stdin(Stdio::null())
+        .stderr(if show_stderr { Stdio::inherit() } else { Stdio::null() })
+        .output()
+        .expect("this program can be started once more");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let outcome = stdout.split_once(OUTCOME_PREFIX).and_then(|(_, rest)| rest.lines().next());
+    let outcome = outcome.and_then(|json| serde_json::from_str(json).ok());
+    outcome.filter(|_| output.status.success())
+}
+
+/// Runs the specification of [`run_child`], and prints its outcome for the parent.
+#[expect(clippy::print_stdout, reason = "the parent reads the outcome there")]
+pub(crate) fn serve_parent<S, O>(seed_of: fn(&S) -> u64, run: fn(S) -> O)
+where
+    S: DeserializeOwned + Send + 'static,
+    O: Serialize + Send + 'static,
+{
     log::start();
     let spec = std::env::var(SPEC_VARIABLE).expect("CHICKADEE_WORLD is set");
-    let spec: WorldSpec = serde_json::from_str(&spec).expect("a valid specification");
+    let spec: S = serde_json::from_str(&spec).expect("a valid specification");
     // Use a new thread: the test's thread already has random state, such as the keys of hash maps,
     // that does not come from the seed.
-    let world = thread::Builder::new().name(format!("seed {}", spec.seed));
-    let world = world.spawn(move || spec.run_here()).expect("a thread can be started");
+    let world = thread::Builder::new().name(format!("seed {}", seed_of(&spec)));
+    let world = world.spawn(move || run(spec)).expect("a thread can be started");
     let outcome = world.join().expect("every invariant holds");
     println!(
         "{OUTCOME_PREFIX}{}",
         serde_json::to_string(&outcome).expect("the outcome serializes")
     );
+}
+
+#[test]
+#[ignore = "the other tests run it, each time with the specification of one world"]
+fn the_world_of_an_order() {
+    serve_parent(|spec: &WorldSpec| spec.seed, WorldSpec::run_here);
 }

@@ -1,0 +1,109 @@
+//! Random stories of two to four outages in a row, on two to five nodes with one to three copies.
+//!
+//! `generator` draws a `story` from the seed, and `runner` plays it on a `stage`. Clients write the
+//! unique values of `workload`, so an `observation` shows which memories and files have each write.
+//! The `oracle` judges the observations, and knows the verdicts only through `wording`.
+//!
+//! Each story runs in its own process, and gives one line. The lines of two builds are comparable:
+//! ```text
+//! CHICKADEE_SEEDS=0..500 SIM_OUTCOMES=outcomes.txt cargo test --all-features --test sim outages::
+//! ```
+//! With `CHICKADEE_SEED`, the run also prints each step, verdict, file and violation.
+
+mod generator;
+mod observation;
+mod oracle;
+mod runner;
+mod story;
+mod wording;
+mod workload;
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use chickadee_cluster::fault_injection::{Rule, break_rule};
+use serde::{Deserialize, Serialize};
+
+use self::oracle::Check;
+use super::subprocess::{name_of, rule_named, run_child, serve_parent};
+use super::{entropy, in_parallel, seeds_or};
+
+/// The default number of seeds.
+const SAMPLE: u64 = 16;
+
+/// The inputs of a child process.
+#[derive(Serialize, Deserialize)]
+struct StorySpec {
+    seed: u64,
+    /// The name of the protocol rule to disable.
+    broken: Option<String>,
+    is_traced: bool,
+}
+
+/// The result of a story.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoryOutcome {
+    seed: u64,
+    /// The keys that are missing in the end, whether or not that was avoidable.
+    lost: usize,
+    /// The keys that have an overwritten or deleted value in the end.
+    old: usize,
+    /// The time for which a node ran while some slot had no primary.
+    unserved_seconds: u64,
+    violated: BTreeSet<Check>,
+}
+
+impl StoryOutcome {
+    pub(crate) fn holds(&self) -> bool {
+        self.violated.is_empty()
+    }
+}
+
+impl fmt::Display for StoryOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { seed, lost, old, unserved_seconds, violated } = self;
+        let checks: Vec<_> = violated.iter().map(|check| format!("{check:?}")).collect();
+        let checks = if checks.is_empty() { "ok".to_owned() } else { checks.join(",") };
+        write!(f, "seed {seed:4} lost {lost:2} old {old:2} unserved {unserved_seconds:3} {checks}")
+    }
+}
+
+/// Runs the story of a seed, with the rule `broken` disabled.
+pub(crate) fn outcome_of(seed: u64, broken: Option<Rule>) -> StoryOutcome {
+    let is_traced = std::env::var_os("CHICKADEE_SEED").is_some();
+    let spec = StorySpec { seed, broken: broken.map(name_of), is_traced };
+    run_child("outages::one_story_for_a_parent", &spec, broken.is_none() || is_traced)
+        .unwrap_or_else(|| StoryOutcome {
+            seed,
+            violated: [Check::Panic].into(),
+            ..StoryOutcome::default()
+        })
+}
+
+#[test]
+fn stories_of_outages_keep_the_invariants() {
+    let broken = std::env::var("SIM_BROKEN_RULE").ok().map(|name| rule_named(&name));
+    let mut outcomes = in_parallel(&seeds_or(SAMPLE), |seed| {
+        let outcome = outcome_of(*seed, broken);
+        println!("{outcome}");
+        outcome
+    });
+    outcomes.sort_by_key(|outcome| outcome.seed);
+    if let Some(path) = std::env::var_os("SIM_OUTCOMES") {
+        let lines: Vec<_> = outcomes.iter().map(ToString::to_string).collect();
+        std::fs::write(path, lines.join("\n") + "\n").expect("SIM_OUTCOMES can be written");
+    }
+    let failed: Vec<_> = outcomes.iter().filter(|it| !it.holds()).map(|it| it.seed).collect();
+    assert!(failed.is_empty(), "seeds {failed:?} failed: CHICKADEE_SEED shows one in detail");
+}
+
+#[test]
+#[ignore = "`outcome_of` runs it, each time with the specification of one story"]
+fn one_story_for_a_parent() {
+    let run = |spec: StorySpec| {
+        entropy::seed(spec.seed);
+        break_rule(spec.broken.as_deref().map(rule_named));
+        runner::run(&generator::draw(spec.seed), spec.is_traced)
+    };
+    serve_parent(|spec: &StorySpec| spec.seed, run);
+}

@@ -1,0 +1,309 @@
+//! The hosts that owe each key, which are its *holders*.
+//!
+//! A host becomes a holder when it has the current value in sync. It stays one while it is down,
+//! until the key changes, or others resume the slot or serve it for `cluster.ring_grace`. A node
+//! that discards its copy stays a holder, because that excuses nothing. A key may be wrong only
+//! after one of these:
+//!
+//! - crashes and empty disks have destroyed the copies of all holders;
+//! - the holders were absent from a running cluster for `cluster.ring_grace`, or at the end of
+//!   `cluster.restart_wait`;
+//! - in their absence, a crashed majority has gone back to kept snapshots, empty nodes have
+//!   accepted a write, or nodes that cannot know of the value have served their own data;
+//! - the holders' snapshots are two days old, and a host that may have served later cannot tell;
+//! - a minority has written the value, while another history of the cluster was absent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::hosts::{CONTACT_TIME, Hosts, MERGE_TIME, Power};
+use super::{Check, Event, Findings, WriteResult};
+use crate::outages::observation::{HostView, KeyCopy};
+use crate::outages::story::host_names;
+use crate::outages::workload::{Write, WriteId};
+use crate::stage::Exit;
+
+/// A wrong value in a primary's memory. It is a violation once a client reads it.
+#[derive(Clone)]
+struct Suspicion {
+    primary: usize,
+    value: Option<WriteId>,
+    check: Check,
+}
+
+#[derive(Default)]
+pub(super) struct KeyRecord {
+    pub(super) index: usize,
+    /// The last acknowledged write, and the later ones whose outcome is unknown.
+    writes: Vec<Write>,
+    /// The era of the last acknowledged write.
+    write_era: u32,
+    /// The holders, with the time for which the key was served without each.
+    holders: BTreeMap<usize, Duration>,
+    /// The last hosts that had the current value in sync, and the era of that.
+    pub(super) last_in_sync: Vec<usize>,
+    synced_era: u32,
+    /// Whether a running node has the current value in sync.
+    pub(super) is_in_sync: bool,
+    /// The last time at which a holder was present.
+    held_at: Duration,
+    /// The time at which the cluster was entitled to continue without the holders.
+    given_up_at: Option<Duration>,
+    /// Whether the value belongs to one of two histories, and may lose when they meet.
+    is_contested: bool,
+    suspicion: Option<Suspicion>,
+    /// The suspicion that a read is to confirm, and the time of that read.
+    probe: Option<(Suspicion, Duration)>,
+    is_confirmed: bool,
+}
+
+impl KeyRecord {
+    pub(super) fn new(index: usize) -> Self {
+        Self { index, ..Self::default() }
+    }
+
+    /// Returns whether a read may return `value`.
+    pub(super) fn accepts(&self, value: Option<WriteId>) -> bool {
+        self.writes.is_empty() || self.writes.iter().any(|write| write.value() == value)
+    }
+
+    /// Returns the key's value, if it certainly has one.
+    pub(super) fn certain_value(&self) -> Option<WriteId> {
+        if let [write] = self.writes[..] { write.value() } else { None }
+    }
+
+    pub(super) fn is_owed(&self) -> bool {
+        !self.holders.is_empty() && !self.is_contested
+    }
+
+    pub(super) fn describe_debt(&self) -> String {
+        format!("owed by {}", host_names(self.holders.keys()))
+    }
+
+    /// Returns whether the cluster has just become entitled to continue without the holders.
+    pub(super) fn is_left_behind(&self, hosts: &Hosts) -> bool {
+        self.given_up_at == Some(hosts.seen.now)
+    }
+
+    pub(super) fn is_in_memory(&self, copy: KeyCopy) -> bool {
+        self.writes.iter().any(|write| {
+            copy.value == write.value() && (!write.is_deletion || copy.witness == Some(write.id))
+        })
+    }
+
+    pub(super) fn is_in_file(&self, file: &BTreeSet<WriteId>) -> bool {
+        self.writes.iter().any(|write| file.contains(&write.id))
+    }
+
+    pub(super) fn is_in_sync_at(&self, host: &HostView) -> bool {
+        let copy = host.copy(self.index);
+        copy.is_in_sync && self.is_in_memory(copy)
+    }
+
+    fn is_in_snapshot(&self, host: &HostView) -> bool {
+        host.snapshot().is_some_and(|file| self.is_in_file(file))
+    }
+
+    /// Returns a primary that has a wrong value.
+    pub(super) fn wrong_primary(&self, hosts: &Hosts) -> Option<usize> {
+        let value_at = |host: usize| hosts.view(host).copy(self.index).value;
+        hosts.seen.primaries(self.index).find(|host| !self.accepts(value_at(*host)))
+    }
+
+    /// Returns whether a present node has been in a cluster that had the current value.
+    pub(super) fn is_known(&self, hosts: &Hosts) -> bool {
+        let eras = [self.write_era, self.synced_era];
+        let mut informed = hosts.those(|host| eras.iter().any(|era| host.eras.contains(era)));
+        informed.any(|host| hosts.is_present(host))
+    }
+
+    pub(super) fn note(&mut self, event: Event<'_>, hosts: &Hosts, findings: &mut Findings) {
+        let index = self.index;
+        match event {
+            Event::Crashed(crashed) => {
+                crashed.iter().for_each(|host| self.lose_memory(*host, hosts, findings));
+            }
+            Event::Ended(host, Exit::Stopped) if hosts.view(host).is_disk_stalled => {
+                self.lose_memory(host, hosts, findings);
+            }
+            Event::Wiped(host) | Event::Retired(host) => self.destroy_copy(host, findings),
+            Event::WritesSent(writes) => {
+                if let Some(write) = writes.iter().find(|write| write.key == index) {
+                    self.writes.push(*write);
+                    self.probe = None;
+                }
+                let has_met = |host: &usize| hosts.is_present_for(*host, MERGE_TIME);
+                if !hosts.any(|it| it.is_live) && !self.holders.keys().any(has_met) {
+                    self.give_up("empty nodes accept writes", hosts, findings);
+                }
+            }
+            Event::WritesEnded(results) => {
+                if let Some((write, result)) = results.iter().find(|it| it.0.key == index) {
+                    self.end_write(*write, *result, hosts);
+                }
+            }
+            Event::Read(values) => {
+                if let Some((suspicion, _)) = &self.probe
+                    && values.contains(&(index, suspicion.value))
+                {
+                    let detail =
+                        format!("read at n{}, {}", suspicion.primary, self.describe_debt());
+                    findings.violate_for(index, suspicion.check, &detail);
+                    self.is_confirmed = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn end_write(&mut self, write: Write, result: WriteResult, hosts: &Hosts) {
+        match result {
+            WriteResult::Acknowledged => {
+                self.writes = vec![write];
+                self.write_era = hosts.era;
+                self.holders.clear();
+                self.is_contested = hosts.is_forked && hosts.is_minority();
+                self.is_confirmed = false;
+            }
+            WriteResult::Refused => self.writes.retain(|it| it.id != write.id),
+            WriteResult::Unknown => {}
+        }
+    }
+
+    fn lose_memory(&mut self, host: usize, hosts: &Hosts, findings: &mut Findings) {
+        let view = hosts.view(host);
+        if self.is_in_memory(view.copy(self.index)) && !self.is_in_snapshot(view) {
+            self.destroy_copy(host, findings);
+        }
+    }
+
+    fn destroy_copy(&mut self, host: usize, findings: &mut Findings) {
+        if self.holders.remove(&host).is_some() && self.holders.is_empty() {
+            findings.remark_on(self.index, "excused, because all copies are destroyed".to_owned());
+        }
+    }
+
+    fn give_up(&mut self, reason: &str, hosts: &Hosts, findings: &mut Findings) {
+        if !self.holders.is_empty() {
+            findings.remark_on(self.index, format!("excused, because {reason}"));
+            self.holders.clear();
+            self.given_up_at = Some(hosts.seen.now);
+        }
+    }
+
+    pub(super) fn observe(&mut self, hosts: &Hosts, findings: &mut Findings) {
+        let in_sync: Vec<_> =
+            (0..hosts.all.len()).filter(|host| self.is_in_sync_at(hosts.view(*host))).collect();
+        if in_sync.is_empty() {
+            self.is_in_sync = false;
+            if let Some(reason) = self.review_absence(hosts) {
+                self.give_up(reason, hosts, findings);
+            }
+        } else {
+            self.renew_holders(in_sync, hosts);
+        }
+        self.is_contested &= hosts.is_forked;
+        self.suspicion = self.wrong_primary(hosts).and_then(|host| self.judge(host, hosts));
+    }
+
+    fn renew_holders(&mut self, mut in_sync: Vec<usize>, hosts: &Hosts) {
+        let is_running = |host: &usize| hosts.all[*host].power == Power::Running;
+        let is_served = in_sync.iter().any(is_running);
+        if !self.is_in_sync {
+            self.is_contested |= self.holders.is_empty() && hosts.is_forked && hosts.is_minority();
+            self.holders.clear();
+        }
+        let mut holders = std::mem::take(&mut self.holders);
+        holders.retain(|host, missed| {
+            let view = hosts.view(*host);
+            *missed += if is_served { hosts.step } else { Duration::ZERO };
+            *missed + CONTACT_TIME < hosts.settings.ring_grace
+                && (self.is_in_memory(view.copy(self.index)) || self.is_in_snapshot(view))
+        });
+        holders.extend(in_sync.iter().map(|host| (*host, Duration::ZERO)));
+        self.holders = holders;
+        if is_served {
+            in_sync.retain(is_running);
+        }
+        if is_served || !self.is_in_sync {
+            self.last_in_sync = in_sync;
+        }
+        self.is_in_sync = true;
+        self.synced_era = hosts.era;
+        self.held_at = hosts.seen.now;
+    }
+
+    /// Returns the reason why the cluster may continue without the holders, if there is one.
+    fn review_absence(&mut self, hosts: &Hosts) -> Option<&'static str> {
+        if self.holders.keys().all(|host| hosts.is_unprovable(*host)) {
+            return Some("nobody can vouch for the outdated snapshots");
+        }
+        self.holders.retain(|host, _| !hosts.is_unprovable(*host));
+        if self.holders.keys().any(|host| hosts.is_present(*host)) {
+            self.held_at = hosts.seen.now;
+            return None;
+        }
+        let has_survivor = hosts.era == self.synced_era
+            && hosts.any(|it| it.is_live && it.power == Power::Running);
+        let has_own_data = |host: usize| hosts.all[host].has_snapshot() || hosts.all[host].is_live;
+        let wrong_primary = self.wrong_primary(hosts);
+        if has_survivor && hosts.since(self.held_at) >= hosts.settings.ring_grace {
+            Some("the holders are absent from a running cluster")
+        } else if hosts.is_wait_over() {
+            Some("the holders are absent after the wait")
+        } else if wrong_primary.is_some() && hosts.may_roll_back() {
+            Some("a crashed majority goes back to its snapshots")
+        } else if wrong_primary.is_some_and(has_own_data) && !self.is_known(hosts) {
+            Some("no running node knows of the holders' writes")
+        } else {
+            None
+        }
+    }
+
+    /// Returns the violation that a read of a primary's wrong value would be.
+    fn judge(&self, primary: usize, hosts: &Hosts) -> Option<Suspicion> {
+        let value = hosts.view(primary).copy(self.index).value;
+        let check = match value {
+            Some(_) if self.is_owed() => Check::Old,
+            Some(old) if self.is_revived(old, hosts) => Check::Revived,
+            None if self.is_owed() && !self.may_be_new_cluster(primary, hosts) => Check::EarlyMiss,
+            _ => return None,
+        };
+        Some(Suspicion { primary, value, check })
+    }
+
+    /// Returns whether a primary may belong to a cluster of empty nodes that has yet to give way.
+    fn may_be_new_cluster(&self, primary: usize, hosts: &Hosts) -> bool {
+        let host = &hosts.all[primary];
+        let has_met = |holder: &usize| {
+            hosts.is_present_for(*holder, MERGE_TIME * 2) && !hosts.all[*holder].is_live
+        };
+        !host.has_snapshot() && !host.is_live && !self.holders.keys().any(has_met)
+    }
+
+    /// Returns whether an old value can only come from files that a known resumption has passed by.
+    fn is_revived(&self, old: WriteId, hosts: &Hosts) -> bool {
+        let mut sources = hosts.all.iter().filter(|it| it.boot_writes.contains(&old)).peekable();
+        let mut witnesses = hosts.those(|it| it.eras.contains(&self.write_era));
+        !hosts.keeps_snapshots
+            && !hosts.is_forked
+            && self.given_up_at.is_none()
+            && sources.peek().is_some()
+            && sources.all(|it| it.boot_era < self.write_era)
+            && witnesses.any(|host| hosts.is_present_for(host, MERGE_TIME))
+    }
+
+    /// Returns the primary from which the key should be read now.
+    pub(super) fn suspect(&self, hosts: &Hosts) -> Option<usize> {
+        let is_due = self.probe.as_ref().is_none_or(|(_, at)| hosts.since(*at) >= MERGE_TIME);
+        let primary = self.suspicion.as_ref()?.primary;
+        let is_running = hosts.all[primary].power == Power::Running;
+        (is_due && is_running && !self.is_confirmed).then_some(primary)
+    }
+
+    /// Records that the key is being read, and returns its index.
+    pub(super) fn begin_probe(&mut self, hosts: &Hosts) -> usize {
+        self.probe = self.suspicion.clone().map(|suspicion| (suspicion, hosts.seen.now));
+        self.index
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks that the verdicts report every loss, and claim no more than the nodes can know.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::hosts::{Hosts, MERGE_TIME, Power};
+use super::keys::KeyRecord;
+use super::{Check, Event, Findings};
+
+#[derive(Default)]
+pub(super) struct ReportChecker {
+    /// The keys that have not been in sync since a verdict reported a loss.
+    reported: BTreeSet<usize>,
+    /// The time for which each key has been wrong while a node could know that.
+    wrong_for: BTreeMap<usize, Duration>,
+    /// Whether anything but orderly restarts within the wait has happened.
+    has_mishap: bool,
+    /// The hosts that have crashed or lost their disk since the cluster was whole.
+    casualties: BTreeSet<usize>,
+    /// Whether writes were lost, or a crash or an empty disk has hit every copy of a slot.
+    may_be_certain: bool,
+}
+
+impl ReportChecker {
+    pub(super) fn note(&mut self, event: Event<'_>, hosts: &Hosts) {
+        match event {
+            Event::Crashed(crashed) => self.casualties.extend(crashed),
+            Event::Wiped(host) => self.casualties.extend([host]),
+            Event::Ended(host, _) if hosts.view(host).is_disk_stalled => {
+                self.casualties.insert(host);
+            }
+            Event::Retired(_) => self.has_mishap = true,
+            _ => {}
+        }
+        self.has_mishap |= !self.casualties.is_empty();
+        self.may_be_certain |= self.casualties.len() >= usize::from(hosts.settings.copies);
+    }
+
+    pub(super) fn observe(&mut self, keys: &[KeyRecord], hosts: &Hosts, findings: &mut Findings) {
+        if hosts.is_whole_for(MERGE_TIME) {
+            self.casualties.clear();
+        }
+        self.has_mishap |= hosts.is_forked
+            || hosts.is_wait_over()
+            || hosts.seen.hosts.iter().any(|host| host.is_disk_stalled);
+        let verdicts = || hosts.seen.nodes().map(|(_, node)| &node.verdict);
+        let reports_loss =
+            verdicts().any(|it| it.reports_definite_loss() || it.reports_possible_loss());
+        let reports_files = verdicts().any(|it| it.reports_set_aside());
+        for key in keys {
+            let mut unused = hosts.seen.hosts.iter().flat_map(|host| host.unused_files());
+            let is_reported =
+                reports_loss || reports_files && unused.any(|file| key.is_in_file(&file.writes));
+            self.track(key, is_reported, hosts);
+        }
+        for (host, node) in hosts.seen.nodes() {
+            let verdict = &node.verdict;
+            let is_definite = verdict.reports_definite_loss();
+            let is_report =
+                is_definite || verdict.reports_possible_loss() || verdict.reports_set_aside();
+            if is_report && !self.has_mishap && self.wrong_for.is_empty() {
+                findings.violate(Check::FalseReport, &format!("n{host} says: {verdict}"));
+            } else if is_definite && !self.may_be_certain {
+                findings.violate(Check::FalseCertainty, &format!("n{host} says: {verdict}"));
+            }
+        }
+    }
+
+    fn track(&mut self, key: &KeyRecord, is_reported: bool, hosts: &Hosts) {
+        let is_wrong = key.wrong_primary(hosts).is_some();
+        if key.is_in_sync && !is_wrong {
+            self.reported.remove(&key.index);
+            self.wrong_for.remove(&key.index);
+            return;
+        }
+        if is_wrong && key.is_known(hosts) {
+            *self.wrong_for.entry(key.index).or_default() += hosts.step;
+            self.may_be_certain = true;
+        }
+        self.may_be_certain |= key.last_in_sync.iter().all(|host| hosts.all[*host].has_crashed);
+        // Nodes that end right after a loss have had no time to show it.
+        let is_cut_short = !hosts.any(|it| it.power == Power::Running)
+            && self.wrong_for.get(&key.index).is_some_and(|span| *span < MERGE_TIME);
+        if is_reported || is_cut_short {
+            self.reported.insert(key.index);
+        }
+    }
+
+    /// Returns the wrong keys that no verdict has reported, although a node can know of them.
+    pub(super) fn unreported(
+        &self,
+        keys: &[KeyRecord],
+        hosts: &Hosts,
+    ) -> impl Iterator<Item = usize> {
+        let wrong =
+            keys.iter().filter(|it| it.wrong_primary(hosts).is_some() && it.is_known(hosts));
+        wrong.map(|key| key.index).filter(|key| !self.reported.contains(key))
+    }
+}
