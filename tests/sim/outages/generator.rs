@@ -37,14 +37,15 @@ struct Odds {
 impl Odds {
     fn draw(rng: &mut StdRng) -> Self {
         let mut in_share = |share, odds| if rng.random_bool(share) { odds } else { 0.0 };
+        let two_days = in_share(0.4, 0.85);
         Self {
             write: in_share(0.7, 0.65),
             save: in_share(0.2, 0.6),
             crash: in_share(0.7, 0.55),
-            two_days: in_share(0.4, 0.8),
-            wipe: in_share(0.35, 0.55),
+            two_days,
+            wipe: in_share(if two_days > 0.0 { 0.6 } else { 0.25 }, 0.6),
             retire: in_share(0.08, 0.4),
-            join: in_share(0.25, 0.5),
+            join: in_share(0.22, 0.55),
             leave: in_share(0.1, 0.4),
             disk_fault: in_share(0.2, 0.4),
             late_boot: in_share(0.15, 0.3),
@@ -96,15 +97,19 @@ impl Grouping {
 pub(super) fn draw(seed: u64) -> Story {
     let mut rng = StdRng::seed_from_u64(seed);
     let odds = Odds::draw(&mut rng);
-    let nodes = pick(&mut rng, &[2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5]);
+    // The cost of a story grows faster than the number of its nodes.
+    let nodes = pick(
+        &mut rng,
+        &[[2, 3, 3, 3, 3], [2, 3, 3, 3, 4], [2, 3, 3, 3, 4], [3, 3, 3, 3, 5]].concat(),
+    );
     let settings = Settings {
         nodes,
         copies: pick(&mut rng, &[1, 2, 2, 2, 2, 2, 2, 2, if nodes > 2 { 3 } else { 2 }]),
         ring_grace: Duration::from_secs(rng.random_range(3..6)),
-        has_slow_syncs: rng.random_bool(if odds.join + odds.leave > 0.0 { 0.7 } else { 0.05 }),
+        has_slow_syncs: rng.random_bool(if odds.join + odds.leave > 0.0 { 0.7 } else { 0.02 }),
     };
-    let spare_hosts = pick(&mut rng, &[1, 1, 2]).min(HOSTS_MAX - nodes);
-    let outages = pick(&mut rng, &[2, 2, 2, 2, 3, 3, 4]);
+    let spare_hosts = pick(&mut rng, &[1, 1, 1, 2]).min(HOSTS_MAX - nodes);
+    let outages = pick(&mut rng, &[2, 2, 2, 2, 2, 3, 3, if nodes > 3 { 2 } else { 4 }]);
     let mut generator = Generator {
         rng,
         odds,
@@ -179,8 +184,8 @@ impl Generator {
         if self.chance(if self.down.is_empty() { 0.12 } else { 0.4 }) {
             victims.truncate(pick(&mut self.rng, &[1, 1, 1, 2]));
         }
-        let groupings = [Together, Together, Together, Together, OneFirst, OneFirst, OneFirst];
-        let grouping = pick(&mut self.rng, &[&groupings[..], &[OneLast, OneByOne]].concat());
+        let weights = [(Together, 6), (OneFirst, 4), (OneLast, 1), (OneByOne, 1)];
+        let grouping = self.weighted(&weights);
         for (at, mut group) in grouping.split(&victims).into_iter().enumerate() {
             if at > 0 {
                 let span = pick(&mut self.rng, &[(20, 300), (300, 2_500), (2_500, 10_000)]);
@@ -255,8 +260,8 @@ impl Generator {
             hosts.insert(self.rng.random_range(0..=hosts.len()), host);
         }
         self.has_snapshots = self.up.is_empty();
-        let groupings = [Together, Together, OneFirst, OneFirst, OneFirst, OneLast, OneLast];
-        let grouping = pick(&mut self.rng, &[&groupings[..], &[OneLast, OneByOne]].concat());
+        let weights = [(Together, 3), (OneFirst, 3), (OneLast, 4), (OneByOne, 1)];
+        let grouping = self.weighted(&weights);
         let mut groups = grouping.split(&hosts);
         let stays_down = self.chance(if grouping == OneLast { 0.8 } else { 0.2 });
         let is_known = |group: &Vec<usize>| group.iter().all(|host| self.down.contains(host));
@@ -375,6 +380,12 @@ impl Generator {
 
     fn span(&mut self, millis: Range<u64>) -> Duration {
         Duration::from_millis(self.rng.random_range(millis) / 10 * 10)
+    }
+
+    fn weighted(&mut self, weights: &[(Grouping, usize)]) -> Grouping {
+        let choices =
+            weights.iter().flat_map(|(choice, weight)| std::iter::repeat_n(*choice, *weight));
+        pick(&mut self.rng, &choices.collect::<Vec<_>>())
     }
 
     fn chance(&mut self, odds: f64) -> bool {

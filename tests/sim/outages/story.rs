@@ -10,12 +10,12 @@ use chickadee_system::config::Config;
 use crate::disk::Trigger;
 
 /// The most hosts that a story uses, including those that are added.
-pub(super) const HOSTS_MAX: usize = 6;
+pub(super) const HOSTS_MAX: usize = 5;
 /// The value of `cluster.restart_wait`.
 pub(super) const RESTART_WAIT: Duration = Duration::from_secs(30);
 /// The value of `peer.sync_rate` and the number of large values with which a join takes seconds.
-const SLOW_SYNC_RATE: ByteSize = ByteSize(128 << 10);
-pub(super) const BALLAST_KEYS: usize = 240;
+const SLOW_SYNC_RATE: ByteSize = ByteSize(64 << 10);
+pub(super) const BALLAST_KEYS: usize = 120;
 
 #[derive(Clone, Copy)]
 pub(super) struct Settings {

@@ -69,6 +69,7 @@ pub(super) struct Hosts {
     /// The time between the last two observations.
     pub(super) step: Duration,
     pub(super) era: u32,
+    era_began: Duration,
     /// The last time at which no node ran, or all hosts ran as a settled cluster.
     waiting_since: Duration,
     /// The last time at which the cluster was not whole and settled.
@@ -89,6 +90,7 @@ impl Hosts {
             seen: Observation::default(),
             step: Duration::ZERO,
             era: 0,
+            era_began: Duration::ZERO,
             waiting_since: Duration::ZERO,
             troubled_at: Duration::ZERO,
             is_forked: false,
@@ -216,7 +218,7 @@ impl Hosts {
                 self.make_live(host);
             }
         }
-        let has_era = self.any(|it| it.is_live);
+        let has_era = self.any(|it| it.is_live) && self.since(self.era_began) >= CONTACT_TIME * 2;
         for (host, view) in self.all.iter_mut().zip(&self.seen.hosts) {
             if view.is_disk_stalled {
                 host.usable_since = now;
@@ -265,6 +267,7 @@ impl Hosts {
     fn make_live(&mut self, index: usize) {
         if !self.any(|it| it.is_live) {
             self.era += 1;
+            self.era_began = self.seen.now;
         }
         for other in self.all.iter_mut().filter(|it| !it.is_live) {
             other.outlived_by.insert(index);

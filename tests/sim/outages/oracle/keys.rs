@@ -123,7 +123,10 @@ impl KeyRecord {
             Event::Crashed(crashed) => {
                 crashed.iter().for_each(|host| self.lose_memory(*host, hosts, findings));
             }
-            Event::Ended(host, Exit::Stopped) if hosts.view(host).is_disk_stalled => {
+            // A replica still receives writes after it has begun its snapshot.
+            Event::Ended(host, Exit::Stopped)
+                if hosts.view(host).is_disk_stalled || self.holders.len() > 1 =>
+            {
                 self.lose_memory(host, hosts, findings);
             }
             Event::Wiped(host) | Event::Retired(host) => self.destroy_copy(host, findings),
