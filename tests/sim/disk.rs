@@ -22,7 +22,8 @@ pub(crate) enum Trigger {
 #[derive(Default)]
 struct DiskState {
     files: BTreeMap<String, Arc<[u8]>>,
-    /// The time that each access takes.
+    /// The time that each access takes on a healthy disk, and on a slow one.
+    latency: Duration,
     delay: Duration,
     /// A stall that has not begun, and its length.
     armed: Option<(Trigger, Duration)>,
@@ -35,6 +36,11 @@ struct DiskState {
 pub(crate) struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
 impl SimulatedDisk {
+    /// Sets the time of an access while the disk is healthy.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        lock(&self.0).latency = latency;
+    }
+
     /// Delays each access from now on.
     pub(crate) fn set_stall(&self, delay: Duration) {
         lock(&self.0).delay = delay;
@@ -129,7 +135,7 @@ impl Storage for SimulatedDisk {
     fn stall(&self) -> Duration {
         self.fire(Trigger::AnyAccess);
         let state = lock(&self.0);
-        state.delay.max(state.stalled_until.saturating_sub(now()))
+        state.latency.max(state.delay).max(state.stalled_until.saturating_sub(now()))
     }
 }
 

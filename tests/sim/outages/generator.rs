@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::story::{HOSTS_MAX, Milestone, RESTART_WAIT, Settings, Step, Story};
+use super::story::{HOSTS_MAX, Latencies, Milestone, RESTART_WAIT, Settings, Step, Story};
 use crate::disk::Trigger;
 
 /// The longest pause for a milestone. A host that boots after it is still in time.
@@ -126,7 +126,8 @@ pub(super) fn draw(seed: u64) -> Story {
     for remaining in (0..outages).rev() {
         generator.outage(remaining == 0);
     }
-    Story { seed, settings, steps: generator.steps }
+    let latencies = (0..generator.hosts).map(|_| generator.latencies()).collect();
+    Story { seed, settings, latencies, steps: generator.steps }
 }
 
 fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
@@ -134,6 +135,13 @@ fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
 }
 
 impl Generator {
+    fn latencies(&mut self) -> Latencies {
+        Latencies {
+            disk: Duration::from_millis(pick(&mut self.rng, &[0, 0, 10, 50, 150])),
+            network: Duration::from_millis(pick(&mut self.rng, &[0, 0, 0, 20, 40])),
+        }
+    }
+
     fn outage(&mut self, is_last: bool) {
         let newcomer = self.operate();
         match newcomer.filter(|_| self.chance(0.6)) {

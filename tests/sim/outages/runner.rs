@@ -8,7 +8,9 @@ use chickadee_base::resp::Reply;
 use super::StoryOutcome;
 use super::observation::{HostView, Observation, Observer};
 use super::oracle::{Event, Oracle, Power, WriteResult};
-use super::story::{BALLAST_KEYS, HOSTS_MAX, Milestone, RESTART_WAIT, Settings, Step, Story};
+use super::story::{
+    BALLAST_KEYS, HOSTS_MAX, Latencies, Milestone, RESTART_WAIT, Settings, Step, Story,
+};
 use super::workload::{KEYS, Write, WriteId, key_name, write_at};
 use crate::ballast;
 use crate::stage::{Exit, PendingReplies, Stage};
@@ -28,6 +30,7 @@ const TWO_DAYS_MILLIS: i64 = 2 * 86_400_000;
 struct Runner {
     stage: Stage,
     settings: Settings,
+    latencies: Vec<Latencies>,
     observer: Observer,
     oracle: Oracle,
     seen: Observation,
@@ -46,6 +49,7 @@ pub(super) fn run(story: &Story, is_traced: bool) -> StoryOutcome {
     let mut runner = Runner {
         stage: Stage::without_hosts(story.seed, TICK, move |config| settings.apply(config)),
         settings,
+        latencies: story.latencies.clone(),
         observer: Observer::new(),
         oracle: Oracle::new(settings),
         seen: Observation::default(),
@@ -149,6 +153,11 @@ impl Runner {
         if host == self.hosts {
             self.hosts += 1;
             self.stage.add_node();
+            for (host, latencies) in self.latencies.iter().enumerate().take(self.hosts) {
+                if !latencies.network.is_zero() {
+                    self.stage.delay(host, latencies.network);
+                }
+            }
         } else {
             if self.oracle.power(host) == Power::Stopping {
                 self.await_stop(host);
@@ -158,6 +167,7 @@ impl Runner {
             }
             self.stage.restart(host);
         }
+        self.stage.disk(host).set_latency(self.latencies[host].disk);
         self.note(Event::Booted(host));
     }
 

@@ -81,9 +81,19 @@ pub(super) enum Step {
     Await(Milestone, Duration),
 }
 
+/// The speed of a host. Computing takes no simulated time, so only these decide races.
+#[derive(Clone, Copy)]
+pub(super) struct Latencies {
+    pub(super) disk: Duration,
+    /// The one-way latency to the other hosts; zero for the simulator's default.
+    pub(super) network: Duration,
+}
+
 pub(super) struct Story {
     pub(super) seed: u64,
     pub(super) settings: Settings,
+    /// The latencies of each host.
+    pub(super) latencies: Vec<Latencies>,
     pub(super) steps: Vec<Step>,
 }
 
@@ -132,6 +142,9 @@ impl fmt::Display for Story {
         let syncs = if has_slow_syncs { ", slow syncs" } else { "" };
         write!(f, "Story {}: {nodes} nodes, replicas {copies}, ", self.seed)?;
         writeln!(f, "ring_grace {ring_grace:?}, restart_wait {RESTART_WAIT:?}{syncs}")?;
+        for (host, Latencies { disk, network }) in self.latencies.iter().enumerate() {
+            writeln!(f, "  n{host} has latencies of {disk:?} to its disk, {network:?} to others")?;
+        }
         self.steps.iter().try_for_each(|step| writeln!(f, "  {step}"))?;
         write!(f, "  the disks recover, and all remaining hosts boot")
     }

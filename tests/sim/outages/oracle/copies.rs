@@ -71,7 +71,7 @@ fn check_memory(
         let has_copy = |host: &usize| key.is_in_memory(hosts.view(*host).copy(key.index));
         if key.is_in_sync_at(before)
             && !has_copy(&host)
-            && hosts.those(|it| it.power.is_on()).filter(has_copy).count() < wanted
+            && hosts.those(|it| it.power == Power::Running).filter(has_copy).count() < wanted
         {
             let detail = format!("n{host} drops its copy, and fewer than {wanted} are left");
             findings.violate_for(key.index, Check::CopyDropped, &detail);
