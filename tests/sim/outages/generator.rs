@@ -127,7 +127,8 @@ pub(super) fn draw(seed: u64) -> Story {
         generator.outage(remaining == 0);
     }
     let latencies = (0..generator.hosts).map(|_| generator.latencies()).collect();
-    Story { seed, settings, latencies, steps: generator.steps }
+    let steps = generator.with_boot_jitter();
+    Story { seed, settings, latencies, steps }
 }
 
 fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
@@ -140,6 +141,20 @@ impl Generator {
             disk: Duration::from_millis(pick(&mut self.rng, &[0, 0, 10, 50, 150])),
             network: Duration::from_millis(pick(&mut self.rng, &[0, 0, 0, 20, 40])),
         }
+    }
+
+    /// Returns the steps, with short pauses between most boots. Nodes that start at the same instant
+    /// have their timers in phase, which hides races.
+    fn with_boot_jitter(mut self) -> Vec<Step> {
+        for step in std::mem::take(&mut self.steps) {
+            if matches!((self.steps.last(), &step), (Some(Step::Boot(_)), Step::Boot(_)))
+                && self.chance(0.8)
+            {
+                self.pause(10..700);
+            }
+            self.steps.push(step);
+        }
+        self.steps
     }
 
     fn outage(&mut self, is_last: bool) {
