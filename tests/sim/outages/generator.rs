@@ -2,7 +2,7 @@
 //!
 //! An outage takes hosts down, may change their disks or the date, and boots some or all of them.
 //! The next outage can begin in any phase of that recovery. Each story uses only some kinds of
-//! events, but those often (*swarm testing*, Groce et al. 2012), so that rare events meet.
+//! events, but those often (*swarm testing*), so that rare events meet.
 //!
 //! Any change to the draws gives the seeds other stories, and invalidates recorded outcomes.
 

@@ -18,6 +18,9 @@ pub(super) fn check(last: &Observation, hosts: &Hosts, keys: &[KeyRecord], found
         check_files(host, before, hosts, keys, found);
         check_memory(host, before, hosts, keys, found);
     }
+    for key in keys.iter().filter(|key| key.certain_value().is_some()) {
+        check_set_aside(key, last, hosts, found);
+    }
 }
 
 fn check_files(
@@ -44,6 +47,16 @@ fn check_files(
                 let detail = format!("n{host} {fate} its {name}, which has the last copy");
                 findings.violate_for(key.index, Check::FileDropped, &detail);
             }
+        }
+    }
+}
+
+fn check_set_aside(key: &KeyRecord, last: &Observation, hosts: &Hosts, findings: &mut Findings) {
+    for (host, before) in last.hosts.iter().enumerate() {
+        let is_unused = |view: &HostView| view.unused_files().any(|it| key.is_in_file(&it.writes));
+        if is_unused(hosts.view(host)) && !is_unused(before) && key.is_discarded_by(host, hosts) {
+            let detail = format!("n{host} sets the last usable copy aside");
+            findings.violate_for(key.index, Check::SetAside, &detail);
         }
     }
 }

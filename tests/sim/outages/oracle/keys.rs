@@ -77,7 +77,18 @@ impl KeyRecord {
     }
 
     pub(super) fn describe_debt(&self) -> String {
-        format!("owed by {}", host_names(self.holders.keys()))
+        format!("owed by [{}]", host_names(self.holders.keys()))
+    }
+
+    /// Returns whether `host` owes the key, and no other host has it in memory or in its snapshot.
+    pub(super) fn is_discarded_by(&self, host: usize, hosts: &Hosts) -> bool {
+        let has_copy =
+            |it: &HostView| self.is_in_memory(it.copy(self.index)) || self.is_in_snapshot(it);
+        let mut others = (0..hosts.all.len()).filter(|other| *other != host);
+        self.is_owed()
+            && !self.is_in_sync
+            && self.holders.contains_key(&host)
+            && !others.any(|other| has_copy(hosts.view(other)))
     }
 
     /// Returns whether the cluster has just become entitled to continue without the holders.

@@ -43,6 +43,8 @@ pub(super) enum Check {
     Revived,
     /// A file with the last copy of a write was removed, replaced or called superseded.
     FileDropped,
+    /// The last snapshot with a key was set aside, although its host was in time.
+    SetAside,
     /// A node has dropped a copy that no running node has taken over, while all members ran.
     CopyDropped,
     /// No verdict has reported a loss.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use super::hosts::{Hosts, MERGE_TIME, Power};
 use super::keys::KeyRecord;
 use super::{Check, Event, Findings};
+use crate::outages::observation::HostView;
+use crate::outages::wording::VerdictText;
 
 #[derive(Default)]
 pub(super) struct ReportChecker {
@@ -46,9 +48,9 @@ impl ReportChecker {
         let verdicts = || hosts.seen.nodes().map(|(_, node)| &node.verdict);
         let reports_loss =
             verdicts().any(|it| it.reports_definite_loss() || it.reports_possible_loss());
-        let reports_files = verdicts().any(|it| it.reports_set_aside());
+        let reports_files = verdicts().any(VerdictText::reports_set_aside);
         for key in keys {
-            let mut unused = hosts.seen.hosts.iter().flat_map(|host| host.unused_files());
+            let mut unused = hosts.seen.hosts.iter().flat_map(HostView::unused_files);
             let is_reported =
                 reports_loss || reports_files && unused.any(|file| key.is_in_file(&file.writes));
             self.track(key, is_reported, hosts);
