@@ -143,8 +143,8 @@ impl Generator {
         }
     }
 
-    /// Returns the steps, with short pauses between most boots. Nodes that start at the same instant
-    /// have their timers in phase, which hides races.
+    /// Returns the steps, with short pauses between most boots. Nodes that start at the same
+    /// instant have their timers in phase, which hides races.
     fn with_boot_jitter(mut self) -> Vec<Step> {
         for step in std::mem::take(&mut self.steps) {
             if matches!((self.steps.last(), &step), (Some(Step::Boot(_)), Step::Boot(_)))

@@ -89,7 +89,9 @@ impl Runner {
         match *step {
             Step::Stop(ref hosts) => {
                 let hosts = self.hosts_where(hosts, |power| power == Power::Running);
-                hosts.iter().for_each(|host| self.stage.begin_stop(*host));
+                for &host in &hosts {
+                    self.stage.begin_stop(host);
+                }
                 self.note(Event::StopBegins(&hosts));
             }
             Step::Crash(ref hosts) => self.crash(&self.hosts_where(hosts, Power::is_on)),
@@ -172,7 +174,9 @@ impl Runner {
     }
 
     fn crash(&mut self, hosts: &[usize]) {
-        hosts.iter().for_each(|host| self.stage.crash(*host));
+        for host in hosts {
+            self.stage.crash(*host);
+        }
         self.note(Event::Crashed(hosts));
     }
 
@@ -308,7 +312,9 @@ impl Runner {
         let remarks = self.oracle.take_remarks();
         if self.trace.is_some() && self.oracle.has_begun {
             self.print_changes();
-            remarks.iter().for_each(|remark| self.print(remark));
+            for remark in remarks {
+                self.print(&remark);
+            }
         }
     }
 

@@ -191,7 +191,7 @@ fn a_compressed_payload_keeps_its_meaning() {
 /// Checks that a retired variant without fields keeps the position that its released line has.
 fn check_retired(golden: &mut Golden, name: &str, encoded: &[u8]) -> Vec<u8> {
     let released = golden.stored(name);
-    assert_eq!(encoded, &released[..1], "{name}");
+    assert_eq!(Some(encoded), released.get(..1), "{name}");
     released
 }
 

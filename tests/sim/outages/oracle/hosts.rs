@@ -174,7 +174,9 @@ impl Hosts {
         match event {
             Event::Booted(host) => self.boot(host),
             Event::StopBegins(hosts) => {
-                hosts.iter().for_each(|host| self.all[*host].power = Power::Stopping);
+                for host in hosts {
+                    self.all[*host].power = Power::Stopping;
+                }
                 self.record_successors(hosts);
             }
             Event::LeaveBegins(host) => self.all[host].is_leaving = true,
@@ -187,7 +189,9 @@ impl Hosts {
             }
             Event::Crashed(hosts) => {
                 self.record_successors(hosts);
-                hosts.iter().for_each(|host| self.switch_off(*host, true));
+                for host in hosts {
+                    self.switch_off(*host, true);
+                }
             }
             Event::Wiped(host) => {
                 let power = self.all[host].power;

@@ -132,7 +132,9 @@ impl KeyRecord {
         let index = self.index;
         match event {
             Event::Crashed(crashed) => {
-                crashed.iter().for_each(|host| self.lose_memory(*host, hosts, findings));
+                for host in crashed {
+                    self.lose_memory(*host, hosts, findings);
+                }
             }
             // A replica still receives writes after it has begun its snapshot.
             Event::Ended(host, Exit::Stopped)
