@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: "{{ $value }} slots of {{ $labels.cluster }} went back to a snapshot"
           runbook: >-
-            All nodes with a copy had crashed, and any later writes are lost.
+            The nodes that served them last had crashed or were absent, so later writes may be missing.
             See runbooks.md#data-was-lost in the manual.
 
       - alert: ChickadeeCommandQuarantined

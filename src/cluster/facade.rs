@@ -38,7 +38,6 @@ use crate::link::waits::WaitSample;
 use crate::observers::{ClientService, SlowLogSink};
 use crate::ownership::agreement::Agreement;
 use crate::ownership::progress::Progress;
-use crate::recovery::outdated::{OutdatedSnapshot, SnapshotFate};
 use crate::recovery::snapshot::Loaded;
 use crate::recovery::steps::ProgressSteps;
 use crate::registry::Registry;
@@ -47,8 +46,9 @@ use crate::registry::users::exchange::UserExchange;
 use crate::remote_clients::RemoteClients;
 use crate::roles::fence::FenceReason;
 use crate::roles::provisional::restart::SavedJournal;
-use crate::roles::restart_wait::{RestartOptions, RestartWait};
-use crate::roles::warm_restart::SnapshotLag;
+use crate::roles::restart::decision::{Decision, Rejection, SnapshotFacts};
+use crate::roles::restart::released::{OutdatedSnapshot, SnapshotFate};
+use crate::roles::restart::wait::{RestartOptions, RestartWait};
 use crate::snapshot_requests::{SaveMode, SnapshotRequests};
 use crate::state::{ClusterHandle, ClusterState};
 use crate::status::facts::{GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
@@ -218,22 +218,10 @@ impl ClusterState {
         self.roles.reports().known(node).map(|(generation, _)| generation)
     }
 
-    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or its
-    /// use is undecided.
+    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or set
+    /// aside.
     pub fn snapshot_clock(&self) -> Option<u64> {
         self.roles.snapshot_clock()
-    }
-
-    /// Records which writes the snapshot that this node loads may lack.
-    #[doc(hidden)]
-    pub fn note_snapshot_lag(&self, lag: SnapshotLag) {
-        self.roles.warm_restart().note_lag(lag);
-    }
-
-    /// Records that the snapshot that this node loads was taken without a majority.
-    #[doc(hidden)]
-    pub fn note_snapshot_provisional(&self) {
-        self.roles.warm_restart().note_provisional();
     }
 
     /// Returns whether the store may have writes that were acknowledged without a majority.
@@ -285,7 +273,7 @@ impl ClusterState {
 
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
-        self.roles.note_restart(last_write);
+        self.roles.warm_restart().note_restart(last_write);
     }
 
     /// Returns the other voters, which the node file must keep.
@@ -321,6 +309,7 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn start_over(&self) {
         self.roles.start_over();
+        self.registry.start_over();
         self.roles.expect_restart(RestartOptions {
             wait: self.roles.restart_wait_limit(),
             ..RestartOptions::default()
@@ -392,16 +381,91 @@ impl ClusterState {
         self.roles.restore_late_member(node, resumption);
     }
 
-    /// Sets the clock of the snapshot to judge; `None` once it is used or given up.
+    /// Begins the review of the snapshot that is about to be loaded.
     #[doc(hidden)]
-    pub fn review_snapshot(&self, clock: Option<u64>) {
-        self.roles.review_snapshot(clock);
+    pub fn open_snapshot(&self, facts: SnapshotFacts) {
+        self.roles.warm_restart().open(facts);
     }
 
-    /// Returns whether the snapshot must be set aside, because slots have started without it.
+    /// Returns the reason to set the snapshot aside, if there is one. `stall` is the duration of a
+    /// stall of its load.
     #[doc(hidden)]
-    pub fn is_snapshot_late(&self) -> bool {
-        self.roles.is_snapshot_late()
+    pub fn review_snapshot(&self, stall: Duration) -> Option<Rejection> {
+        self.roles.warm_restart().note_stall(stall);
+        match self.roles.review_restart(&self.context.view(), false) {
+            Decision::SetAside(rejection) => Some(rejection),
+            Decision::Wait(_) | Decision::Use | Decision::UseAndReport => None,
+        }
+    }
+
+    /// Returns whether this node serves, and every copy of its snapshot is in sync or dropped.
+    #[doc(hidden)]
+    pub fn is_snapshot_used(&self) -> bool {
+        let own = self.roles.own_report();
+        self.context.view().phase == Phase::Active
+            && !own.in_sync.is_empty()
+            && own.kept_slots.is_empty()
+    }
+
+    /// Records that no further slot will start from the snapshot.
+    #[doc(hidden)]
+    pub fn end_snapshot_review(&self) {
+        self.roles.warm_restart().end_review();
+    }
+
+    /// Drops the copies of a snapshot that is set aside.
+    #[doc(hidden)]
+    pub fn give_up_snapshot(&self) {
+        self.roles.give_up_snapshot();
+    }
+
+    /// Returns whether this process has been the primary of a slot.
+    #[doc(hidden)]
+    pub fn has_served(&self) -> bool {
+        self.roles.warm_restart().has_served()
+    }
+
+    /// Returns whether this node has lost writes in a crash, and a slot has had no primary since.
+    #[doc(hidden)]
+    pub fn recovers_from_crash(&self) -> bool {
+        self.roles.recovers_from_crash()
+    }
+
+    /// Returns whether this node may have a copy that no other node can replace.
+    #[doc(hidden)]
+    pub fn has_last_copies(&self) -> bool {
+        !self.roles.last_copies().is_empty()
+    }
+
+    /// Prepares a snapshot, and returns whether to write it. `is_final` says whether it is that of
+    /// the stop.
+    #[doc(hidden)]
+    pub fn prepare_snapshot(&self, is_final: bool) -> bool {
+        if is_final {
+            return self.roles.prepare_final_snapshot();
+        }
+        // The file will outrank older ones, although it lacks their keys.
+        self.roles.confirm_empty_start();
+        true
+    }
+
+    /// Returns the members that have served after the snapshot, while it is under review.
+    #[doc(hidden)]
+    pub fn snapshot_outlived_by(&self) -> Option<BTreeSet<NodeId>> {
+        self.roles.warm_restart().outlived_by()
+    }
+
+    /// Returns when this process started, if it has resigned without any role left; otherwise 0.
+    #[doc(hidden)]
+    pub fn handed_over_since(&self) -> u64 {
+        // A role that is dropped, by a fence or by the resignation, leaves a doubtful copy.
+        if self.roles.own_report().doubtful.is_empty() { self.roles.stats.started.0 } else { 0 }
+    }
+
+    /// Returns the other members that serve, or have copies with which they may do so.
+    #[doc(hidden)]
+    pub fn outliving_members(&self) -> BTreeSet<NodeId> {
+        self.roles.outliving_members(&self.context.view())
     }
 
     /// Returns a receiver that is notified whenever a round ends.
@@ -450,7 +514,7 @@ impl ClusterState {
     /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
     /// [`loaded`](Self::loaded).
     pub fn begin_loading(&self) {
-        self.roles.begin_loading();
+        self.roles.warm_restart().begin_loading();
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
@@ -489,17 +553,17 @@ impl ClusterState {
     /// Judges an outdated snapshot from the last round's reports; `None` if that is not possible
     /// yet.
     pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
-        self.recovery.judge_outdated(snapshot)
+        self.roles.judge_outdated(snapshot)
     }
 
     /// Waits until an outdated snapshot can be judged.
     pub async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
-        self.recovery.await_fate(snapshot).await
+        self.roles.await_fate(snapshot).await
     }
 
     /// Carries out the decision on the outdated snapshot that was loaded.
     pub fn settle_outdated(&self, fate: SnapshotFate) {
-        self.recovery.settle_outdated(fate);
+        self.roles.settle_outdated(fate);
     }
 
     /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.

@@ -117,6 +117,20 @@ pub enum Rule {
     MajorityWins,
     /// The unconditional writes of a minority are repeated at the majority.
     CarryOver,
+    /// Slots that have started empty yield to a snapshot until the first write.
+    EmptyStartYields,
+    /// A snapshot is set aside if slots have started without its writes.
+    LateStaysOut,
+    /// A node gives up a load that has stalled.
+    StalledLoadEnds,
+    /// No slot starts while an absent member may have a newer copy.
+    AbsentIsAwaited,
+    /// No slot starts from a snapshot after which the cluster has resumed and accepted writes.
+    BypassedStaysOut,
+    /// No slot starts from a snapshot that may lack the writes of a long time.
+    OutdatedStaysOut,
+    /// Slots that start from a snapshot are reported if writes may be missing.
+    RollbackIsReported,
 }
 
 impl Rule {
@@ -160,6 +174,18 @@ impl Rule {
         Self::MissedWritesAreAwaited,
         Self::MajorityWins,
         Self::CarryOver,
+    ];
+
+    /// The rules of the decision on a snapshot.
+    #[doc(hidden)]
+    pub const OF_RESTARTS: [Self; 7] = [
+        Self::EmptyStartYields,
+        Self::LateStaysOut,
+        Self::StalledLoadEnds,
+        Self::AbsentIsAwaited,
+        Self::BypassedStaysOut,
+        Self::OutdatedStaysOut,
+        Self::RollbackIsReported,
     ];
 
     /// The rules of transactions. Breaking most of them has an effect only if something happens

@@ -318,6 +318,9 @@ pub(crate) const TOMBSTONE_SETTLED: Duration = Duration::from_secs(10);
 /// The minimum time for which the tombstone of an intent table or a watched key is kept.
 pub(crate) const TOMBSTONE_AGE_MIN: Duration = Duration::from_mins(1);
 
+/// How far the clock bound in the node file is set ahead of the newest timestamp.
+pub const CLOCK_RESERVE: Duration = Duration::from_secs(10);
+
 /// The time within which the nodes that look for a cluster join it, once it is formed.
 pub const JOIN_DELAY: Duration = Duration::from_secs(2);
 

@@ -135,6 +135,7 @@ fn stored_ring() -> StoredRing {
         has_held_keys: false,
         stopped_earlier: Some([NodeId(317)].into()),
         late_members: [(NodeId(318), RESUMPTION)].into(),
+        ..StoredRing::default()
     }
 }
 

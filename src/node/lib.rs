@@ -397,7 +397,7 @@ impl NodeState {
         if !self.cluster_state.registry().has_caught_up() {
             reasons.push("the cluster's settings and functions have not arrived".to_owned());
         } else if self.cluster_state.registry().users().is_withheld() {
-            reasons.push("other members have not confirmed the stored users".to_owned());
+            reasons.push(chickadee_overview::USERS_UNCONFIRMED.to_owned());
         }
         reasons
     }

@@ -42,6 +42,9 @@ pub struct HealthInput {
     /// The rest of that wait.
     #[doc(hidden)]
     pub wait_left: Duration,
+    /// The reasons why the observing node is not ready.
+    #[doc(hidden)]
+    pub not_ready: Vec<String>,
 }
 
 /// The state of a node that sees no more than half of the *voters*: the members that are meant to

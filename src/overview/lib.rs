@@ -53,6 +53,7 @@ use history::{History, proxied_in_span};
 pub use hot_spot::hot_spots;
 use journal::Journal;
 pub use journal::{Event, Kind};
+pub use restart::USERS_UNCONFIRMED;
 #[doc(hidden)]
 pub use secret::{SecretStatus, has_refused_file};
 use serde::{Deserialize, Serialize};

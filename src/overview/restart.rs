@@ -1,4 +1,5 @@
-//! The verdicts on a restarted cluster: its wait for absent members, and files that were set aside.
+//! The verdicts on a restart: the waits for absent members and for loads, the reasons why a node is
+//! not ready, and files that were set aside.
 
 use chickadee_base::types::StatId;
 
@@ -6,6 +7,9 @@ use super::Level;
 use super::health_input::{HealthInput, Member};
 use super::verdict::{NOT_NOW, Verdict};
 use super::words::{about, named, names};
+
+/// The reason why a node that withholds its stored users is not ready.
+pub const USERS_UNCONFIRMED: &str = "other members have not confirmed the stored users";
 
 pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
     if input.awaited.is_empty() {
@@ -25,6 +29,67 @@ pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
                     slots without one begin empty.";
         Verdict { level: Level::Bad, said, cost: cost.to_owned(), advice }
     })
+}
+
+/// Returns the verdict while slots wait for members that load their snapshots.
+pub(super) fn awaits_load(input: &HealthInput) -> Option<Verdict> {
+    let loading = |state| -> Vec<&Member> {
+        input
+            .members
+            .iter()
+            .filter(|it| it.is_well() && it.stat(StatId::LOAD_STATE) >= state)
+            .collect()
+    };
+    let (loading, stalled) = (loading(1), loading(2));
+    if loading.is_empty() || input.slots.unserved == 0 || input.slots.gone == 0 {
+        return None;
+    }
+    let cost = "Keys are not served until then, because a snapshot can have their newest copies."
+        .to_owned();
+    Some(if stalled.is_empty() {
+        let said = format!("The cluster waits for the snapshot of {} to load.", named(&loading));
+        let advice =
+            "Let it finish. `chickadee status` on that host shows the progress.".to_owned();
+        Verdict { level: Level::Busy, said, cost, advice }
+    } else {
+        let stalled = named(&stalled);
+        let said =
+            format!("The cluster waits for the snapshot of {stalled}, whose load has stalled.");
+        let advice = format!(
+            "Check the disk of {stalled}. To continue without it before `cluster.restart_wait` has \
+             passed, stop {stalled} and run `chickadee form`."
+        );
+        Verdict { level: Level::Bad, said, cost, advice }
+    })
+}
+
+/// Adds the reasons why the observing node is not ready to a verdict.
+pub(super) fn with_readiness(input: &HealthInput, mut verdict: Verdict) -> Verdict {
+    let own = input.members.iter().find(|member| member.is_self);
+    // The verdict on a node without a cluster consists of that reason.
+    let Some(own) = own.filter(|_| !input.not_ready.is_empty() && input.waiting_for.is_none())
+    else {
+        return verdict;
+    };
+    let reasons = format!("{} is not ready: {}.", own.name, input.not_ready.join("; "));
+    if verdict.level == Level::Well {
+        verdict = Verdict {
+            level: Level::Busy,
+            said: reasons,
+            cost: String::new(),
+            advice: NOT_NOW.to_owned(),
+        };
+    } else {
+        verdict.cost.push_str(if verdict.cost.is_empty() { "" } else { " " });
+        verdict.cost.push_str(&reasons);
+    }
+    if input.not_ready.iter().any(|reason| reason == USERS_UNCONFIRMED) {
+        verdict.advice.push_str(
+            " Stored users cannot log in here until more members answer. If those are lost, run \
+             `chickadee form`.",
+        );
+    }
+    verdict
 }
 
 pub(super) fn has_unused_snapshots(input: &HealthInput) -> Option<Verdict> {

@@ -12,7 +12,7 @@ use super::foreign_nodes::with_foreign_cluster;
 use super::health_input::{HealthInput, Member, SlotsShort};
 use super::host::{has_wrong_clocks, host_faults};
 use super::hot_spot::hot_spots;
-use super::restart::{awaits_members, has_unused_snapshots};
+use super::restart::{awaits_load, awaits_members, has_unused_snapshots, with_readiness};
 use super::secret::{has_replaced_secrets, with_secret_step};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::symptoms::{
@@ -111,7 +111,8 @@ pub(super) fn verdict_with(
         }
         (judged, None) => judged.unwrap_or_else(|| is_well(input, observations)),
     };
-    with_foreign_cluster(input, with_hot_spots(input, with_secret_step(input, judged)))
+    let judged = with_secret_step(input, with_readiness(input, judged));
+    with_foreign_cluster(input, with_hot_spots(input, judged))
 }
 
 /// Returns the health input as it would be if all suspects answered.
@@ -147,6 +148,7 @@ fn first_cause(input: &HealthInput, observations: Observations) -> Option<Verdic
     let rules = [
         looks_for_cluster,
         |input: &HealthInput, _| awaits_members(input),
+        |input: &HealthInput, _| awaits_load(input),
         sees_minority,
         lacks_data,
         has_members_too_old,
@@ -338,11 +340,14 @@ fn has_rolled_back(observations: Observations) -> Option<Verdict> {
     let (at, _) = observations.rollback?;
     let slots = super::slot_count(observations.rollback).into();
     let said = format!(
-        "{} of the keys went back to a snapshot at {}: any later writes were lost.",
+        "{} of the keys went back to a snapshot at {}: later writes may have been lost.",
         part(slots),
         time(at)
     );
-    let cost = format!("All nodes with a copy of {} slots had crashed.", count(slots));
+    let cost = format!(
+        "The nodes that served {} slots last were absent, or had not saved their last state.",
+        count(slots)
+    );
     Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
 }
 

@@ -44,6 +44,7 @@
 //! `sides` covers ties and merges, `boots` restarts of most nodes, and `fleet` a random mix.
 //! `restarts` enumerates the restarts of three nodes, and `returns` covers replaced hosts.
 //! `outages` draws stories of several outages in a row, on disks that can stall (`disk`).
+//! `sequels` has fixed ones, and breaks each rule of the decision on a snapshot.
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -78,6 +79,7 @@ mod reads;
 mod restarts;
 mod returns;
 mod scale;
+mod sequels;
 mod sides;
 mod sleepers;
 mod splits;

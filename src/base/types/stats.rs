@@ -189,6 +189,18 @@ impl StatId {
     /// The snapshot files that the node has set aside.
     #[doc(hidden)]
     pub const UNUSED_SNAPSHOTS: Self = Self(94);
+    /// 1 while the node recovers with a snapshot that lists its empty slots too.
+    #[doc(hidden)]
+    pub const SNAPSHOT_LISTS_EMPTY: Self = Self(95);
+    /// 1 while the node would give up the slots that it has started empty, for a snapshot.
+    #[doc(hidden)]
+    pub const IS_BLANK: Self = Self(96);
+    /// 1 while the node loads its snapshot, and 2 if that has stalled.
+    #[doc(hidden)]
+    pub const LOAD_STATE: Self = Self(97);
+    /// When the node's previous process started, if that has handed all its roles over.
+    #[doc(hidden)]
+    pub const HANDED_OVER_SINCE: Self = Self(98);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

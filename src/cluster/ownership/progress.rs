@@ -41,12 +41,15 @@ impl Ownership {
         self.context.metrics.cluster.sync_progress.set(ratio);
     }
 
-    /// Ends the warm restart once all copies are in sync. Returns whether this node should now
-    /// announce itself as active. A joining node that is in sync may still have to sync more slots
+    /// Ends the warm restart once all copies are in sync. Returns the phase that this node should
+    /// now announce. A joining node that is in sync may still have to sync more slots
     /// (`widen_target`), or wait for other joining nodes.
-    pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> bool {
+    pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> Option<Phase> {
         if self.widen_target(view) {
-            return false;
+            return None;
+        }
+        if view.phase == Phase::Joining && self.roles.has_displaced_empty_start(view) {
+            return Some(Phase::Returning);
         }
         let done = match view.phase {
             Phase::Joining => {
@@ -62,7 +65,7 @@ impl Ownership {
             self.roles.confirm_kept_copies();
             self.roles.provisional.settle_inherited(&self.context);
         }
-        done && !awaits_other_joiners(view, self.context.clock.wall())
+        (done && !awaits_other_joiners(view, self.context.clock.wall())).then_some(Phase::Active)
     }
 
     /// Publishes the result of a round, for status and metrics.

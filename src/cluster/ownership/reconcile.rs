@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, Phase, Quorum, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Quorum, Slot, SlotSet};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::RoundNotice;
 use chickadee_system::runtime::beat;
@@ -143,7 +143,7 @@ impl Reconciler {
                     Action::Pull { from, slots, lone } => {
                         awaited.push(Box::pin(Arc::clone(self).pull_for_round(from, slots, lone)));
                     }
-                    Action::Activate => members.announce(Phase::Active).await,
+                    Action::Announce(phase) => members.announce(phase).await,
                     Action::Send(queues) => self.replicator.drive(queues),
                     // Syncs and handovers run concurrently with later rounds.
                     Action::Sync(source, slots) => {

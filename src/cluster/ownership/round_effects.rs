@@ -114,7 +114,8 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
         Effect::MakePlan(peers) => {
             let own = roles.own_report();
             roles.forget_last_run(&own.primary);
-            let plan = ownership.plan(round.view(), &own, &peers, round.unreachable());
+            let mut plan = ownership.plan(round.view(), &own, &peers, round.unreachable());
+            ownership.apply_restart_decision(round.view(), &mut plan);
             round.handle_plan(RoundPlan { plan, primary: own.primary, peers }, &epoch(ownership));
         }
         Effect::StartPlan(plan) => {
@@ -163,9 +164,9 @@ fn start_plan(
     for (of, slots) in &plan.handovers {
         handovers.push((*of, ownership.pending_handovers.begin(*of, slots.clone())));
     }
-    let turns_active = ownership.follow_phase(plan.progress, view);
+    let next_phase = ownership.follow_phase(plan.progress, view);
     ownership.publish_progress(plan.progress);
-    PlanStart { to_drive, is_settling, handovers, turns_active, attempt: ownership.attempt() }
+    PlanStart { to_drive, is_settling, handovers, next_phase, attempt: ownership.attempt() }
 }
 
 /// Compares other nodes' copies with this node's, and records their terms.

@@ -21,7 +21,7 @@
 //!   A copy from before a restart also waits for every dead member, which may have been a
 //!   custodian.
 //! - A restarted cluster waits for its absent members, unless every slot has a current copy
-//!   (`roles::restart_wait`).
+//!   (`roles::restart`).
 //!
 //! A slot that starts empty while members are dead gets a *hollow term*, with the counter 0. Every
 //! other term beats it, because this node may be the one that is cut off.
@@ -40,7 +40,7 @@ use super::Ownership;
 use super::attempt::ClaimAttempt;
 use crate::link::ToDrive;
 use crate::link::write_batch::WriteBatch;
-use crate::roles::late_members::StartedSlots;
+use crate::roles::restart::late_members::StartedSlots;
 use crate::view::View;
 
 impl Ownership {
@@ -64,6 +64,7 @@ impl Ownership {
             let reported_until = events.map(|it| it.reported_until);
             self.observers.events.note_taken(slot, self.context.wall(), reported_until);
             self.announce_term(&shard, slot, &mut attempt.to_drive);
+            self.roles.warm_restart().note_served();
             self.roles.reports().changed();
         }
     }

@@ -9,12 +9,11 @@
 //! - `pull`: merges the other copies of a slot into this node's copy, before this node becomes the
 //!   primary.
 //! - `chunked`: transfers large collections in parts.
-//! - `snapshot`, `outdated`: write and load snapshots, and decide whether an old one is usable.
+//! - `snapshot`: writes and loads snapshots.
 
 mod admission;
 mod chunked;
 mod comparison;
-pub(super) mod outdated;
 mod pull;
 pub(super) mod repair;
 pub(super) mod snapshot;

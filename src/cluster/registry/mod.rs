@@ -185,6 +185,16 @@ impl Registry {
         self.note_saved(revision, true);
     }
 
+    /// Forgets the entries and users of a cluster that this node has abandoned.
+    pub(crate) fn start_over(&self) {
+        let mut table = lock(&self.table);
+        *table = RegistryTable::default();
+        self.libraries.store(Arc::default());
+        self.revisions.send_modify(|revisions| revisions.settings += 1);
+        drop(table);
+        self.users.start_over();
+    }
+
     /// Returns the revision of the libraries that this node last read from disk or tried to write.
     pub fn saved_revision(&self) -> u64 {
         self.effects.borrow().revisions.libraries

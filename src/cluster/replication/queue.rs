@@ -102,6 +102,7 @@ impl Replication {
         slot: Slot,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
+        self.roles.note_void_write();
         let view = self.context.view.load();
         let is_needed = view.links(slot).any(|link| link.is_unconfirmed(slot))
             && shard.header(slot).copy.is_primary()

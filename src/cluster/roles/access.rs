@@ -14,7 +14,7 @@ use super::active_syncs::ActiveSyncs;
 use super::fence::Fence;
 use super::hints::Hints;
 use super::reports::SlotReports;
-use super::warm_restart::WarmRestart;
+use super::restart::warm_restart::WarmRestart;
 
 impl Roles {
     /// Returns the table of the last known primary of each slot.

@@ -35,7 +35,8 @@ impl Roles {
         bypasses.keys().copied().collect()
     }
 
-    /// Returns the doubtful slots whose missed writes have ended with the process that had them.
+    /// Returns the doubtful slots whose missed writes have ended with the process that had them. A
+    /// process that has handed its roles over has passed its writes on to the other members.
     pub(crate) fn slots_with_lost_writes(&self) -> SlotSet {
         let bypasses = lock(&self.bypasses.0).clone();
         let mut lost = SlotSet::new();
@@ -43,11 +44,18 @@ impl Roles {
             return lost;
         }
         let peers = self.reports.peers();
+        let mut handed_over = SlotSet::new();
         for (node, (since, slots)) in &bypasses {
-            let started = self.stats.stat(*node, StatId::STARTED_AT);
-            if peers.get(node).is_none_or(|peer| !peer.fresh) || started > Some(since.0) {
+            let stat = |id| self.stats.stat(*node, id);
+            if peers.get(node).is_none_or(|peer| !peer.fresh) {
                 lost.union_with(slots);
+            } else if stat(StatId::STARTED_AT) > Some(since.0) {
+                let is_orderly = stat(StatId::HANDED_OVER_SINCE).is_some_and(|at| at <= since.0);
+                if is_orderly { &mut handed_over } else { &mut lost }.union_with(slots);
             }
+        }
+        if !lost.is_empty() {
+            lost.union_with(&handed_over);
         }
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.fresh) {
             let mut current = peer.report.in_sync.clone();

@@ -8,9 +8,9 @@
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
 //! - `quorum_state`, `quorum`, `provisional`: whether a majority answers, and the work without one.
 //! - `bypass`, `writes`: the writes that copies lack after an absence, and who has accepted any.
-//! - `restart_wait`, `late_members`, `set_aside`: absent members, and the copies that come late.
+//! - `restart`, `set_aside`: absent members, snapshots, and the copies that come late.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
-//! - `active_syncs`, `warm_restart`, `watermarks`, `custody`: the state of this node's copies.
+//! - `active_syncs`, `watermarks`, `custody`: the state of this node's copies.
 //! - `stats`: the statistics that the members report.
 //! - `access`: accessors and counters.
 
@@ -21,7 +21,6 @@ mod custody;
 mod failover;
 pub(super) mod fence;
 mod hints;
-pub(super) mod late_members;
 mod outage;
 pub(super) mod provisional;
 pub(super) mod quorum;
@@ -29,13 +28,12 @@ pub(super) mod quorum_state;
 mod reachability;
 mod redirects;
 pub(super) mod reports;
-pub(super) mod restart_wait;
+pub(super) mod restart;
 mod role;
 pub(super) mod route;
 mod set_aside;
 pub(super) mod stats;
 mod timer_lag;
-pub(super) mod warm_restart;
 pub(super) mod watermarks;
 mod writes;
 
@@ -49,9 +47,9 @@ use custody::CustodyDeclined;
 use fence::Fence;
 use hints::Hints;
 use reports::SlotReports;
+use restart::warm_restart::WarmRestart;
 use stats::MemberStats;
 use tokio::sync::{Notify, watch};
-use warm_restart::WarmRestart;
 
 use crate::context::NodeContext;
 use crate::links::Links;
@@ -72,10 +70,12 @@ pub(super) struct Roles {
     fence: Fence,
     quorum_state: quorum::SharedQuorumState,
     bypasses: bypass::Bypasses,
-    wait: restart_wait::SharedWait,
-    late: late_members::SharedLateState,
+    wait: restart::wait::SharedWait,
+    late: restart::late_members::SharedLateState,
     pub(super) set_aside: set_aside::SetAsideRequest,
     has_held_keys: AtomicBool,
+    /// Whether this node has run a write command that changed nothing.
+    has_run_void_write: AtomicBool,
     pub(super) provisional: provisional::ProvisionalWrites,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
@@ -119,10 +119,11 @@ impl Roles {
             fence: Fence::new(context.clock.now()),
             quorum_state: quorum::SharedQuorumState::new(context),
             bypasses: bypass::Bypasses::default(),
-            wait: restart_wait::SharedWait::default(),
+            wait: restart::wait::SharedWait::default(),
             late: Mutex::default(),
             set_aside: set_aside::SetAsideRequest::default(),
             has_held_keys: AtomicBool::default(),
+            has_run_void_write: AtomicBool::default(),
             provisional: provisional::ProvisionalWrites::default(),
             custody_declined: CustodyDeclined::default(),
             round_request: Notify::new(),

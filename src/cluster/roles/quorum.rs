@@ -76,11 +76,6 @@ impl Roles {
         (quorum_state.voters().others().collect(), quorum_state.voters().revision())
     }
 
-    /// Returns the voters that were members when this node last stopped.
-    pub(crate) fn former_voters(&self) -> BTreeSet<NodeId> {
-        &self.voters().0 & &self.context.options.former
-    }
-
     pub(super) fn counted_voters(&self) -> BTreeSet<NodeId> {
         lock(&self.quorum_state.machine).voters().counted().collect()
     }
@@ -396,7 +391,7 @@ impl Roles {
 /// The exclusion of other members.
 impl Roles {
     /// Returns the severity with which this node excludes a member under `quorum`.
-    pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
+    pub(crate) fn severity(member: &MemberInfo, quorum: Quorum) -> Severity {
         if quorum != Quorum::Majority {
             Severity::Bypassed
         } else if member.state == MemberState::Left {

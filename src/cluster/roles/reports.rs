@@ -15,7 +15,6 @@ use chickadee_store::Store;
 use chickadee_system::runtime::tasks::lock;
 
 use super::Roles;
-use super::warm_restart::LOADING;
 use crate::view::View;
 
 /// A peer's last report.
@@ -204,15 +203,6 @@ impl SlotReports {
             served.union_with(&peer.report.primary);
         }
         served.len() == usize::from(SLOTS)
-    }
-
-    /// Returns whether a peer last reported that it has restarted without any copy.
-    pub(super) fn has_restarted_empty(&self, node: NodeId) -> bool {
-        lock(&self.peers).get(&node).is_some_and(|PeerReport { report, .. }| {
-            ![0, LOADING].contains(&report.kept)
-                && report.kept_slots.is_empty()
-                && report.in_sync.is_empty()
-        })
     }
 
     /// Returns whether a peer last reported a copy in sync, and no fence.

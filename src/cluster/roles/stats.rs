@@ -8,7 +8,6 @@ use chickadee_base::types::{Instant, NodeId, NodeStats, StatId, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
 use super::Roles;
-use super::warm_restart::SnapshotLag;
 use crate::view::View;
 
 /// The latest stats of each member, including this node.
@@ -18,7 +17,7 @@ pub(crate) struct MemberStats {
     /// The number of times that this node's stats changed. Changes that occur even on an idle
     /// node, such as the growing uptime, do not count.
     own_changes: AtomicU64,
-    started: WallMillis,
+    pub(crate) started: WallMillis,
 }
 
 impl MemberStats {
@@ -72,26 +71,23 @@ impl MemberStats {
             lost: roles.slots_lost() as u64,
             ..own
         };
-        let lag = roles.warm_restart().lag();
         let view = roles.context.view();
         let wait = roles.restart_wait(&view).filter(|it| it.is_for_snapshots);
         let wait = wait.map_or(0, |it| u64::try_from(it.left.as_millis() + 1).unwrap_or(u64::MAX));
         let optional = [
             (StatId::RESTART_WAIT_MILLIS, wait),
-            (StatId::SNAPSHOT_CURRENT, roles.is_snapshot_current(&view).into()),
             (StatId::NEWEST_WRITE, roles.newest_write().max(1)),
             (StatId::HAS_HELD_KEYS, roles.has_held_keys().into()),
             (StatId::STARTED_AT, self.started.0),
-            (StatId::HAS_SNAPSHOT, roles.warm_restart().has_snapshot().into()),
-            (StatId::SNAPSHOT_BEHIND, (lag == Some(SnapshotLag::Behind)).into()),
-            (StatId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
+            (StatId::HANDED_OVER_SINCE, roles.handed_over_since()),
             (StatId::ROLLED_BACK_SLOTS, roles.warm_restart().rolled_back()),
             (StatId::CUSTODY_DECLINED, roles.custody_declined_under()),
             (StatId::RECOVERED_SLOTS, roles.slots_recovered() as u64),
             (StatId::STALE_SLOTS, roles.stale.load(Ordering::Relaxed) as u64),
             (StatId::DROPPED_WRITES, roles.provisional.dropped()),
         ];
-        for (id, value) in optional.into_iter().filter(|(_, value)| *value > 0) {
+        let optional = optional.into_iter().chain(roles.restart_stats(&view));
+        for (id, value) in optional.filter(|(_, value)| *value > 0) {
             stats.set(id, value);
         }
         stats

@@ -152,12 +152,26 @@ impl StatusReporter {
                 && self.roles.declines_custody(&view, node)
                 && peers.get(&node).is_none_or(|peer| !peer.report.in_sync.contains(slot))
         };
+        // A node becomes active only once all its slots are in sync, which those of an absent
+        // member may never be.
+        let mut served = self.roles.own_report().primary;
+        for peer in peers.values() {
+            served.union_with(&peer.report.primary);
+        }
+        let is_complete = served == SlotSet::full()
+            || view.table.members.iter().all(|it| {
+                !it.is_placed()
+                    || it.identity.node == view.me
+                    || !it.is_gone() && it.identity.phase != Phase::Paused
+            });
+        let may_serve =
+            |phase| phase == Some(Phase::Active) || is_complete && phase != Some(Phase::Paused);
         let has_successor = |slot: &Slot| {
             view.replica_set(*slot).any(|placed| {
                 placed.node != view.me
                     && !is_declined(*slot, placed.node)
                     && placed.standing != Liveness::Gone
-                    && view.phase_of(placed.node) != Some(Phase::Paused)
+                    && may_serve(view.phase_of(placed.node))
             })
         };
         let awaited = unclaimed.iter().filter(has_successor).count();

@@ -182,6 +182,7 @@ impl StatusReporter {
         HealthInput {
             awaited,
             wait_left: wait.map(|it| it.left).unwrap_or_default(),
+            not_ready: Vec::new(),
             now: wall,
             cluster: facts.name.to_string(),
             replicas: facts.replicas,

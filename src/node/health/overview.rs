@@ -201,6 +201,7 @@ impl NodeState {
         HealthInput {
             snapshots,
             minority: self.minority.minority(),
+            not_ready: self.reasons(),
             ..self.cluster_state.health_input()
         }
     }

@@ -2,6 +2,7 @@
 //! to the host (`Seams`: network, clock, randomness and data folder). Errors in any of them surface
 //! here, before a port is bound.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +10,9 @@ use chickadee_base::hlc::Hlc;
 use chickadee_base::types::{
     ClusterFacts, ClusterId, Identity, MemberRecord, NodeId, NodeMeta, Phase, Zone,
 };
-use chickadee_cluster::{ClusterOptions, ClusterParts, ClusterState, RestartOptions};
+use chickadee_cluster::{
+    ClusterOptions, ClusterParts, ClusterState, RestartOptions, SnapshotFacts, SnapshotLag,
+};
 use chickadee_peer::membership::service::{
     MemberCodec, MemberTable, MembersOptions, VersionedKeys,
 };
@@ -125,6 +128,26 @@ impl Bootstrap {
     /// Returns whether this node has a snapshot of a cluster that has held keys.
     pub(crate) fn has_data(&self) -> bool {
         self.has_snapshot && self.stored_ring().has_held_keys
+    }
+
+    /// Returns the other members that had a place on the stored ring.
+    fn placed_members(&self) -> BTreeSet<NodeId> {
+        let stored = self.stored_ring().members;
+        let is_removed = |node| stored.iter().any(|it| it.identity.node == node && it.removed);
+        self.file.members.iter().map(|seed| seed.node).filter(|node| !is_removed(*node)).collect()
+    }
+
+    /// Returns what the node file says about the last stop, for a snapshot with this lag.
+    pub(crate) fn last_stop(&self, lag: SnapshotLag) -> SnapshotFacts {
+        let StoredRing { stopped_earlier, outlived_by, .. } = self.stored_ring();
+        // The file of an older release names only those that have stopped earlier.
+        let outlived_by = outlived_by.0.unwrap_or_else(|| match lag {
+            SnapshotLag::Outlived => {
+                &self.placed_members() - &stopped_earlier.clone().unwrap_or_default()
+            }
+            SnapshotLag::Complete | SnapshotLag::Behind => BTreeSet::new(),
+        });
+        SnapshotFacts { lag, stopped_earlier, outlived_by, ..SnapshotFacts::default() }
     }
 
     fn placeholders(&self, addresses: &Addresses) -> Vec<MemberRecord> {
@@ -351,7 +374,8 @@ impl Bootstrap {
         cluster_state.expect_restart(RestartOptions {
             wait: self.config.cluster.restart_wait,
             expects_snapshots: ring.has_held_keys && (self.has_snapshot || has_peer_snapshot),
-            stopped_earlier: ring.stopped_earlier,
+            ring: self.placed_members(),
+            handed_over_since: ring.handed_over_since.0.unwrap_or(0),
         });
         Ok(cluster_state)
     }

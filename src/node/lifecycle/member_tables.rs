@@ -12,13 +12,18 @@ use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::types::{ClusterFacts, Identity, MemberState, Phase};
+use chickadee_cluster::Rejection;
 use chickadee_cluster::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable};
 use chickadee_system::config::MinorityPolicy;
 use chickadee_system::runtime::clock::within;
+use futures_util::future::join;
 use tokio::sync::watch;
 
+use super::warm_start::describe;
 use crate::NodeState;
+use crate::persist::writers::{library_file, user_file};
+use crate::persist::{Storage, StorageError, aside};
 
 /// The time that each member of the cluster adds to the window in which joins are collected.
 const WINDOW_PER_MEMBER: Duration = Duration::from_millis(25);
@@ -91,9 +96,14 @@ fn without_cluster(table: &MemberTable) -> Arc<MemberTable> {
 
 /// Gives up the data of a cluster that this node has abandoned.
 async fn start_over(inner: &NodeState, table: &MemberTable) {
-    const REASON: &str = "this node has joined another cluster";
+    const REASON: &str = describe(Rejection::OtherCluster);
     inner.cluster_state.publish(without_cluster(table));
-    inner.cluster_state.start_over();
+    // The files are queued first, so that the empty tables do not replace them.
+    let set_aside = inner.files.run(set_aside_registry);
+    let (set_aside, ()) = join(set_aside, async { inner.cluster_state.start_over() }).await;
+    if let Err(error) = set_aside {
+        log::error!(%error, "users or functions of the abandoned cluster could not be set aside");
+    }
     let _one_at_a_time = inner.snapshots.disk.snapshot_lock.acquire().await;
     if inner.cluster_state.has_unproved_copies() {
         inner.snapshots.disk.set_aside_late(REASON).await;
@@ -101,6 +111,17 @@ async fn start_over(inner: &NodeState, table: &MemberTable) {
         // The copies in memory are newer, and are set aside when the node lifts its fence.
         inner.snapshots.disk.set_aside_superseded(REASON).await;
     }
+}
+
+/// Sets aside the files of the stored users and the function libraries.
+fn set_aside_registry(storage: &dyn Storage) -> Result<(), StorageError> {
+    for name in [user_file::NAME, library_file::NAME] {
+        if storage.contains(name)? {
+            let file = aside::set_aside(storage, name)?;
+            log::warn!(file, "users or functions are set aside: this node joins another cluster");
+        }
+    }
+    Ok(())
 }
 
 /// Tells the cluster layer which voters count, given how this node has formed its cluster.

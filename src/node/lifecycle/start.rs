@@ -153,6 +153,7 @@ async fn start_parts(
         &tasks,
     );
     let users_digest = bootstrap.users_digest();
+    let last_stop = bootstrap.last_stop(disk.lag());
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server =
@@ -213,7 +214,7 @@ async fn start_parts(
         reloader: Reloader::new(&config, certificate_watch, secret_watch),
         config,
     });
-    inner.begin_warm_start(file.clock_high, &control);
+    inner.begin_warm_start(last_stop, file.clock_high, &control);
     inner.serve_admin(ports.admin, &admin);
     service.start(&gossip, parts);
     inner.watch_address(host, &control);

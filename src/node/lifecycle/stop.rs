@@ -114,14 +114,20 @@ impl NodeState {
         self.shutdown.begun.open();
         self.listeners.client.stop();
         self.send_clients_away().await;
+        // The ring would give a paused node slots, and the others would drop their copies of them.
+        let view = self.cluster_state.view();
+        let stays_off_ring = view.table.formed
+            && view.phase == Phase::Joining
+            && !self.cluster_state.has_last_copies();
         let leaves = self.config.cluster.on_stop == StopPolicy::Leave
+            && !stays_off_ring
             && !self.address_watch.is_outdated()
             && self.try_to_drain().await;
         let stopped = if leaves {
             self.depart().await;
             Ok(())
         } else {
-            self.pause().await
+            self.pause(if stays_off_ring { Phase::Leaving } else { Phase::Paused }).await
         };
         self.end().await;
         stopped
@@ -152,11 +158,12 @@ impl NodeState {
     }
 
     /// Hands the primary roles over to the next in-sync replicas, writes the snapshot and stops the
-    /// tasks. The node keeps its position on the ring.
-    async fn pause(&self) -> Result<(), PauseError> {
+    /// tasks. The node keeps its position on the ring, or announces that it has left if
+    /// `phase` is `Leaving`.
+    async fn pause(&self, phase: Phase) -> Result<(), PauseError> {
         log::info!("pausing: handing over slots");
         let had = Mutex::new(self.cluster_state.primary_slots());
-        self.members.set_phase(Phase::Paused).await;
+        self.members.set_phase(phase).await;
         let timeout = self.total_timeout();
         let began = self.clock.now();
         // Wait until the new primaries report their roles: the response to a handover may still be
@@ -171,7 +178,7 @@ impl NodeState {
                 let (awaited, _) = inner.cluster_state.unclaimed(&had);
                 // With one copy per slot, the next primaries are custodians, which are chosen only
                 // once the view shows this node as paused.
-                let is_paused = inner.cluster_state.view().phase == Phase::Paused;
+                let is_paused = inner.cluster_state.view().phase == phase;
                 (expects_none && awaited == 0 && is_paused, awaited)
             })
             .await;
@@ -200,6 +207,9 @@ impl NodeState {
         let left = self.remainder(left, began);
         if self.wait_for_disk(left, self.save_provisional_writes()).await.is_none() {
             log::error!("provisional writes were not stored in time");
+        }
+        if phase == Phase::Leaving {
+            self.members.leave().await;
         }
         self.stop_tasks().await;
         saved

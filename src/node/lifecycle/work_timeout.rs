@@ -27,6 +27,11 @@ impl WorkTimeout {
         Self { deadline, stall_timeout, stalled_for: Duration::ZERO, checked_at: now, steps: None }
     }
 
+    /// Returns the time without progress, as of the last check.
+    pub(crate) const fn stalled_for(&self) -> Duration {
+        self.stalled_for
+    }
+
     /// Records the work's count of steps, if that is known, and returns whether the time is over.
     /// Any change of the count is progress.
     pub fn has_expired(&mut self, steps: Option<u64>, now: Instant) -> bool {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use chickadee_base::types::{
-    Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
+    Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase, Trailer,
 };
 use chickadee_peer::wire::member::Ancestry;
 use chickadee_peer::wire::split::Resumption;
@@ -23,6 +23,10 @@ pub(crate) struct StoredRing {
     pub stopped_earlier: Option<BTreeSet<NodeId>>,
     /// The members without whose copies slots have started.
     pub late_members: BTreeMap<NodeId, Resumption>,
+    /// The members that have served after the snapshot. Releases without level 7 omit them.
+    pub outlived_by: Trailer<BTreeSet<NodeId>>,
+    /// When the process that wrote this started, if it has handed all its roles over.
+    pub handed_over_since: Trailer<u64>,
 }
 
 /// Returns the record that stands for a member until it appears.

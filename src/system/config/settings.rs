@@ -1024,11 +1024,9 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Switch,
         default: "true",
         doc: "Whether a stopping node saves its data to a file for its next start.",
-        more: "The data is compared with the other copies before it is used. A file older than \
-               `cluster.tombstone_grace` is used only if the whole cluster stopped at about the \
-               time at which the file was written, and some slots still have no primary after the \
-               restart. A file that cannot be loaded completely is renamed and kept in \
-               `node.data_dir`.",
+        more: "The data is compared with the other copies before it is used. A slot starts from \
+               the file only if no node has a newer copy. A file that cannot be loaded completely \
+               is renamed and kept in `node.data_dir`.",
         put: |c, v| c.snapshot.enabled = v.switch(),
         get: |c| Value::Switch(c.snapshot.enabled),
         ..BLANK

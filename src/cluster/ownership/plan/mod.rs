@@ -17,7 +17,7 @@ use super::progress::Progress;
 use crate::fault_injection::Rule;
 use crate::link::peer_health::Liveness;
 use crate::roles::reports::{PeerReport, any_sees_more_members};
-use crate::roles::warm_restart::LOADING;
+use crate::roles::restart::warm_restart::LOADING;
 use crate::view::{Placed, View};
 
 /// The input of a plan.
@@ -130,8 +130,12 @@ impl<'a> ReportSummary<'a> {
                 || known.peers.get(&node).is_some_and(|peer| peer.fresh && peer.is_reliable())
         };
         let all_heard = !any_sees_more_members(known.peers) && known.view.peers().all(has_reported);
+        // A paused member with roles is still running, and needs the others to become active.
+        let with_roles =
+            known.peers.iter().filter(|(_, it)| it.fresh && !it.report.primary.is_empty());
+        let unawaited = with_roles.map(|(node, _)| node).chain(known.excused).copied().collect();
         let awaits_paused =
-            known.view.awaits_paused(known.excused) && !Rule::PausedIsAwaited.is_broken();
+            known.view.awaits_paused(&unawaited) && !Rule::PausedIsAwaited.is_broken();
         let awaits_dead = known.view.dead_ring_members().any(|it| !known.excused.contains(&it));
         Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
     }

@@ -128,12 +128,10 @@ impl Ownership {
         if is_idle {
             self.roles.correct_hints();
         }
-        let warm_restart = self.roles.warm_restart();
         let is_settled = is_idle
             && !self.has_pending_handovers()
             && self.roles.syncs().in_progress().is_empty()
-            && warm_restart.until() == 0
-            && !warm_restart.is_pending()
+            && !self.roles.has_unproved_copies()
             && is_settled(
                 &self.context.view(),
                 &self.roles.own_report(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chickadee_base::types::{NodeId, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::membership::service::MemberTable;
 use chickadee_peer::wire::message::{CopyDescription, Terms};
@@ -105,8 +105,8 @@ pub(crate) struct PlanStart {
     pub(crate) is_settling: bool,
     /// The handovers that are now registered as pending.
     pub(crate) handovers: Vec<(NodeId, Arc<SlotSet>)>,
-    /// Whether this node should now announce the phase *active*.
-    pub(crate) turns_active: bool,
+    /// The phase that this node should now announce.
+    pub(crate) next_phase: Option<Phase>,
     /// The attempt to take the slots that have no primary.
     pub(crate) attempt: ClaimAttempt,
 }

@@ -86,8 +86,8 @@ pub(crate) enum Action {
         /// The requested slots for which both this node and `of` hold the primary role.
         both: SlotSet,
     },
-    /// Announce that this node is active.
-    Activate,
+    /// Announce a new phase of this node.
+    Announce(Phase),
 }
 
 /// The subject of a request, which routes its answer.
@@ -439,9 +439,7 @@ impl Round {
             let both = slots.intersection(&primary);
             self.actions.push_back(Action::AskHandover { of, slots, both });
         }
-        if start.turns_active {
-            self.actions.push_back(Action::Activate);
-        }
+        self.actions.extend(start.next_phase.map(Action::Announce));
         if !self.has_quorum {
             self.is_idle = false;
             return self.end();

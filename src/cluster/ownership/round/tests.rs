@@ -100,7 +100,7 @@ impl Simulation {
         };
         let from = node;
         match act {
-            None | Some(Action::Send(_) | Action::Activate) => {}
+            None | Some(Action::Send(_) | Action::Announce(_)) => {}
             Some(Action::Ask { node: of, about, request, .. }) => {
                 self.in_flight.push(Message::Question { of, from, about, request });
             }

@@ -96,6 +96,11 @@ impl StoredUsers {
         self.note_saved(self.inspect(UserSet::revision), true);
     }
 
+    /// Forgets the users of a cluster that this node has abandoned.
+    pub(super) fn start_over(&self) {
+        self.update(UserSet::clear);
+    }
+
     /// Calls `enforcer` now and within each change, under the lock of the table.
     pub fn set_enforcer(&self, enforcer: Enforcer) {
         let mut copy = lock(&self.copy);

@@ -71,6 +71,11 @@ impl UserSet {
         self.revision
     }
 
+    /// Forgets the whole table, including what it has seen.
+    pub(super) fn clear(&mut self) {
+        self.revision += u64::from(std::mem::take(&mut self.table) != UserTable::default());
+    }
+
     /// Returns the definitions that apply, sorted by name.
     pub(super) fn definitions(&self) -> Vec<&StoredUser> {
         let mut users: Vec<_> = self.table.users.values().collect();

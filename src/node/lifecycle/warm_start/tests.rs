@@ -282,13 +282,12 @@ async fn a_cluster_that_was_off_for_a_weekend_comes_back_with_all_keys() {
 #[tokio::test]
 async fn an_outdated_snapshot_brings_nothing_to_a_running_cluster() {
     let mut fleet = Fleet::new(2).await;
-    let snapshot = fleet.go_on_without_the_first().await;
+    fleet.go_on_without_the_first().await;
     fleet.restart_after(50 * MINUTE, &[1]).await;
     fleet.start(&[0]).await;
     fleet.ready().await;
     assert_eq!(fleet.keys().await, second_half());
-    assert_eq!(fleet.file(0, "snapshot-superseded"), Some(snapshot));
-    assert!(fleet.node(0).metrics().contains("snapshots_superseded_total 1"));
+    until("the file is removed", || fleet.file(0, "snapshot").is_none()).await;
     fleet.verdict(0, "All well").await;
 }
 
@@ -296,7 +295,7 @@ async fn an_outdated_snapshot_brings_nothing_to_a_running_cluster() {
 #[tokio::test]
 async fn an_outdated_snapshot_gives_way_to_a_later_one() {
     let mut fleet = Fleet::new(2).await;
-    let snapshot = fleet.go_on_without_the_first().await;
+    fleet.go_on_without_the_first().await;
     fleet.stop(&[1]).await;
     fleet.skipped += WEEKEND;
     fleet.start(&[0]).await;
@@ -304,7 +303,7 @@ async fn an_outdated_snapshot_gives_way_to_a_later_one() {
     fleet.start(&[1]).await;
     fleet.ready().await;
     assert_eq!(fleet.keys().await, second_half());
-    assert_eq!(fleet.file(0, "snapshot-superseded"), Some(snapshot));
+    fleet.verdict(0, "All well").await;
 }
 
 #[tokio::test]
@@ -338,10 +337,10 @@ async fn an_outdated_snapshot_is_used_beside_a_node_that_crashed_at_its_time() {
 }
 
 #[tokio::test]
-async fn without_a_former_member_the_snapshot_is_set_aside_and_can_be_restored() {
+async fn without_the_member_that_outlived_it_the_snapshot_is_set_aside_and_can_be_restored() {
     let short_wait = |config: &mut Config| config.cluster.restart_wait = 3 * RING_GRACE;
     let mut fleet = Fleet::with(2, short_wait).await;
-    fleet.stop(&[1, 0]).await;
+    fleet.stop(&[0, 1]).await;
     let snapshot = fleet.file(0, "snapshot").unwrap();
     fleet.skipped += WEEKEND;
     fleet.start(&[0]).await;
@@ -519,6 +518,8 @@ async fn a_snapshot_that_does_not_fit_needs_no_operator_while_the_others_serve()
     fleet.start(&[1]).await;
     until("the file is renamed", || fleet.file(1, "snapshot").is_none()).await;
     assert!(fleet.file(1, "snapshot-superseded").is_some());
+    until("it is counted", || fleet.node(1).metrics().contains("snapshots_superseded_total 1"))
+        .await;
     assert!(fleet.file(1, "snapshot-unused-1").is_none());
 }
 

@@ -10,25 +10,19 @@
 //! changes no file in it until it has formed or joined a cluster. It may meet an older cluster
 //! instead, whose release must then find the folder as it was.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::{Generation, MemberState, NodeId, NodeName, Phase, Trailer};
 use chickadee_base::{hlc, log};
 use chickadee_cluster::ClusterState;
+use chickadee_cluster::limits::CLOCK_RESERVE;
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable, Members};
-use chickadee_peer::wire::split::Resumption;
 use chickadee_system::runtime::tasks::{Latch, lock};
 
 use crate::persist::node_file::History;
 use crate::persist::stored_ring::{StoredRing, placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
-
-/// How far the clock's *high-water mark* is set ahead of the newest timestamp, in milliseconds. The
-/// mark is an upper bound of the node's timestamps, and is stored in the node file. It is advanced
-/// when half of its lead is used, so a slow disk has several seconds to store the new mark before
-/// the clock passes the old one. After a crash, timestamps start at the stored mark.
-const CLOCK_RESERVE_MILLIS: u64 = 10_000;
 
 /// A handle that persists the state that must survive a restart.
 #[derive(Clone)]
@@ -60,11 +54,13 @@ struct State {
     failures: u64,
 }
 
-/// Returns the clock's high-water mark after the node has issued the timestamp `newest`: `mark`
-/// itself while at least half of its lead remains, else a later one.
+/// Returns the clock's *high-water mark* after the node has issued the timestamp `newest`. The mark
+/// is an upper bound of the node's timestamps, and those of the next run start at it. It advances
+/// when half of its lead is used, so a slow disk has several seconds to store the new one.
 fn reserved(mark: u64, newest: u64) -> u64 {
+    let reserve = CLOCK_RESERVE.as_secs() * 1_000;
     let at = |ahead| hlc::reading_at(hlc::wall_of(newest).saturating_add(ahead));
-    if mark < at(CLOCK_RESERVE_MILLIS / 2) { at(CLOCK_RESERVE_MILLIS) } else { mark }
+    if mark < at(reserve / 2) { at(reserve) } else { mark }
 }
 
 /// Returns whether the next start expects a member. It never expects one that has stopped in order
@@ -82,6 +78,8 @@ impl NodeFileWriter {
         let floor = file.clock_high;
         let ring =
             owner.as_ref().and_then(|it| it.history.0.as_ref()?.ring.0.clone()).unwrap_or_default();
+        // This process may crash with roles of its own.
+        let ring = StoredRing { handed_over_since: Trailer(None), ..ring };
         let wanted = Content { file, owner };
         let state = State {
             stored: wanted.clone(),
@@ -122,15 +120,28 @@ impl NodeFileWriter {
     }
 
     /// Sets the cluster's past, for the next [`Self::note`].
-    fn remember_past(&self, has_held_keys: bool, late_members: BTreeMap<NodeId, Resumption>) {
+    fn remember_past(&self, cluster_state: &ClusterState) {
+        let has_held_keys = cluster_state.has_held_keys();
+        let late_members = cluster_state.late_members();
+        let outlived_by = cluster_state.snapshot_outlived_by();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.late_members = late_members;
+        if outlived_by.is_some() {
+            ring.outlived_by = Trailer(outlived_by);
+        }
     }
 
-    /// Sets the members that have ceased to serve before this node, for the next [`Self::note`].
-    pub(crate) fn remember_stop(&self, stopped_earlier: BTreeSet<NodeId>) {
-        lock(&self.state).ring.stopped_earlier = Some(stopped_earlier);
+    /// Sets the members that have ceased to serve before this node, and those that outlive it, for
+    /// the next [`Self::note`].
+    pub(crate) fn remember_stop(&self, cluster_state: &ClusterState) {
+        let stopped_earlier = cluster_state.stopped_members();
+        let outlived_by = cluster_state.outliving_members();
+        let handed_over_since = cluster_state.handed_over_since();
+        let ring = &mut lock(&self.state).ring;
+        ring.handed_over_since = Trailer(Some(handed_over_since));
+        ring.stopped_earlier = Some(stopped_earlier);
+        ring.outlived_by = Trailer(Some(outlived_by));
     }
 
     /// Writes the file if it is out of date. `served` is the clock up to which the node has served.
@@ -143,7 +154,7 @@ impl NodeFileWriter {
     ) {
         let (voters, revision) = cluster_state.voters();
         self.remember(voters, revision);
-        self.remember_past(cluster_state.has_held_keys(), cluster_state.late_members());
+        self.remember_past(cluster_state);
         let table = members.table();
         let ids = members.ids();
         self.note(&table, name, &ids, cluster_state.newest_stamp().max(served)).await;

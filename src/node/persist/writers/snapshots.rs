@@ -191,6 +191,11 @@ impl Snapshots {
             return Err(SnapshotError::Disabled);
         }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
+        let is_final = self.stopping.is_open();
+        if !self.cluster_state.prepare_snapshot(is_final) {
+            log::info!("snapshot not written: this node has had no data since its start");
+            return Ok(());
+        }
         let Some(clock) = self.cluster_state.snapshot_clock() else {
             log::info!("snapshot not written: the existing file was not loaded yet");
             return Err(SnapshotError::NotLoaded);
@@ -203,11 +208,9 @@ impl Snapshots {
             log::error!("no snapshot is written until the earlier one is moved away");
             return Err(SnapshotError::Blocked);
         }
-        let is_final = self.stopping.is_open();
-        // Copies that are still those of the previous file are as complete as that was.
-        let lag = (!self.cluster_state.has_unproved_copies()).then(|| self.snapshot_lag(is_final));
-        if is_final && lag.is_some() {
-            self.node_file.remember_stop(self.cluster_state.stopped_members());
+        let lag = self.snapshot_lag(is_final);
+        if is_final && !self.cluster_state.has_unproved_copies() {
+            self.node_file.remember_stop(&self.cluster_state);
         }
         // The snapshot needs its ring. And a release that does not support the level in the node
         // file refuses to start, and so never reads the snapshot.
@@ -223,9 +226,7 @@ impl Snapshots {
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
                 self.show(head);
                 log::info!(keys, bytes, ?took, "snapshot written");
-                if let Some(lag) = lag {
-                    self.disk.set_lag(lag).await;
-                }
+                self.disk.set_lag(lag).await;
                 Ok(())
             }
             Err(error) => {
@@ -238,7 +239,10 @@ impl Snapshots {
     }
 
     fn snapshot_lag(&self, is_final: bool) -> SnapshotLag {
-        if !is_final {
+        if self.cluster_state.has_unproved_copies() {
+            // Such a file keeps the clock of the previous one.
+            if self.cluster_state.has_served() { SnapshotLag::Behind } else { self.disk.lag() }
+        } else if !is_final || self.cluster_state.recovers_from_crash() {
             SnapshotLag::Behind
         } else if self.cluster_state.has_serving_peer() {
             SnapshotLag::Outlived

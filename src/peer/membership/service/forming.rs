@@ -17,7 +17,8 @@
 //!
 //! A starter with a snapshot goes before one with only a node file, and that before an empty one:
 //! rules 2 and 3 choose among the starters of the highest [`Rank`]. A starter with a snapshot that
-//! reaches too few seeds forms the cluster after `cluster.restart_wait`.
+//! reaches too few seeds forms the cluster after `cluster.restart_wait`. One that is alone on its
+//! stored ring needs no other seed.
 //!
 //! A node that is cut off sees no difference from a cluster that has not started. So rules 2 and 3
 //! need a majority in two cases, with the node itself counted:
@@ -193,6 +194,8 @@ pub(super) struct ClusterSearch {
     needs_majority: bool,
     /// `cluster.restart_wait`, if this node has a snapshot.
     snapshot_wait: Option<Duration>,
+    /// Whether this node held all slots when it stopped.
+    is_alone_on_ring: bool,
     roster: Option<Roster>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
@@ -215,6 +218,7 @@ impl ClusterSearch {
             last_known,
             needs_majority: false,
             snapshot_wait: None,
+            is_alone_on_ring: false,
             roster,
             starters,
             rejections,
@@ -233,6 +237,10 @@ impl ClusterSearch {
 
     pub(super) fn with_snapshot(self, snapshot_wait: Option<Duration>) -> Self {
         Self { snapshot_wait, ..self }
+    }
+
+    pub(super) fn alone_on_ring(self, is_alone_on_ring: bool) -> Self {
+        Self { is_alone_on_ring, ..self }
     }
 
     pub(super) fn rank(&self) -> Rank {
@@ -466,6 +474,7 @@ impl ClusterSearch {
             .count();
         let may_form = reached.saturating_mul(2) > self.seeds.len()
             || self.has_last_known_majority()
+            || self.is_alone_on_ring
             || self.starters.values().any(|starter| starter.first)
             || self.wait_left(now) == Some(Duration::ZERO);
         if !may_form {

@@ -1,5 +1,6 @@
 //! Joining or forming a cluster: asking seeds, and answering the join requests of other nodes.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use bytes::Bytes;
 use chickadee_base::audit;
 use chickadee_base::log;
 use chickadee_base::types::{
-    ClusterId, HostNames, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Trailer,
+    ClusterId, HostNames, Identity, Instant, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
+    Trailer,
 };
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
@@ -383,6 +385,37 @@ impl MembershipTask {
             if !self.last_known.contains(&node) {
                 self.core.forget(now, node);
             }
+        }
+    }
+
+    /// Marks the former members as left whose names running nodes have taken. The node that has
+    /// admitted the successor may not have known them.
+    pub(super) fn forget_replaced_members(&mut self) {
+        let is_absent =
+            |it: &&Member| it.identity.is_placeholder() && it.state == MemberState::Dead;
+        let absent: Vec<_> =
+            self.core.members().filter(is_absent).map(|it| it.identity.node).collect();
+        if absent.is_empty() && self.stored_ring.is_empty() {
+            return;
+        }
+        let running = self.core.members().filter(|it| !it.is_gone()).map(|it| it.identity.node);
+        let metas = running.filter_map(|node| self.metas.get(node));
+        let names: BTreeSet<_> = metas.map(|meta| meta.name.clone()).collect();
+        let is_replaced =
+            |meta: &NodeMeta| names.contains(&meta.name) || meta.name == self.own.name;
+        self.stored_ring.retain(|record| self.core.member(record.identity.node).is_none());
+        let unknown: Vec<_> = self
+            .stored_ring
+            .extract_if(.., |record| record.meta.as_ref().is_some_and(is_replaced))
+            .collect();
+        let replaced = absent
+            .into_iter()
+            .filter(|node| self.metas.get(*node).is_some_and(|it| is_replaced(it)));
+        let replaced: Vec<_> = replaced.chain(unknown.iter().map(|it| it.identity.node)).collect();
+        let now = self.now();
+        self.core.apply_records(now, &unknown);
+        for node in replaced {
+            self.core.forget(now, node);
         }
     }
 

@@ -210,6 +210,7 @@ fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> Clu
         .with_last_known(options.last_known.iter().map(|(node, _)| *node))
         .needing_majority(options.needs_majority)
         .with_snapshot(options.snapshot_wait)
+        .alone_on_ring(options.id.is_some() && options.stored_ring.iter().all(|it| it.removed))
 }
 
 fn member_client(options: &MembersOptions, parts: &MembersParts) -> MemberClient {
@@ -450,6 +451,9 @@ impl MembershipTask {
             }
             // This was decided in the abandoned cluster.
             Command::SetPhase(Phase::Active) if self.lineage.is_starting_over() => {}
+            // A round that began before the stop must not undo it.
+            Command::SetPhase(Phase::Active) if self.is_stopping() => {}
+            Command::SetPhase(Phase::Returning) if self.core.identity().phase == Phase::Paused => {}
             Command::SetPhase(phase) => self.announce_phase(now, phase),
             Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),
             Command::SetAwaited(members) => self.core.set_awaited(now, members),
@@ -545,6 +549,9 @@ impl MembershipTask {
     /// that write does no harm: the other members consider this node dead until they learn of the
     /// new generation.
     async fn drain_core(&mut self) {
+        if self.changed && self.is_formed() {
+            self.forget_replaced_members();
+        }
         loop {
             while let Some(event) = self.core.poll_event() {
                 if let Event::Identity(identity) = &event

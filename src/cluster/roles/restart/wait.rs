@@ -1,34 +1,21 @@
 //! The wait of a restarted cluster for its absent members.
 //!
-//! The members of the stored ring keep their places, so nothing moves. No copy is promoted until
-//! every slot has a current one, or the wait has ended. It lasts `cluster.restart_wait` if a node
-//! has a snapshot or has seen a member stop in order, and otherwise `cluster.ring_grace`, as for
-//! any dead member. Nodes follow the earliest deadline that a peer reports. A member that loads or
-//! saves is not absent, so it has no deadline.
-//!
-//! | a snapshot of | is current |
-//! |---|---|
-//! | an orderly stop, after which no absent member has served | with a majority after `JOIN_DELAY`, else after `ring_grace` |
-//! | `SAVE` or `snapshot.interval` | with a majority after `ring_grace`, if all nodes have crashed |
-//!
-//! # Decision: all slots resume together
-//!
-//! A part of the cache is of little use, and its writes would make the late snapshots outdated. The
-//! price: a cluster that misses all copies of one slot serves nothing while it waits.
+//! The members of the stored ring keep their places, so nothing moves. The wait lasts
+//! `cluster.restart_wait` if a node has a snapshot or has seen a member stop in order, and
+//! otherwise `cluster.ring_grace`, as for any dead member. Nodes follow the earliest deadline that
+//! a peer reports. A member that loads or saves is not absent. `decision` says whether slots may
+//! start meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum, SLOTS, StatId};
+use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum, StatId};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_system::runtime::tasks::lock;
 
-use super::Roles;
-use super::reports::PeerReport;
-use super::warm_restart::SnapshotLag;
-use crate::limits::JOIN_DELAY;
+use crate::roles::Roles;
 use crate::view::View;
 
 /// What a node knows at its start about the restart of its cluster.
@@ -38,9 +25,10 @@ pub struct RestartOptions {
     pub wait: Duration,
     /// Whether this node has a snapshot with keys, or knows that another has.
     pub expects_snapshots: bool,
-    /// The members that had ceased to serve when this node last stopped in order; `None` if its
-    /// node file does not tell.
-    pub stopped_earlier: Option<BTreeSet<NodeId>>,
+    /// The other members that had a place on the stored ring.
+    pub ring: BTreeSet<NodeId>,
+    /// When the previous process started, if it has handed all its roles over; otherwise 0.
+    pub handed_over_since: u64,
 }
 
 /// A wait in progress.
@@ -55,11 +43,11 @@ pub struct RestartWait {
     /// The missing members that had left the cluster, and that only an outdated node file has.
     pub retired: BTreeSet<NodeId>,
     /// Whether it lasts `cluster.restart_wait`.
-    pub(super) is_for_snapshots: bool,
+    pub(crate) is_for_snapshots: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct SharedWait {
+pub(crate) struct SharedWait {
     state: Mutex<WaitState>,
     is_over: AtomicBool,
     /// Whether nothing has been served for as long as a command waits.
@@ -85,7 +73,11 @@ impl Roles {
         lock(&self.wait.state).options.wait
     }
 
-    /// Returns the wait for absent members, and begins it if necessary.
+    pub(crate) fn handed_over_since(&self) -> u64 {
+        lock(&self.wait.state).options.handed_over_since
+    }
+
+    /// Returns the wait for absent members.
     pub(crate) fn restart_wait(&self, view: &View) -> Option<RestartWait> {
         if self.is_wait_over() || !view.table.formed {
             return None;
@@ -94,11 +86,20 @@ impl Roles {
         let mut missing = &self.unseen_voters(view) & &self.counted_voters();
         let reported = self.reported_deadline(view);
         let is_served = self.has_resumed(view);
+        let is_blank_peer = |node| self.stats.stat(node, StatId::IS_BLANK).is_some();
+        let undoes_empty_start =
+            self.is_blank() || self.has_unproved_copies() && view.peers().any(is_blank_peer);
         let (voters, revision) = self.voters();
         let dead = || view.table.members.iter().filter(|it| it.is_gone() && it.is_placed());
-        let state = &mut *lock(&self.wait.state);
-        state.is_cluster_restart |=
-            reported.is_some() || view.others().all(|it| it.identity.phase != Phase::Active);
+        let state = lock(&self.wait.state);
+        missing.retain(|node| view.table.get(*node).is_none_or(MemberInfo::is_placed));
+        if undoes_empty_start {
+            // The blank nodes have taken the others off the ring, but have moved none of their
+            // data.
+            let is_dead = |it: &MemberInfo| it.state == MemberState::Dead;
+            let ring = state.options.ring.iter();
+            missing.extend(ring.filter(|node| view.table.get(**node).is_some_and(is_dead)));
+        }
         // A node that restarts quickly joins those that are still saving, and sees them stop.
         let is_awaited = |it: &&MemberInfo| {
             it.identity.is_placeholder()
@@ -108,16 +109,11 @@ impl Roles {
                         || state.missing.contains(&it.identity.node))
         };
         missing.extend(dead().filter(is_awaited).map(|it| it.identity.node));
-        state.missing.clone_from(&missing);
         if missing.is_empty() {
-            state.began = None;
             return None;
         }
-        let began = *state.began.get_or_insert(now);
-        let may_have_slots =
-            |node: &NodeId| view.table.get(*node).is_none_or(MemberInfo::is_placed);
-        let is_for_snapshots = (state.options.expects_snapshots || reported.is_some())
-            && (missing.iter().any(may_have_slots) || self.warm_restart.is_pending());
+        let began = state.began.unwrap_or(now);
+        let is_for_snapshots = state.options.expects_snapshots || reported.is_some();
         let limit = if is_for_snapshots {
             state.options.wait
         } else {
@@ -158,11 +154,23 @@ impl Roles {
         view.peers().filter_map(deadline).min()
     }
 
-    /// Returns the wait, after ending it if its time is up or the cluster has resumed.
+    /// Begins the wait, or ends it if its time is up or the cluster has resumed. Returns it.
     pub(crate) fn review_restart_wait(&self) -> Option<RestartWait> {
         let view = self.context.view();
         let own = self.own_report();
-        let Some(wait) = self.restart_wait(&view) else {
+        let is_cluster_restart = view.table.formed
+            && (self.reported_deadline(&view).is_some()
+                || view.others().all(|it| it.identity.phase != Phase::Active));
+        lock(&self.wait.state).is_cluster_restart |= is_cluster_restart;
+        let wait = self.restart_wait(&view);
+        // Such a node takes no member off the ring.
+        let is_suspended = self.quorum() == Quorum::Lost || view.phase == Phase::Paused;
+        let mut state = lock(&self.wait.state);
+        state.missing = wait.as_ref().map(|wait| wait.missing.clone()).unwrap_or_default();
+        state.began = (wait.is_some() && !is_suspended)
+            .then(|| state.began.unwrap_or_else(|| self.context.clock.now()));
+        drop(state);
+        let Some(wait) = wait else {
             self.wait.is_outage.store(false, Ordering::Relaxed);
             if view.table.formed
                 && view.phase == Phase::Active
@@ -177,10 +185,7 @@ impl Roles {
         self.wait
             .is_outage
             .store(!is_served && wait.waited >= self.context.options.op_timeout, Ordering::Relaxed);
-        if self.quorum() == Quorum::Lost || view.phase == Phase::Paused {
-            // Such a node takes no member off the ring.
-            lock(&self.wait.state).began = None;
-        } else if wait.left.is_zero() {
+        if wait.left.is_zero() && !is_suspended {
             self.end_restart_wait();
         }
         Some(wait)
@@ -192,76 +197,19 @@ impl Roles {
         self.request_round();
     }
 
+    /// Begins the wait again, because the slots that have started after it are given up.
+    pub(super) fn reopen_restart_wait(&self) {
+        lock(&self.wait.state).began = None;
+        self.wait.is_over.store(false, Ordering::SeqCst);
+    }
+
     pub(crate) fn is_wait_over(&self) -> bool {
         self.wait.is_over.load(Ordering::SeqCst)
     }
 
     /// Returns whether the wait keeps all slots from being served, so that commands need not wait.
-    pub(super) fn is_wait_an_outage(&self) -> bool {
+    pub(crate) fn is_wait_an_outage(&self) -> bool {
         self.wait.is_outage.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether no member that is absent now has served after this node's snapshot.
-    pub(crate) fn has_outlived_absent(&self, view: &View) -> bool {
-        let Some(earlier) = lock(&self.wait.state).options.stopped_earlier.clone() else {
-            return false;
-        };
-        let is_absent =
-            |it: &&MemberInfo| it.state == MemberState::Dead || it.identity.is_placeholder();
-        match self.warm_restart.file_lag() {
-            SnapshotLag::Complete => true,
-            SnapshotLag::Outlived => {
-                self.unseen_voters(view).is_subset(&earlier)
-                    && view
-                        .table
-                        .members
-                        .iter()
-                        .filter(is_absent)
-                        .all(|it| earlier.contains(&it.identity.node))
-            }
-            SnapshotLag::Behind => false,
-        }
-    }
-
-    pub(crate) fn is_snapshot_current(&self, view: &View) -> bool {
-        self.warm_restart.has_snapshot()
-            && !self.warm_restart.is_pending()
-            && self.has_outlived_absent(view)
-    }
-
-    /// Returns whether every slot has a current copy without the missing members.
-    pub(crate) fn may_resume(
-        &self,
-        view: &View,
-        wait: &RestartWait,
-        peers: &BTreeMap<NodeId, PeerReport>,
-    ) -> bool {
-        let has_majority = self.quorum() == Quorum::Majority;
-        let has_waited = wait.waited >= view.table.facts.ring_grace;
-        let has = |node: &NodeId, id| self.stats.stat(*node, id).is_some();
-        let have_all_crashed = self.warm_restart.lag().is_none_or(|lag| lag == SnapshotLag::Behind)
-            && peers
-                .keys()
-                .all(|it| !has(it, StatId::HAS_SNAPSHOT) || has(it, StatId::SNAPSHOT_BEHIND));
-        let counts = |is_current| {
-            if is_current {
-                has_waited || has_majority && wait.waited >= JOIN_DELAY
-            } else {
-                have_all_crashed && has_majority && has_waited
-            }
-        };
-        let own = self.own_report();
-        let mut covered = own.in_sync;
-        if counts(self.is_snapshot_current(view)) {
-            covered.union_with(&own.kept_slots);
-        }
-        for (node, PeerReport { report, .. }) in peers.iter().filter(|(_, peer)| peer.fresh) {
-            covered.union_with(&report.in_sync);
-            if counts(has(node, StatId::SNAPSHOT_CURRENT)) {
-                covered.union_with(&report.kept_slots);
-            }
-        }
-        covered.len() == usize::from(SLOTS)
     }
 
     /// Returns the other members that may still accept writes. Those that are stopping too do so
@@ -271,6 +219,15 @@ impl Roles {
             self.links.is_answering(view, node) && !self.reports.last_primary(node).is_empty()
         };
         view.peers().filter(|node| self.is_serving(view, *node) || has_roles(*node)).collect()
+    }
+
+    /// Returns the other members that serve, or have copies with which they may do so.
+    pub(crate) fn outliving_members(&self, view: &View) -> BTreeSet<NodeId> {
+        let returning = view.others().filter(|it| it.identity.phase == Phase::Returning);
+        let returning = returning.map(|it| it.identity.node);
+        let mut members = self.serving_peers(view);
+        members.extend(returning.filter(|node| self.reports.has_copies(*node)));
+        members
     }
 
     /// Returns the other members and voters that have stopped, or accept no more writes.

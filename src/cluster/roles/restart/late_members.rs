@@ -2,8 +2,11 @@
 //!
 //! The node that promotes a copy records a [`Resumption`] for each absent member. The records
 //! travel with the slot reports and are stored in the node files, until the member has a copy in
-//! sync again. A member that finds itself among them contributes nothing of its snapshot. If that
-//! may have writes which the cluster lacks, it is a *late snapshot*, and is set aside unloaded.
+//! sync again. A member that finds itself among them knows that the cluster has resumed after its
+//! snapshot.
+//!
+//! A node is *blank* if it has started slots empty while no node had data, and has not run a write
+//! command since. It withholds its records, and gives the slots up again if a snapshot arrives.
 //!
 //! Slots that start without a majority may get their data back when a split ends. Their loss is
 //! then retracted, and other nodes do not adopt such a record until it is final.
@@ -14,16 +17,20 @@
 //! still valid. The price: only an operator can bring them back, with `chickadee import`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::log;
 use chickadee_base::ring::Placement;
-use chickadee_base::types::{NodeId, Phase, SlotSet, Trailer};
+use chickadee_base::types::level::LEVEL_SEVEN;
+use chickadee_base::types::{NodeId, Slot, SlotSet, Trailer};
 use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
 
-use super::Roles;
-use super::warm_restart::SnapshotLag;
+use super::decision::Rejection;
 use crate::limits::LATE_MEMBERS_MAX;
+use crate::roles::Roles;
+use crate::roles::fence::FenceReason;
 
 /// Slots that this node has started without all their data.
 #[derive(Clone, Debug, Default)]
@@ -35,13 +42,12 @@ pub(crate) struct StartedSlots {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct LateState {
+pub(crate) struct LateState {
     members: BTreeMap<NodeId, Resumption>,
     /// The records that name this node, by the peer that reports them.
     own: BTreeMap<NodeId, Resumption>,
-    /// The clock of this node's snapshot, while that may still turn out to be late.
-    snapshot_clock: Option<u64>,
-    is_snapshot_late: bool,
+    /// The records that this node had when it became blank; `None` once its empty start is final.
+    before_empty_start: Option<BTreeMap<NodeId, Resumption>>,
     /// The slots that have started here since the last split began, and the placement before it.
     started: StartedSlots,
     placement: Option<Arc<Placement>>,
@@ -49,7 +55,7 @@ pub(super) struct LateState {
     recovered: usize,
 }
 
-pub(super) type SharedLateState = Mutex<LateState>;
+pub(crate) type SharedLateState = Mutex<LateState>;
 
 impl LateState {
     fn record(&mut self, node: NodeId, new: Resumption) {
@@ -68,7 +74,9 @@ impl LateState {
 /// The records.
 impl Roles {
     pub(crate) fn late_members(&self) -> BTreeMap<NodeId, Resumption> {
-        lock(&self.late).members.clone()
+        let is_blank = self.is_blank();
+        let state = lock(&self.late);
+        state.before_empty_start.as_ref().filter(|_| is_blank).unwrap_or(&state.members).clone()
     }
 
     /// Adds a record of the run before the restart.
@@ -82,7 +90,15 @@ impl Roles {
         resumption: Resumption,
         slots: &StartedSlots,
     ) {
+        // A node of release 0.6.0 would not wait for this one to yield.
+        let is_empty_start = self.context.level() >= LEVEL_SEVEN
+            && self.warm_restart.lag().is_none()
+            && !self.has_run_writes()
+            && !self.context.view().peers().any(|node| self.has_written_since(node, 1));
         let state = &mut *lock(&self.late);
+        if is_empty_start && state.before_empty_start.is_none() {
+            state.before_empty_start = Some(state.members.clone());
+        }
         for node in absent {
             state.record(*node, resumption);
         }
@@ -98,29 +114,28 @@ impl Roles {
         view.peers().filter_map(|node| own.get(&node)).map(|it| it.at).min()
     }
 
+    /// Returns the record that names this node and lacks most, among those later than `clock`.
+    pub(super) fn own_resumption(&self, clock: u64) -> Option<Resumption> {
+        let own = &lock(&self.late).own;
+        own.values().filter(|it| it.at > clock).min_by_key(|it| it.complete_until).copied()
+    }
+
     pub(crate) fn quorum_report(&self, voters: VoterReport) -> QuorumReport {
         let late_members = Trailer(Some(self.late_members()).filter(|it| !it.is_empty()));
-        // With partial data, a node of release 0.5.0 expects no keys, and keeps its report of a
-        // loss.
-        let data = DataState::Partial;
         QuorumReport {
             voters,
             gaps: Vec::new(),
             has_gaps: false,
             is_restoring: false,
-            data,
+            data: DataState::Partial,
             late_members,
         }
     }
 
     /// Merges the records of a peer whose slot report has just been stored.
     pub(crate) fn record_quorum_report(&self, node: NodeId, report: Option<QuorumReport>) {
-        let (gaps, theirs) = report.map(|it| (it.gaps, it.late_members.0)).unwrap_or_default();
-        let mut theirs = theirs.unwrap_or_default();
-        let oldest_gap =
-            gaps.into_iter().map(|(_, bounds)| bounds).min_by_key(|it| it.complete_until);
-        let own =
-            theirs.remove(&self.context.options.me).or_else(|| oldest_gap.map(Resumption::from));
+        let mut theirs = report.and_then(|it| it.late_members.0).unwrap_or_default();
+        let own = theirs.remove(&self.context.options.me);
         let view = self.context.view();
         let is_serving =
             |node| self.links.is_answering(&view, node) && self.reports.has_copies(node);
@@ -141,70 +156,73 @@ impl Roles {
         }
     }
 
-    /// Forgets the records of a cluster that this node has abandoned, and makes its snapshot late.
-    pub(super) fn forget_late_members(&self) {
+    /// Forgets the records of a cluster that this node has abandoned, and rejects its snapshot.
+    pub(crate) fn forget_late_members(&self) {
+        self.warm_restart.reject(Rejection::OtherCluster);
         let state = &mut *lock(&self.late);
         state.members.clear();
         state.own.clear();
-        state.is_snapshot_late = true;
+        state.before_empty_start = None;
     }
 }
 
-/// This node's snapshot.
+/// The empty start of a blank node.
 impl Roles {
-    /// Sets the clock of the snapshot to judge; `None` once it is used or given up.
-    pub(crate) fn review_snapshot(&self, clock: Option<u64>) {
-        lock(&self.late).snapshot_clock = clock;
-        self.request_round();
+    fn has_run_writes(&self) -> bool {
+        self.has_run_void_write.load(Ordering::Relaxed) || self.newest_write() > 0
     }
 
-    /// Returns whether the snapshot must be set aside. If the cluster has continued without it, but
-    /// has all its writes, this makes its copies void instead.
-    pub(crate) fn is_snapshot_late(&self) -> bool {
-        let Some(clock) = lock(&self.late).snapshot_clock else { return false };
-        if !self.own_report().in_sync.is_empty() {
-            return false;
+    /// Records a write command that has changed nothing. It may have missed the key to remove.
+    #[inline]
+    pub(crate) fn note_void_write(&self) {
+        if !self.has_run_void_write.load(Ordering::Relaxed) {
+            self.has_run_void_write.store(true, Ordering::Relaxed);
         }
-        let is_served = self.reports.cover_all(&SlotSet::new());
-        // The writes of a provisional snapshot are carried over instead.
-        let is_final = !self.has_provisional_snapshot();
-        let state = &mut *lock(&self.late);
-        // A node that has been down may have stored a record from before this snapshot.
-        let missed = || state.own.values().filter(|it| is_served || it.at > clock);
-        // Only a user who keeps snapshots accepts that a crash brings deleted keys back.
-        let would_roll_back = !is_served
-            && self.warm_restart.file_lag() != SnapshotLag::Behind
-            && state
-                .own
-                .iter()
-                .any(|(node, it)| it.at > clock && self.reports.has_restarted_empty(*node));
-        if is_served && missed().next().is_some() {
-            self.warm_restart.note_lag(SnapshotLag::Behind);
+    }
+
+    pub(crate) fn is_blank(&self) -> bool {
+        let has_started_empty = lock(&self.late).before_empty_start.is_some();
+        has_started_empty && !self.has_run_writes()
+    }
+
+    /// Makes an empty start final.
+    pub(crate) fn confirm_empty_start(&self) {
+        lock(&self.late).before_empty_start = None;
+    }
+
+    /// Gives up the empty copies of `slots`, unless a write has arrived.
+    pub(super) fn revoke_empty_start(&self, slots: &SlotSet) {
+        if slots.is_empty() {
+            return;
         }
-        if missed().next().is_some() || self.context.view().phase == Phase::Joining {
-            self.warm_restart.make_void();
+        self.fence_off(FenceReason::Alone);
+        if !self.is_blank() {
+            return;
         }
-        let has_served_apart = self.context.options.former.is_empty()
-            || self
-                .reports
-                .cover_all_among(&SlotSet::new(), |node| state.members.contains_key(&node));
-        let is_late = missed().any(|it| it.complete_until < clock)
-            || is_served && is_final && has_served_apart;
-        state.is_snapshot_late |= is_late || would_roll_back;
-        state.is_snapshot_late
+        for slot in Slot::all() {
+            self.forfeit_copy(&mut self.context.store.lock(slot), slot);
+        }
+        self.retract_losses(&SlotSet::full());
+        let mut state = lock(&self.late);
+        state.members = state.before_empty_start.clone().unwrap_or_default();
+        drop(state);
+        self.warm_restart.resume_recovery();
+        self.reopen_restart_wait();
+        self.reports.changed();
+        log::info!(slots = slots.len(), "empty slots given up: a member has brought a snapshot");
     }
 }
 
 /// The losses of a split.
 impl Roles {
-    pub(super) fn begin_split_losses(&self) {
+    pub(crate) fn begin_split_losses(&self) {
         let state = &mut *lock(&self.late);
         state.started = StartedSlots::default();
         state.placement = Some(Arc::clone(&self.context.view().placement));
     }
 
     /// Makes the records final, because this node has a majority again.
-    pub(super) fn confirm_split_losses(&self) {
+    pub(crate) fn confirm_split_losses(&self) {
         for resumption in lock(&self.late).members.values_mut() {
             resumption.is_provisional = false;
         }
@@ -232,7 +250,7 @@ impl Roles {
         found
     }
 
-    pub(super) fn slots_recovered(&self) -> usize {
+    pub(crate) fn slots_recovered(&self) -> usize {
         lock(&self.late).recovered
     }
 }

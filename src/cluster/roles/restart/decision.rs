@@ -1,0 +1,347 @@
+//! Decides what a restarted node does with its snapshot, and whether slots may start. Does no I/O
+//! and reads no clock. The first matching row applies:
+//!
+//! | the evidence shows | decision |
+//! |---|---|
+//! | a snapshot beside slots that have started empty, and have accepted no write | wait: those yield |
+//! | slots that have started without writes of the snapshot | set aside |
+//! | a stalled load, and others have all slots or the waits have passed | set aside |
+//! | a load in progress | wait |
+//! | absent members, and a slot whose newest copy is not current | wait |
+//! | no slot needs the snapshot, or it lacks no write | use |
+//! | the cluster has resumed after it, was not seen idle, and snapshots are not kept | set aside |
+//! | it is outdated, and the cluster has written much later or lacks a majority | set aside |
+//! | none of these | use and report |
+//!
+//! A snapshot is *outdated* if its time differs from the present by `cluster.tombstone_grace`. That
+//! matters only if it may lack writes, which the node file and the members' reports tell.
+//!
+//! # Decision: all slots resume together
+//!
+//! A part of the cache is of little use, and its writes would make the other snapshots late. The
+//! price: a cluster that misses all copies of one slot serves nothing while it waits.
+//!
+//! *Rejected:* ordering copies by their highest version, which falls when tombstones retire. An
+//! unlimited wait, since an empty cache is better than none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chickadee_base::hlc;
+use chickadee_base::types::{NodeId, SLOTS, SlotSet};
+use chickadee_peer::wire::split::Resumption;
+
+use super::warm_restart::UNKNOWN_CLOCK;
+use crate::fault_injection::Rule;
+use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, TOMBSTONE_AGE_MIN};
+
+/// The writes that a snapshot may lack.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SnapshotLag {
+    /// None: its node was the last to stop.
+    #[default]
+    Complete,
+    /// Those of the other members, which continued to serve after its node had stopped.
+    Outlived,
+    /// Those of its own node, which continued to serve or had crashed.
+    Behind,
+}
+
+/// What the data folder says about its snapshot.
+#[derive(Clone, Debug, Default)]
+pub struct SnapshotFacts {
+    /// The hybrid clock up to which it has all writes.
+    pub clock: u64,
+    /// The writes that it may lack.
+    pub lag: SnapshotLag,
+    /// The members that had ceased to serve at the stop; `None` if the node file does not tell.
+    pub stopped_earlier: Option<BTreeSet<NodeId>>,
+    /// The members that are known to have served after it.
+    pub outlived_by: BTreeSet<NodeId>,
+    /// Whether a user has asked for snapshots, and so accepts that a crash brings old values back.
+    pub is_kept: bool,
+    /// Whether it was taken without a majority.
+    pub is_provisional: bool,
+    /// How far apart the snapshots of a cluster can be after a crash.
+    pub interval: Duration,
+}
+
+/// This node's snapshot, with what the members have reported about it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OwnSnapshot {
+    pub(super) facts: SnapshotFacts,
+    /// The record that slots have started without it.
+    pub(super) resumption: Option<Resumption>,
+    /// The clock of the newest write that the members had accepted without it.
+    pub(super) newest_write: u64,
+}
+
+/// The state of a running member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Witness {
+    pub(super) in_sync: SlotSet,
+    pub(super) kept_slots: SlotSet,
+    /// The clock of its snapshot, or else the clock bound in its node file. It is 0 unless the
+    /// member is recovering from a restart.
+    pub(crate) clock: u64,
+    /// `None` without a snapshot.
+    pub(crate) lag: Option<SnapshotLag>,
+    /// Whether no absent member may have served after its snapshot.
+    pub(crate) is_current: bool,
+    /// Whether its snapshot lists every slot that it has held, including the empty ones.
+    pub(crate) lists_empty_slots: bool,
+    /// Whether it has only started slots empty, and has accepted no write.
+    pub(super) is_blank: bool,
+}
+
+impl Witness {
+    /// Returns whether the member has restarted without the last writes of its previous run.
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.clock != 0 && self.lag.is_none_or(|lag| lag == SnapshotLag::Behind)
+    }
+
+    /// Returns a clock that the previous run of a crashed member has certainly reached.
+    fn crashed_after(&self) -> u64 {
+        match self.lag {
+            None => self.clock.saturating_sub(clock_span(CLOCK_RESERVE)),
+            Some(SnapshotLag::Behind) => self.clock,
+            Some(SnapshotLag::Complete | SnapshotLag::Outlived) => 0,
+        }
+    }
+}
+
+/// The input of the decision.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Evidence {
+    /// The present time, as a hybrid clock.
+    pub(super) now: u64,
+    pub(super) ring_grace: Duration,
+    pub(super) tombstone_grace: Duration,
+    pub(super) restart_wait: Duration,
+    pub(super) has_majority: bool,
+    pub(super) own: Witness,
+    /// The other members that have reported in this round.
+    pub(super) peers: BTreeMap<NodeId, Witness>,
+    /// The members that are down, and may return.
+    pub(super) absent: BTreeSet<NodeId>,
+    /// The duration of the wait for absent members, while it lasts.
+    pub(super) waited: Option<Duration>,
+    /// `None` if there is none, or its copies are used or given up.
+    pub(super) snapshot: Option<OwnSnapshot>,
+    /// While the snapshot is being loaded, the duration of a stall; zero without one.
+    pub(super) load_stall: Option<Duration>,
+    /// Whether all slots are served by members that have never had the snapshot's data.
+    pub(super) is_served_apart: bool,
+    /// Whether a slot is about to start from the snapshot, because no node has a better copy.
+    pub(super) is_needed: bool,
+}
+
+/// The result of the decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    Wait(WaitReason),
+    Use,
+    /// The slots that start from the snapshot are reported, because writes may be missing.
+    UseAndReport,
+    SetAside(Rejection),
+}
+
+/// The reason why no slot starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitReason {
+    /// Blank nodes must give up their copies. Nothing is synced from them.
+    EmptyStart,
+    /// The snapshot is being loaded. Nothing is synced yet.
+    Loading,
+    /// An absent member may have a newer copy. Slots that have a primary are synced.
+    AbsentMembers,
+}
+
+/// The reason why a snapshot is set aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// The node has abandoned the cluster of the snapshot.
+    OtherCluster,
+    /// Slots have started without its writes.
+    Late,
+    /// The disk does not deliver it.
+    Stalled,
+    /// The cluster has resumed without it, and has lost the writes since.
+    Bypassed,
+    /// It may lack the writes of a long time.
+    Outdated,
+}
+
+/// Returns a span of time as a difference of hybrid clocks.
+pub(crate) fn clock_span(span: Duration) -> u64 {
+    let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    hlc::reading_at(hlc::wall_of(0).saturating_add(millis))
+}
+
+impl Evidence {
+    /// Applies the table in the module's comment.
+    pub(super) fn decide(&self) -> Decision {
+        if self.has_revocable_start() && !Rule::EmptyStartYields.is_broken() {
+            return Decision::Wait(WaitReason::EmptyStart);
+        }
+        if self.is_late() && !Rule::LateStaysOut.is_broken() {
+            return Decision::SetAside(Rejection::Late);
+        }
+        if let Some(stall) = self.load_stall {
+            let is_overdue = stall >= self.restart_wait && self.waited.is_none();
+            let is_over = !stall.is_zero() && (is_overdue || self.is_dispensable());
+            return if is_over && !Rule::StalledLoadEnds.is_broken() {
+                Decision::SetAside(Rejection::Stalled)
+            } else {
+                Decision::Wait(WaitReason::Loading)
+            };
+        }
+        if self.waited.is_some_and(|waited| !self.may_resume(waited))
+            && !Rule::AbsentIsAwaited.is_broken()
+        {
+            return Decision::Wait(WaitReason::AbsentMembers);
+        }
+        match &self.snapshot {
+            Some(snapshot) if self.is_needed && self.may_lack_writes(snapshot) => {
+                self.weigh_incomplete(snapshot)
+            }
+            Some(_) | None => Decision::Use,
+        }
+    }
+
+    /// Chooses between the old values of a snapshot that may lack writes, and misses.
+    fn weigh_incomplete(&self, snapshot: &OwnSnapshot) -> Decision {
+        let facts = &snapshot.facts;
+        let crashes = self.peers.values().map(Witness::crashed_after);
+        let newest_write = crashes.fold(snapshot.newest_write, u64::max);
+        // The node file of a crashed member misses the writes of its last moments.
+        let is_bypassed = snapshot.resumption.is_some_and(|record| {
+            let has_survived = |peer: &Witness| {
+                !peer.has_crashed() && (!peer.in_sync.is_empty() || peer.clock > record.at)
+            };
+            newest_write > facts.clock || !self.peers.values().any(has_survived)
+        });
+        if is_bypassed && !facts.is_kept && !Rule::BypassedStaysOut.is_broken() {
+            return Decision::SetAside(Rejection::Bypassed);
+        }
+        // The members of one shutdown stop within this time.
+        let spread = clock_span(self.ring_grace.max(TOMBSTONE_AGE_MIN) + facts.interval);
+        let has_run_on =
+            newest_write > facts.clock.saturating_add(spread) || self.is_clock_set_back(facts);
+        let is_too_old = self.is_outdated(facts) && (has_run_on || !self.has_majority);
+        if is_too_old && !Rule::OutdatedStaysOut.is_broken() {
+            Decision::SetAside(Rejection::Outdated)
+        } else if Rule::RollbackIsReported.is_broken() {
+            Decision::Use
+        } else {
+            Decision::UseAndReport
+        }
+    }
+
+    /// Iterates over this node and the peers that have reported.
+    fn witnesses(&self) -> impl Iterator<Item = &Witness> + Clone {
+        self.peers.values().chain([&self.own])
+    }
+
+    /// Returns whether blank nodes must yield to a snapshot, or have done so and wait for it.
+    fn has_revocable_start(&self) -> bool {
+        let mut with_copies = self.witnesses().filter(|node| !node.in_sync.is_empty()).peekable();
+        let has_yielded = self.own.is_blank && with_copies.peek().is_none();
+        self.witnesses().any(|node| !node.kept_slots.is_empty())
+            && (has_yielded || with_copies.any(|node| node.is_blank))
+    }
+
+    fn is_late(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|OwnSnapshot { facts, resumption, .. }| {
+            // The writes of a provisional snapshot are carried over instead.
+            resumption.is_some_and(|record| record.complete_until < facts.clock)
+                || self.is_served_apart && !facts.is_provisional
+        })
+    }
+
+    /// Returns whether the peers have every slot, in sync or from the last node to stop.
+    fn is_dispensable(&self) -> bool {
+        let mut covered = SlotSet::new();
+        for peer in self.peers.values() {
+            covered.union_with(&peer.in_sync);
+            if peer.lag == Some(SnapshotLag::Complete) {
+                covered.union_with(&peer.kept_slots);
+            }
+        }
+        covered.len() == usize::from(SLOTS)
+    }
+
+    /// Returns whether every slot is in sync, or its newest kept copy counts after this wait.
+    fn may_resume(&self, waited: Duration) -> bool {
+        let has_waited = waited >= self.ring_grace;
+        // The absent members have probably crashed too, and have nothing newer.
+        let is_power_cut = self.witnesses().all(|node| node.lag.is_none() || node.has_crashed());
+        let counts = |node: &Witness| {
+            if node.is_current {
+                has_waited || self.has_majority && waited >= JOIN_DELAY
+            } else {
+                is_power_cut && self.has_majority && has_waited
+            }
+        };
+        let mut oldest_first: Vec<_> = self.witnesses().collect();
+        oldest_first.sort_by_key(|node| node.clock);
+        let mut covered = SlotSet::new();
+        for node in oldest_first {
+            if counts(node) {
+                covered.union_with(&node.kept_slots);
+            } else {
+                covered.subtract(&node.kept_slots);
+            }
+        }
+        self.witnesses().for_each(|node| covered.union_with(&node.in_sync));
+        covered.len() == usize::from(SLOTS)
+    }
+
+    /// Returns whether a newer copy may have existed of a slot that needs the snapshot.
+    fn may_lack_writes(&self, snapshot: &OwnSnapshot) -> bool {
+        let facts = &snapshot.facts;
+        let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
+        facts.lag == SnapshotLag::Behind
+            || snapshot.resumption.is_some()
+            || facts.outlived_by.iter().any(has_lost_its_copies)
+            || self.peers.values().any(|peer| peer.crashed_after() > facts.clock)
+            || self.may_be_outlived_by_absent(snapshot)
+            || self.is_clock_set_back(facts)
+    }
+
+    fn may_be_outlived_by_absent(&self, snapshot: &OwnSnapshot) -> bool {
+        let SnapshotFacts { lag, stopped_earlier, outlived_by, .. } = &snapshot.facts;
+        let has_stopped_earlier = |node| {
+            *lag == SnapshotLag::Complete
+                || stopped_earlier.as_ref().is_some_and(|nodes| nodes.contains(node))
+        };
+        self.absent.iter().any(|node| {
+            snapshot.resumption.is_some()
+                || outlived_by.contains(node)
+                || !has_stopped_earlier(node)
+        })
+    }
+
+    /// Returns whether this node's snapshot need not wait for the absent members. Over a long time,
+    /// a majority of them may have served without it.
+    pub(super) fn is_snapshot_current(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|snapshot| {
+            let facts = &snapshot.facts;
+            facts.lag != SnapshotLag::Behind
+                && facts.stopped_earlier.is_some()
+                && !self.may_be_outlived_by_absent(snapshot)
+                && (self.has_majority || !self.is_outdated(facts))
+        })
+    }
+
+    /// Returns whether the tombstones of later deletions may be gone.
+    pub(super) fn is_outdated(&self, facts: &SnapshotFacts) -> bool {
+        self.now.abs_diff(facts.clock) >= clock_span(self.tombstone_grace)
+    }
+
+    /// Returns whether a peer has run after the snapshot, under a clock that was set back.
+    fn is_clock_set_back(&self, facts: &SnapshotFacts) -> bool {
+        let is_past = |peer: &Witness| (UNKNOWN_CLOCK + 2..=self.now).contains(&peer.clock);
+        facts.clock > self.now && self.is_outdated(facts) && self.peers.values().any(is_past)
+    }
+}

@@ -1,0 +1,208 @@
+//! Gathers the [`Evidence`] of a restart, and applies the decision to this node's state.
+
+use std::collections::BTreeSet;
+
+use chickadee_base::hlc;
+use chickadee_base::types::{MemberState, NodeId, NodeStats, Phase, Quorum, SlotSet, StatId};
+use chickadee_peer::wire::message::SlotReport;
+use chickadee_system::runtime::tasks::lock;
+
+use super::decision::{Decision, Evidence, SnapshotLag, WaitReason, Witness};
+use crate::roles::Roles;
+use crate::view::View;
+
+impl Witness {
+    fn new(report: SlotReport, stats: &NodeStats) -> Self {
+        let has = |id| stats.get(id).is_some();
+        let lag = if has(StatId::SNAPSHOT_BEHIND) {
+            SnapshotLag::Behind
+        } else if has(StatId::SNAPSHOT_OUTLIVED) {
+            SnapshotLag::Outlived
+        } else {
+            SnapshotLag::Complete
+        };
+        Self {
+            in_sync: report.in_sync,
+            kept_slots: report.kept_slots,
+            clock: report.kept,
+            lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
+            is_current: has(StatId::SNAPSHOT_CURRENT),
+            lists_empty_slots: has(StatId::SNAPSHOT_LISTS_EMPTY),
+            is_blank: has(StatId::IS_BLANK),
+        }
+    }
+}
+
+/// Queries.
+impl Roles {
+    /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 7] {
+        let lag = self.warm_restart.lag();
+        let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
+        let state = lock(&self.warm_restart.state);
+        let (load_stall, is_provisional) = (state.load_stall(), state.is_provisional());
+        let has_ring = state.snapshot.as_ref().is_some_and(|it| it.facts.stopped_earlier.is_some());
+        drop(state);
+        let lists_empty = has_ring && !is_provisional && !self.context.options.former.is_empty();
+        [
+            (StatId::HAS_SNAPSHOT, lag.is_some().into()),
+            (StatId::SNAPSHOT_BEHIND, (lag == Some(SnapshotLag::Behind)).into()),
+            (StatId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
+            (StatId::SNAPSHOT_CURRENT, is_current.into()),
+            (StatId::SNAPSHOT_LISTS_EMPTY, (lag.is_some() && lists_empty).into()),
+            (StatId::IS_BLANK, self.is_blank().into()),
+            (StatId::LOAD_STATE, load_stall.map_or(0, |stall| 1 + u64::from(!stall.is_zero()))),
+        ]
+    }
+
+    /// Returns the evidence that needs no slot report.
+    fn own_evidence(&self, view: &View) -> Evidence {
+        let mut absent = self.unseen_voters(view);
+        let dead = view.table.members.iter().filter(|member| member.state == MemberState::Dead);
+        let had_slots = dead.filter(|member| member.identity.phase != Phase::Joining);
+        absent.extend(had_slots.map(|member| member.identity.node));
+        let (restart_wait, quorum) = (self.restart_wait_limit(), self.quorum());
+        let state = lock(&self.warm_restart.state);
+        Evidence {
+            now: hlc::reading_at(self.context.wall()),
+            ring_grace: view.table.facts.ring_grace,
+            tombstone_grace: view.table.facts.tombstone_grace,
+            restart_wait,
+            has_majority: quorum == Quorum::Majority,
+            absent,
+            snapshot: state.snapshot.clone().filter(|_| state.is_under_review),
+            load_stall: state.load_stall(),
+            ..Evidence::default()
+        }
+    }
+
+    /// Iterates over this node and the peers that have reported in this round.
+    pub(crate) fn witnesses(&self, view: &View) -> impl Iterator<Item = (NodeId, Witness)> {
+        let mut own_stats = NodeStats::default();
+        for (id, value) in self.restart_stats(view).into_iter().filter(|(_, value)| *value > 0) {
+            own_stats.set(id, value);
+        }
+        let own = (view.me, Witness::new(self.own_report(), &own_stats));
+        let fresh = self.reports.peers().into_iter().filter(|(_, peer)| peer.fresh);
+        let peers = fresh.filter_map(|(node, peer)| {
+            Some((node, Witness::new(peer.report, &lock(&self.stats.by_node).get(&node)?.stats)))
+        });
+        peers.chain([own])
+    }
+
+    pub(super) fn restart_evidence(&self, view: &View, is_needed: bool) -> Evidence {
+        let mut evidence = self.own_evidence(view);
+        evidence.peers = self.witnesses(view).collect();
+        evidence.own = evidence.peers.remove(&view.me).unwrap_or_default();
+        evidence.waited = self.restart_wait(view).map(|wait| wait.waited);
+        evidence.is_needed = is_needed;
+        let late_members = self.late_members();
+        let lacks_own_data =
+            |node| self.context.options.former.is_empty() || late_members.contains_key(&node);
+        evidence.is_served_apart = evidence.own.in_sync.is_empty()
+            && self.reports.cover_all_among(&SlotSet::new(), lacks_own_data);
+        evidence
+    }
+
+    /// Returns whether the slots that start from this node's snapshot may lack writes.
+    pub(crate) fn is_snapshot_doubtful(&self, view: &View) -> bool {
+        self.warm_restart.lag().is_none()
+            || self.restart_evidence(view, true).decide() != Decision::Use
+    }
+
+    /// Returns whether blank nodes have given up their slots for snapshots, one of which is this
+    /// node's. They have moved none of its data, so it takes its place on the ring again.
+    pub(crate) fn has_displaced_empty_start(&self, view: &View) -> bool {
+        !self.own_report().kept_slots.is_empty()
+            && self.witnesses(view).any(|(_, node)| node.is_blank)
+            && self.witnesses(view).all(|(_, node)| node.in_sync.is_empty())
+    }
+
+    /// Returns the slots of which no peer has a copy that is as good as this node's.
+    pub(crate) fn last_copies(&self) -> SlotSet {
+        let own = self.own_report();
+        let mut kept =
+            if self.warm_restart.is_loading() { SlotSet::full() } else { own.kept_slots };
+        let mut elsewhere = SlotSet::new();
+        for peer in self.reports.peers().values() {
+            elsewhere.union_with(&peer.report.in_sync);
+            if peer.report.kept > own.kept {
+                kept.subtract(&peer.report.kept_slots);
+            }
+        }
+        kept.union_with(&own.in_sync);
+        kept.subtract(&elsewhere);
+        kept
+    }
+}
+
+/// Commands.
+impl Roles {
+    /// Records what the last round has shown, decides, and carries out the decision. `is_needed`
+    /// says whether a slot is about to start from the snapshot.
+    pub(crate) fn review_restart(&self, view: &View, is_needed: bool) -> Decision {
+        let state = lock(&self.warm_restart.state);
+        if let Some(rejection) = state.rejection {
+            return Decision::SetAside(rejection);
+        }
+        let has_snapshot = state.is_under_review || state.load_stall().is_some();
+        drop(state);
+        if !has_snapshot && !self.is_blank() && self.restart_wait(view).is_none() {
+            return Decision::Use;
+        }
+        self.observe_peers(view, &self.restart_evidence(view, is_needed));
+        let evidence = self.restart_evidence(view, is_needed);
+        let decision = evidence.decide();
+        match decision {
+            Decision::SetAside(rejection) => self.warm_restart.reject(rejection),
+            Decision::Wait(WaitReason::EmptyStart) if evidence.own.is_blank => {
+                self.revoke_empty_start(&evidence.own.in_sync);
+            }
+            Decision::Wait(_) | Decision::Use | Decision::UseAndReport => {}
+        }
+        decision
+    }
+
+    /// Keeps the facts that later reports will no longer show.
+    fn observe_peers(&self, view: &View, evidence: &Evidence) {
+        let with_copies = || evidence.peers.iter().filter(|(_, peer)| !peer.in_sync.is_empty());
+        let has_holder = evidence.peers.values().any(|peer| !peer.kept_slots.is_empty());
+        let will_not_yield = |(node, peer): (&NodeId, &Witness)| {
+            self.has_written_since(*node, 1) || has_holder && !peer.is_blank
+        };
+        if with_copies().any(will_not_yield) {
+            self.confirm_empty_start();
+        }
+        let Some(clock) = evidence.snapshot.as_ref().map(|it| it.facts.clock) else { return };
+        let is_served = self.reports.cover_all(&SlotSet::new());
+        // A node that has been down may have stored a record from before this snapshot.
+        let record = self.own_resumption(if is_served { 0 } else { clock });
+        let has_resumed = with_copies()
+            .any(|(node, peer)| !peer.is_blank && !self.reports.last_primary(*node).is_empty());
+        let may_serve = |(node, peer): &(&NodeId, &Witness)| {
+            has_resumed
+                && !peer.has_crashed()
+                && view.placement.members().iter().any(|it| it.node == **node)
+        };
+        let outlived_by: BTreeSet<_> =
+            evidence.peers.iter().filter(may_serve).map(|it| *it.0).collect();
+        let writes =
+            evidence.peers.keys().filter_map(|it| self.stats.stat(*it, StatId::NEWEST_WRITE));
+        let newest_write = writes.max().unwrap_or(0);
+
+        let state = &mut *lock(&self.warm_restart.state);
+        let Some(snapshot) = &mut state.snapshot else { return };
+        snapshot.facts.outlived_by.extend(outlived_by);
+        // Once this node has a copy in sync, the rules for splits apply instead.
+        if evidence.own.in_sync.is_empty() {
+            snapshot.resumption = record.or(snapshot.resumption);
+        }
+        // No slot starts during a load. One that starts later has the snapshot to choose from.
+        if evidence.load_stall.is_some() || snapshot.resumption.is_some() || !has_resumed {
+            snapshot.newest_write = snapshot.newest_write.max(newest_write);
+        }
+        state.is_void |= snapshot.resumption.is_some()
+            || view.phase == Phase::Joining
+            || evidence.is_outdated(&snapshot.facts);
+    }
+}

@@ -1,0 +1,20 @@
+//! Restarts: whether slots may start without the absent members, and what a snapshot is worth.
+//!
+//! A node loads its snapshot as *kept* copies, which are out of sync and serve no client. If a slot
+//! has a primary, the kept copy only shortens its sync. Otherwise the newest kept copy is promoted.
+//!
+//! - `decision`: the one pure function that decides, and the table of its rules.
+//! - `evidence`: gathers the input of that function, and applies its result.
+//! - `warm_restart`: the state of this node's kept copies.
+//! - `wait`: the absent members, and the deadline of the wait for them.
+//! - `late_members`: the records of the slots that have started without a member.
+//! - `released`: the library's items for outdated snapshots.
+
+pub(crate) mod decision;
+mod evidence;
+pub(crate) mod late_members;
+pub(crate) mod released;
+#[cfg(test)]
+mod tests;
+pub(crate) mod wait;
+pub(crate) mod warm_restart;

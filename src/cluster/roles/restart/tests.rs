@@ -1,0 +1,271 @@
+//! The decision on a restart, as a table. The node under test has the peers 1 and 2.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chickadee_base::types::{NodeId, Slot, SlotSet};
+use chickadee_peer::wire::split::Resumption;
+
+use super::decision::Decision::{self, SetAside, Use, UseAndReport, Wait};
+use super::decision::Rejection::{Bypassed, Late, Outdated, Stalled};
+use super::decision::SnapshotLag::{self, Behind, Complete, Outlived};
+use super::decision::WaitReason::{AbsentMembers, EmptyStart, Loading};
+use super::decision::{Evidence, OwnSnapshot, SnapshotFacts, Witness, clock_span};
+
+const FIRST: NodeId = NodeId(1);
+const SECOND: NodeId = NodeId(2);
+const DAY: i64 = 86_400;
+
+/// Returns the clock of a time relative to the snapshot under test.
+fn at(seconds: i64) -> u64 {
+    clock_span(Duration::from_secs((100 * DAY + seconds).unsigned_abs()))
+}
+
+/// Returns the two thirds of the slots that a node holds.
+fn slots_of(node: u16) -> SlotSet {
+    Slot::all().filter(|slot| slot.get() % 3 != node).collect()
+}
+
+fn restored(node: u16, lag: SnapshotLag, seconds: i64) -> Witness {
+    Witness {
+        kept_slots: slots_of(node),
+        clock: at(seconds),
+        lag: Some(lag),
+        is_current: lag != Behind,
+        ..Witness::default()
+    }
+}
+
+/// Returns a node without a snapshot, whose last write had this time.
+fn crashed(seconds: i64) -> Witness {
+    Witness { clock: at(seconds + 10), ..Witness::default() }
+}
+
+fn serving() -> Witness {
+    Witness { in_sync: SlotSet::full(), ..Witness::default() }
+}
+
+/// The steps that turn the restart of three nodes that have stopped together into another one.
+impl Evidence {
+    fn orderly() -> Self {
+        let facts = SnapshotFacts {
+            clock: at(0),
+            stopped_earlier: Some([FIRST, SECOND].into()),
+            ..SnapshotFacts::default()
+        };
+        Self {
+            now: at(600),
+            ring_grace: Duration::from_secs(30),
+            tombstone_grace: Duration::from_hours(1),
+            restart_wait: Duration::from_mins(10),
+            has_majority: true,
+            own: restored(0, Complete, 0),
+            peers: [(FIRST, restored(1, Complete, -1)), (SECOND, restored(2, Complete, -1))].into(),
+            snapshot: Some(OwnSnapshot { facts, ..OwnSnapshot::default() }),
+            is_needed: true,
+            ..Self::default()
+        }
+    }
+
+    fn with_snapshot(mut self, change: impl FnOnce(&mut OwnSnapshot)) -> Self {
+        change(self.snapshot.as_mut().unwrap());
+        self
+    }
+
+    fn with_peer(mut self, node: NodeId, peer: Witness) -> Self {
+        self.peers.insert(node, peer);
+        self
+    }
+
+    fn with_peers(self, peer: &Witness) -> Self {
+        self.with_peer(FIRST, peer.clone()).with_peer(SECOND, peer.clone())
+    }
+
+    /// Gives a peer a new disk.
+    fn replacing(mut self, node: NodeId) -> Self {
+        self.peers.remove(&node);
+        self.with_peer(NodeId(9), Witness::default())
+    }
+
+    fn without(mut self, node: NodeId) -> Self {
+        self.peers.remove(&node);
+        self.absent.insert(node);
+        self.has_majority = self.absent.len() < 2;
+        self
+    }
+
+    fn waiting(self, seconds: u64) -> Self {
+        Self { waited: Some(Duration::from_secs(seconds)), ..self }
+    }
+
+    fn days_later(self, days: i64) -> Self {
+        Self { now: at(days * DAY), ..self }
+    }
+
+    fn outlived_by(self, node: NodeId) -> Self {
+        self.with_snapshot(|OwnSnapshot { facts, .. }| {
+            facts.lag = Outlived;
+            facts.stopped_earlier = Some(&BTreeSet::from([FIRST, SECOND]) - &[node].into());
+            facts.outlived_by = [node].into();
+        })
+    }
+
+    /// Replaces the stop by a power cut after `SAVE`.
+    fn saved(self) -> Self {
+        self.with_peer(FIRST, restored(1, Behind, 0))
+            .with_peer(SECOND, restored(2, Behind, 0))
+            .with_snapshot(|it| (it.facts.lag, it.facts.is_kept) = (Behind, true))
+    }
+
+    /// Lets the peers resume without this node, from snapshots that are complete up to a time.
+    fn bypassed(self, complete_until: u64) -> Self {
+        let record = Resumption { at: at(100), complete_until, is_provisional: false };
+        self.with_snapshot(|snapshot| snapshot.resumption = Some(record))
+    }
+
+    fn written(self, seconds: i64) -> Self {
+        self.with_snapshot(|snapshot| snapshot.newest_write = at(seconds))
+    }
+
+    fn loading(self, stall: u64) -> Self {
+        Self { load_stall: Some(Duration::from_secs(stall)), own: Witness::default(), ..self }
+    }
+
+    fn unneeded(self) -> Self {
+        Self { is_needed: false, ..self }
+    }
+}
+
+#[track_caller]
+fn check(rows: Vec<(&str, Evidence, Decision)>) {
+    for (story, mut evidence, expected) in rows {
+        evidence.own.is_current = evidence.is_snapshot_current();
+        evidence.own.lag = evidence.snapshot.as_ref().map(|snapshot| snapshot.facts.lag);
+        assert_eq!(evidence.decide(), expected, "{story}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_lacks_no_write_is_used_at_any_age() {
+    for days in [0, 3, -3] {
+        let stop = || Evidence::orderly().days_later(days);
+        let later = restored(1, Complete, 3_000);
+        check(vec![
+            ("all stop together", stop(), Use),
+            ("one by one", stop().outlived_by(FIRST).with_peer(FIRST, later).written(2_900), Use),
+            ("a host with a new disk", stop().replacing(FIRST), Use),
+            ("a new node has synced already", stop().with_peer(NodeId(9), serving()), Use),
+            ("a crash before the stop", stop().with_peer(FIRST, crashed(-1)), Use),
+            ("a host is lost that stopped earlier", stop().without(FIRST), Use),
+        ]);
+    }
+}
+
+#[test]
+fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
+    for days in [0, 3] {
+        let stop = || Evidence::orderly().days_later(days);
+        let outlived = || stop().outlived_by(FIRST);
+        let resumed = stop().bypassed(at(5)).with_peers(&serving()).with_peer(FIRST, crashed(-1));
+        check(vec![
+            ("the last host was killed", outlived().with_peer(FIRST, crashed(20)), UseAndReport),
+            ("it was killed while idle", outlived().with_peer(FIRST, crashed(-60)), UseAndReport),
+            ("it has a new disk", outlived().replacing(FIRST), UseAndReport),
+            ("it stays away", outlived().without(FIRST), UseAndReport),
+            ("a host has returned and written", stop().with_peer(FIRST, crashed(9)), UseAndReport),
+            ("a power cut after SAVE", stop().saved(), UseAndReport),
+            ("a host of an idle resumption has crashed", resumed, UseAndReport),
+        ]);
+    }
+}
+
+#[test]
+fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
+    let stop = Evidence::orderly;
+    let resumed =
+        || stop().bypassed(at(5)).with_peers(&serving()).with_peer(FIRST, crashed(-1)).written(110);
+    let ran_on = |days| stop().days_later(days).outlived_by(FIRST).with_peer(FIRST, crashed(900));
+    let alone = || stop().outlived_by(FIRST).without(FIRST).without(SECOND);
+    let set_back = restored(1, Complete, -4 * DAY);
+    let apart = || Evidence { is_served_apart: true, ..stop().unneeded() };
+    check(vec![
+        ("slots have started empty", stop().bypassed(0).unneeded(), SetAside(Late)),
+        ("or from older snapshots", stop().bypassed(at(-5)).loading(0), SetAside(Late)),
+        ("or from equal ones", stop().bypassed(at(5)).written(110).unneeded(), Use),
+        ("another side serves", apart(), SetAside(Late)),
+        ("and gets the writes", apart().with_snapshot(|it| it.facts.is_provisional = true), Use),
+        ("a resumption, writes and a crash", resumed(), SetAside(Bypassed)),
+        ("of all", stop().bypassed(at(5)).with_peers(&crashed(-1)), SetAside(Bypassed)),
+        (
+            "with kept snapshots",
+            resumed().with_snapshot(|it| it.facts.is_kept = true),
+            UseAndReport,
+        ),
+        ("a recent snapshot after later writes", ran_on(0), UseAndReport),
+        ("an outdated one", ran_on(3), SetAside(Outdated)),
+        ("that no slot needs", ran_on(3).unneeded(), Use),
+        ("a minority with a recent snapshot", alone(), UseAndReport),
+        ("with an outdated one", alone().days_later(3), SetAside(Outdated)),
+        ("a clock set back", stop().days_later(-3).with_peer(FIRST, set_back), SetAside(Outdated)),
+    ]);
+}
+
+#[test]
+fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
+    let two = || Evidence::orderly().without(SECOND);
+    let everything = |mut evidence: Evidence| {
+        evidence.own.kept_slots = SlotSet::full();
+        evidence.without(FIRST)
+    };
+    let newer = Witness { is_current: false, ..restored(1, Outlived, 50) };
+    let older_has_all = Evidence { own: everything(two()).own, ..two() };
+    let saved = || Evidence::orderly().saved().without(SECOND);
+    let no_ring = two().with_snapshot(|it| it.facts.stopped_earlier = None);
+    check(vec![
+        ("two current snapshots, at first", two().waiting(1), Wait(AbsentMembers)),
+        ("and then", two().waiting(2), Use),
+        ("one, which lacks slots", two().without(FIRST).waiting(599), Wait(AbsentMembers)),
+        ("one with all slots, at first", everything(two()).waiting(29), Wait(AbsentMembers)),
+        ("and then", everything(two()).waiting(30), Use),
+        ("outdated", everything(two()).days_later(3).waiting(599), Wait(AbsentMembers)),
+        ("the last to stop is absent", two().outlived_by(SECOND).waiting(599), Wait(AbsentMembers)),
+        ("it may have resumed", two().bypassed(at(5)).waiting(599), Wait(AbsentMembers)),
+        (
+            "only an older one",
+            older_has_all.with_peer(FIRST, newer).waiting(599),
+            Wait(AbsentMembers),
+        ),
+        ("an older node file", no_ring.waiting(599), Wait(AbsentMembers)),
+        ("a power cut, at first", saved().waiting(29), Wait(AbsentMembers)),
+        ("and then", saved().waiting(30), UseAndReport),
+    ]);
+}
+
+#[test]
+fn a_load_is_awaited_until_it_stalls() {
+    let stop = Evidence::orderly;
+    let last = || stop().with_peers(&restored(1, Outlived, -9));
+    check(vec![
+        ("it makes progress", stop().loading(0), Wait(Loading)),
+        ("the others have all writes", stop().loading(30), SetAside(Stalled)),
+        ("or serve", stop().with_peers(&serving()).loading(30), SetAside(Stalled)),
+        ("they may lack writes", last().loading(599), Wait(Loading)),
+        ("nothing could be served", last().loading(600).waiting(9), Wait(Loading)),
+        ("the wait has passed", last().loading(600), SetAside(Stalled)),
+    ]);
+}
+
+#[test]
+fn an_empty_start_without_writes_yields_to_a_snapshot() {
+    let started = || Witness { is_blank: true, ..serving() };
+    let yielded = || Witness { is_blank: true, ..crashed(-60) };
+    let blank = |own| Evidence { own, snapshot: None, ..Evidence::orderly() };
+    check(vec![
+        ("a snapshot arrives", Evidence::orderly().with_peer(FIRST, started()), Wait(EmptyStart)),
+        ("at the blank node", blank(started()), Wait(EmptyStart)),
+        ("which has yielded", blank(yielded()), Wait(EmptyStart)),
+        ("so the snapshot is used", Evidence::orderly().with_peer(FIRST, yielded()), Use),
+        ("and the blank node follows", blank(yielded()).with_peer(FIRST, serving()), Use),
+        ("no snapshot arrives", blank(started()).with_peers(&crashed(0)), Use),
+    ]);
+}

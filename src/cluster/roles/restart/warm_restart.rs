@@ -1,0 +1,315 @@
+//! The state of the copies that a node keeps over a restart. A sync compares their digests with
+//! those of the primary, and transfers the missing records.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use chickadee_base::hlc;
+use chickadee_base::types::{Instant, NodeId, Phase, Slot, SlotSet};
+use chickadee_system::runtime::tasks::lock;
+
+use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag};
+use crate::roles::Roles;
+
+/// The clock that this node puts in its slot report while it loads its snapshot, so that no other
+/// node considers its own copies the newest.
+pub(crate) const LOADING: u64 = u64::MAX;
+/// The clock of copies that must count as older than every other copy.
+pub const UNKNOWN_CLOCK: u64 = 1;
+
+#[derive(Debug, Default)]
+pub(super) struct KeptCopies {
+    /// See [`WarmRestart::until`].
+    until: u64,
+    /// The clock at which the run before the restart ended; 0 for a new node.
+    last_run: u64,
+    /// Whether every slot has had a primary since the start.
+    has_recovered: bool,
+    /// Whether this node's clock was ahead, so that entries may have expired too early.
+    clock_was_ahead: bool,
+    /// Whether at least a part of a snapshot was loaded, and not given up.
+    is_restored: bool,
+    stall: Duration,
+    pub(super) snapshot: Option<OwnSnapshot>,
+    /// Whether a slot may still start from the snapshot.
+    pub(super) is_under_review: bool,
+    /// The decision against the snapshot, until its copies are dropped.
+    pub(super) rejection: Option<Rejection>,
+    /// Whether the copies may have keys whose tombstones are gone, so that a sync must prune them.
+    pub(super) is_void: bool,
+}
+
+impl KeptCopies {
+    const fn reported_clock(&self) -> u64 {
+        if self.until != 0 || self.has_recovered { self.until } else { self.last_run }
+    }
+
+    /// Returns the duration of a stall while the snapshot is being loaded.
+    pub(super) fn load_stall(&self) -> Option<Duration> {
+        (self.until == LOADING).then_some(self.stall)
+    }
+
+    pub(super) fn is_provisional(&self) -> bool {
+        self.snapshot.as_ref().is_some_and(|snapshot| snapshot.facts.is_provisional)
+    }
+}
+
+/// This node's kept copies. Its lock may be taken under that of a shard, and no other under it.
+#[derive(Debug)]
+pub(crate) struct WarmRestart {
+    pub(super) state: Mutex<KeptCopies>,
+    started: Instant,
+    /// Whether this process has been the primary of a slot.
+    has_served: AtomicBool,
+    /// The slots that this node has promoted from a snapshot that may lack writes.
+    rolled_back: AtomicU64,
+}
+
+/// Queries.
+impl WarmRestart {
+    /// Creates the state of a starting node, before any snapshot is loaded.
+    pub(crate) fn new(started: Instant) -> Self {
+        Self { state: Mutex::default(), started, has_served: false.into(), rolled_back: 0.into() }
+    }
+
+    pub(crate) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
+        now.saturating_since(self.started) >= span
+    }
+
+    /// Returns the hybrid clock of the snapshot that the kept copies came from; 0 if there are no
+    /// such copies. Returns `LOADING` during the load, and `UNKNOWN_CLOCK` if the copies must count
+    /// as older than all others.
+    pub(crate) fn until(&self) -> u64 {
+        lock(&self.state).until
+    }
+
+    pub(crate) fn is_loading(&self) -> bool {
+        self.until() == LOADING
+    }
+
+    /// Returns the clock for this node's slot report: that of the kept copies, or else the one at
+    /// which its last run ended. The peers need that until every slot has a primary.
+    pub(crate) fn reported_clock(&self) -> u64 {
+        lock(&self.state).reported_clock()
+    }
+
+    /// Returns the lag of the snapshot with which this node recovers, if it has one.
+    pub(crate) fn lag(&self) -> Option<SnapshotLag> {
+        let state = lock(&self.state);
+        let lag = state.snapshot.as_ref().map(|snapshot| snapshot.facts.lag);
+        (state.is_restored && state.reported_clock() != 0).then(|| lag.unwrap_or_default())
+    }
+
+    /// Returns the members that have served after the snapshot, while it is under review.
+    pub(crate) fn outlived_by(&self) -> Option<BTreeSet<NodeId>> {
+        let state = lock(&self.state);
+        Some(state.snapshot.as_ref().filter(|_| state.is_under_review)?.facts.outlived_by.clone())
+    }
+
+    /// Returns whether the kept copies must contribute nothing to a sync.
+    pub(crate) fn is_void(&self) -> bool {
+        lock(&self.state).is_void
+    }
+
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn rolled_back(&self) -> u64 {
+        self.rolled_back.load(Ordering::Relaxed)
+    }
+}
+
+/// Commands.
+impl WarmRestart {
+    /// Records that this node ran before. No write of that run had a clock above `last_write`.
+    pub(crate) fn note_restart(&self, last_write: u64) {
+        lock(&self.state).last_run = last_write.max(UNKNOWN_CLOCK + 1);
+    }
+
+    /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
+    /// [`Roles::loaded`].
+    pub(crate) fn begin_loading(&self) {
+        lock(&self.state).until = LOADING;
+    }
+
+    /// Begins the review of the snapshot whose head has been read.
+    pub(crate) fn open(&self, facts: SnapshotFacts) {
+        let mut state = lock(&self.state);
+        state.snapshot = Some(OwnSnapshot { facts, ..OwnSnapshot::default() });
+        state.is_under_review = true;
+        // No entry has been loaded yet, so none has expired under a clock that was corrected since.
+        state.clock_was_ahead = false;
+    }
+
+    pub(crate) fn note_restored(&self) {
+        lock(&self.state).is_restored = true;
+    }
+
+    pub(crate) fn note_stall(&self, stall: Duration) {
+        lock(&self.state).stall = stall;
+    }
+
+    pub(crate) fn note_served(&self) {
+        self.has_served.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that this node's clock was ahead of the cluster's time and has been set back. Every
+    /// other copy then counts as newer than the kept ones.
+    pub(crate) fn note_clock_was_ahead(&self) {
+        let mut state = lock(&self.state);
+        state.clock_was_ahead = true;
+        if state.until != LOADING {
+            state.until = state.until.min(UNKNOWN_CLOCK);
+        }
+    }
+
+    /// Stops all syncs and promotions until the snapshot's copies are dropped, if there is one.
+    pub(crate) fn reject(&self, rejection: Rejection) {
+        let mut state = lock(&self.state);
+        if state.is_under_review || state.until == LOADING {
+            state.rejection.get_or_insert(rejection);
+            state.is_void = true;
+        }
+    }
+
+    /// Records that no further slot will start from the snapshot.
+    pub(crate) fn end_review(&self) {
+        let mut state = lock(&self.state);
+        state.is_under_review = false;
+        state.rejection = None;
+    }
+
+    /// Reports the end of the last run again, because slots have lost their primaries.
+    pub(super) fn resume_recovery(&self) {
+        lock(&self.state).has_recovered = false;
+    }
+
+    pub(crate) fn count_rolled_back(&self, slots: usize) {
+        self.rolled_back.fetch_add(slots as u64, Ordering::Relaxed);
+    }
+
+    /// Records that the later writes of slots were found.
+    pub(super) fn retract_rollback(&self, slots: usize) {
+        self.rolled_back.fetch_sub(slots as u64, Ordering::Relaxed);
+    }
+}
+
+impl Roles {
+    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or set
+    /// aside.
+    pub(crate) fn snapshot_clock(&self) -> Option<u64> {
+        let state = lock(&self.warm_restart.state);
+        match state.until {
+            _ if state.rejection.is_some() => None,
+            LOADING => None,
+            // Kept copies are no newer than the snapshot that they came from.
+            kept @ 1.. => Some(kept),
+            0 => Some(hlc::reading_at(self.context.clock.wall())),
+        }
+    }
+
+    /// Returns whether this node has lost writes in a crash, and a slot has had no primary since.
+    pub(crate) fn recovers_from_crash(&self) -> bool {
+        self.warm_restart.reported_clock() != 0
+            && self.warm_restart.lag().is_none_or(|lag| lag == SnapshotLag::Behind)
+    }
+
+    /// Returns whether this node has copies from a snapshot that are not in sync yet.
+    pub(crate) fn has_unproved_copies(&self) -> bool {
+        self.warm_restart.until() != 0
+    }
+
+    /// Returns whether the store may have writes that were acknowledged without a majority.
+    pub(crate) fn has_provisional_data(&self) -> bool {
+        self.provisional.is_open() || self.has_provisional_snapshot()
+    }
+
+    pub(crate) fn has_provisional_snapshot(&self) -> bool {
+        let state = lock(&self.warm_restart.state);
+        state.is_provisional() && state.until != 0
+    }
+
+    /// Drops the copies of `slots` from a snapshot that was taken without a majority, before they
+    /// are synced. Their versions and floors could beat those of the primary.
+    pub(crate) fn drop_provisional_copies(&self, slots: &SlotSet) {
+        if self.has_provisional_snapshot() {
+            self.drop_kept_copies(slots.iter());
+        }
+    }
+
+    fn drop_kept_copies(&self, slots: impl Iterator<Item = Slot>) {
+        for slot in slots {
+            let mut shard = self.context.store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            if copy.as_of() != 0 && !copy.is_in_sync() && !copy.is_stale() {
+                self.drop_copy(&mut shard, slot);
+            }
+        }
+    }
+
+    /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
+    /// if there was none.
+    pub(crate) fn loaded(&self, clock: u64) {
+        let mut state = lock(&self.warm_restart.state);
+        state.is_restored |= clock != 0;
+        if clock > UNKNOWN_CLOCK {
+            state.last_run = clock.min(LOADING - 1);
+        }
+        state.until = clock.min(if state.clock_was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 });
+        drop(state);
+        self.reports().changed();
+        self.request_round();
+    }
+
+    /// Drops the kept copies, except those that a sync is replacing already.
+    pub(crate) fn give_up_snapshot(&self) {
+        let syncing = self.syncs.in_progress();
+        self.drop_kept_copies(Slot::all().filter(|slot| !syncing.contains(*slot)));
+        lock(&self.warm_restart.state).is_restored = false;
+        self.loaded(0);
+        self.warm_restart.end_review();
+    }
+
+    /// Records that this node needs no kept copy any more, unless its snapshot is being set aside.
+    pub(crate) fn confirm_kept_copies(&self) {
+        let mut state = lock(&self.warm_restart.state);
+        if state.rejection.is_none() && state.until != LOADING {
+            state.is_under_review = false;
+            state.is_void = false;
+            if std::mem::take(&mut state.until) != 0 {
+                self.reports().changed();
+            }
+        }
+    }
+
+    /// Prepares the snapshot of a stop, and returns whether to write one.
+    ///
+    /// A file has one clock. A node that has served needs a new one for its writes, so it omits its
+    /// kept copies unless one is the last. A crashed or joining node without data writes no file,
+    /// which would suggest that its slots were empty.
+    pub(crate) fn prepare_final_snapshot(&self) -> bool {
+        let own = self.own_report();
+        if self.warm_restart.has_served()
+            && self.last_copies().intersection(&own.kept_slots).is_empty()
+        {
+            self.confirm_kept_copies();
+        }
+        let has_copies = !own.in_sync.is_empty() || self.has_unproved_copies();
+        let is_member = self.context.view().phase == Phase::Paused;
+        !self.is_blank() && (has_copies || is_member && !self.recovers_from_crash())
+    }
+
+    /// Stops reporting the clock of the run before the restart, once every slot has a primary.
+    pub(crate) fn forget_last_run(&self, own: &SlotSet) {
+        let is_recovering = ![0, LOADING].contains(&self.warm_restart.reported_clock());
+        if is_recovering
+            && self.reports().cover_all(own)
+            && !std::mem::replace(&mut lock(&self.warm_restart.state).has_recovered, true)
+        {
+            self.reports().changed();
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Restarts that a second event follows, where `outages` cannot tell the best outcome from an
+//! acceptable one, or has no client for it.
+
+use std::time::Duration;
+
+use chickadee_cluster::fault_injection::Rule;
+
+use super::disk::Trigger;
+use super::in_parallel;
+use super::inventory::Inventory;
+use super::restarts::{BOOT_GAP, small_cache};
+use super::splits::{check, defaults, holds};
+use super::stage::Stage;
+
+const WEEKEND_MILLIS: i64 = 2 * 86_400_000;
+
+fn pass_weekend(stage: &Stage) {
+    stage.hosts().into_iter().for_each(|host| stage.set_skew(host, WEEKEND_MILLIS));
+}
+
+/// Crashes n0, stops the others in order, and lets n0 start all slots empty.
+fn boot_crashed_seed(stage: &mut Stage) {
+    stage.run_for(Duration::from_secs(2));
+    stage.crash(0);
+    stage.run_until("n1 and n2 serve", |stage| stage.serves_all(&[1, 2]));
+    stage.stop_together(&[1, 2]);
+    stage.restart(0);
+    stage.await_roles(&[0]);
+    stage.await_verdict("were lost");
+}
+
+fn crashed_seed_serves_reads(seed: u64) {
+    let mut stage = Stage::start(seed, 3, |config| {
+        small_cache(config);
+        config.cluster.ring_grace = BOOT_GAP;
+    });
+    let mut inventory = Inventory::fill(&mut stage, 80);
+    boot_crashed_seed(&mut stage);
+    stage.expect(0, "GET overwritten:#:", "nil");
+    stage.restart(1);
+    stage.run_for(BOOT_GAP * 2);
+    stage.restart(2);
+    stage.settle();
+    inventory.check(&mut stage, 0, "in the end");
+    stage.expect_verdict("All well");
+}
+
+#[test]
+fn a_full_cache_returns_after_a_crashed_seed_has_served_only_reads() {
+    check(crashed_seed_serves_reads);
+}
+
+fn crashed_seed_serves_removals(seed: u64) {
+    let mut stage = Stage::start(seed, 3, small_cache);
+    stage.expect(0, "HSET user# token old", "1");
+    boot_crashed_seed(&mut stage);
+    stage.expect(0, "HDEL user# token", "0");
+    (1..3).for_each(|node| stage.restart(node));
+    stage.settle();
+    stage.expect(0, "HGET user# token", "nil");
+    stage.expect_verdict("set aside");
+}
+
+#[test]
+fn a_removal_that_finds_no_key_makes_an_empty_start_final() {
+    check(crashed_seed_serves_removals);
+}
+
+fn last_host_stays_away(seed: u64) {
+    let mut stage = Stage::start(seed, 3, small_cache);
+    stage.expect(0, "SET idle# old", "OK");
+    stage.stop_together(&[0, 1]);
+    stage.stop(2);
+    pass_weekend(&stage);
+    (0..2).for_each(|node| stage.restart(node));
+    stage.await_verdict("waits for n2");
+    stage.run_for(BOOT_GAP);
+    stage.expect(0, "GET idle#", "-");
+    stage.form(0);
+    stage.await_roles(&[0, 1]);
+    stage.expect(0, "GET idle#", "old");
+    stage.await_verdict("may have been lost");
+}
+
+#[test]
+fn a_majority_serves_every_key_after_a_weekend_without_the_host_that_stopped_last() {
+    check(last_host_stays_away);
+}
+
+fn old_host_boots_alone(seed: u64) {
+    let mut stage = Stage::start(seed, 3, small_cache);
+    stage.expect(0, "SET session# old", "OK");
+    stage.stop(0);
+    stage.expect(1, "DEL session#", "1");
+    stage.stop_together(&[1, 2]);
+    pass_weekend(&stage);
+    stage.restart(0);
+    stage.await_roles(&[0]);
+    stage.expect(0, "GET session#", "nil");
+    stage.expect_verdict("set aside");
+}
+
+#[test]
+fn a_lone_host_serves_no_outdated_snapshot_that_others_have_outlived() {
+    check(old_host_boots_alone);
+}
+
+#[test]
+fn a_lone_survivor_serves_soon_after_its_restart() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, small_cache);
+        stage.expect(0, "SET idle# old", "OK");
+        stage.crash(0);
+        stage.await_roles(&[1]);
+        stage.stop(1);
+        stage.restart(1);
+        stage.run_within(BOOT_GAP, "n1 serves", |stage| stage.serves_all(&[1]));
+        stage.expect(1, "GET idle#", "old");
+        assert!(!stage.verdicts().concat().contains("lost at"), "{:?}", stage.verdicts());
+    });
+}
+
+#[test]
+fn an_old_host_brings_no_user_and_no_function_to_a_rebuilt_cluster() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        let run =
+            |stage: &mut Stage, node, command: &str| stage.run(node, vec![command.into()]).concat();
+        let library =
+            "#!lua\tname=retired\nredis.register_function('retired',function()return(1)end)";
+        assert_eq!(run(&mut stage, 0, &format!("FUNCTION LOAD {library}")), "retired");
+        assert_eq!(run(&mut stage, 0, "SET old 1 && ACL SETUSER revoked on >pw"), "OK");
+        stage.stop(2);
+        (0..2).for_each(|node| stage.wipe(node));
+        (0..2).for_each(|node| stage.restart(node));
+        stage.await_roles(&[0, 1]);
+        assert_eq!(run(&mut stage, 0, "SET new 1 && ACL SETUSER app on >pw"), "OK");
+        // The second start shows that the files are gone too.
+        for _ in 0..2 {
+            stage.restart(2);
+            stage.settle();
+            for node in 0..3 {
+                assert!(run(&mut stage, node, "AUTH revoked pw").starts_with("-WRONGPASS"));
+                assert!(run(&mut stage, node, "FCALL retired 0").contains("not found"));
+                assert_eq!(run(&mut stage, node, "AUTH app pw"), "OK");
+            }
+            stage.crash(2);
+        }
+    });
+}
+
+fn load_stalls(seed: u64) {
+    let mut stage = Stage::start(seed, 3, small_cache);
+    stage.expect(0, "SET idle# old", "OK");
+    stage.stop_together(&[0, 1, 2]);
+    stage.disk(2).stall_at(Trigger::Load, Duration::from_mins(10));
+    (0..3).for_each(|node| stage.restart(node));
+    stage.await_verdict("waits for the snapshot of n2");
+    stage.await_roles(&[0, 1, 2]);
+    stage.expect(2, "GET idle#", "old");
+}
+
+#[test]
+fn a_cluster_serves_every_key_although_one_load_stalls() {
+    check(load_stalls);
+}
+
+fn resumed_host_crashes(seed: u64) {
+    let mut stage = Stage::start(seed, 3, small_cache);
+    stage.expect(0, "SET session# old", "OK");
+    stage.stop_together(&[0, 1, 2]);
+    (0..2).for_each(|node| stage.restart(node));
+    stage.run_for(BOOT_GAP);
+    stage.expect(0, "DEL session#", "1");
+    stage.run_for(Duration::from_secs(1));
+    stage.crash(1);
+    (1..3).for_each(|node| stage.restart(node));
+    stage.settle();
+    stage.expect(2, "GET session#", "nil");
+}
+
+#[test]
+fn a_late_host_revives_no_key_after_one_of_the_others_has_crashed() {
+    check(resumed_host_crashes);
+}
+
+#[test]
+fn a_stall_beside_an_orderly_restart_is_reported_as_no_loss() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET idle# old", "OK");
+        stage.begin_stop(0);
+        stage.hold(&[2], Duration::from_secs(12));
+        stage.await_stop(0);
+        stage.restart(0);
+        stage.settle();
+        stage.expect(2, "GET idle#", "old");
+        stage.expect_verdict("All well");
+    });
+}
+
+#[test]
+#[ignore = "slow: the release gate runs it"]
+fn a_broken_rule_is_found() {
+    let missed = in_parallel(&Rule::OF_RESTARTS, |rule| {
+        let scenario = match rule {
+            Rule::EmptyStartYields => crashed_seed_serves_reads,
+            Rule::LateStaysOut => crashed_seed_serves_removals,
+            Rule::StalledLoadEnds => load_stalls,
+            Rule::BypassedStaysOut => resumed_host_crashes,
+            Rule::OutdatedStaysOut => old_host_boots_alone,
+            _ => last_host_stays_away,
+        };
+        holds(scenario, 0, Some(*rule)).then_some(*rule)
+    });
+    assert!(missed.iter().all(Option::is_none), "not noticed: {missed:?}");
+}
