@@ -82,7 +82,7 @@ impl Ownership {
                 if is_doubtful {
                     damage.rolled_back.insert(slot);
                 }
-            } else if !is_orderly {
+            } else if !is_orderly || restored.iter().all(|(_, node)| node.lists_empty_slots) {
                 // No snapshot lists the slot. Some prove by that that it was empty.
                 let mut proofs = restored.iter().filter(|(id, node)| {
                     let has_held = has_all_slots || absent == 0 && view.placement.holds(*id, slot);

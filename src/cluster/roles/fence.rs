@@ -132,6 +132,11 @@ impl Fence {
         lock(&self.state).reason
     }
 
+    /// Returns whether the node is stopping, and has dropped its roles for good.
+    pub(crate) fn has_resigned(&self) -> bool {
+        lock(&self.state).has_resigned
+    }
+
     /// Returns whether the node may take a role in an attempt that began after `count` fences.
     pub(crate) fn allows_role(&self, count: u64) -> bool {
         let state = lock(&self.state);

@@ -203,7 +203,7 @@ family! {
             slots_lost;
         }
         Gauge "chickadee_slots_rolled_back" {
-            "Slots of the cluster that went back to a snapshot or a stale copy after a crash; 0 after ten minutes without another."
+            "Slots of the cluster that went back to a snapshot or a stale copy; 0 after ten minutes without another."
             slots_rolled_back;
         }
         Gauge "chickadee_symptom" {

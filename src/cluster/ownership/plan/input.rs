@@ -46,6 +46,11 @@ impl Ownership {
         for node in awaited.into_iter().filter(|_| !Rule::MissedWritesAreAwaited.is_broken()) {
             plan.takes.subtract(&own.doubtful.intersection(view.placement.slots_of(node)));
         }
+        // A claim would make others refuse the last messages of this node's syncs, and their
+        // refusal would depose the copy that its snapshot needs.
+        if self.roles.fence().has_resigned() {
+            (plan.takes, plan.promotes) = Default::default();
+        }
         self.keep_until_all_are_heard(view, peers, &stored, &mut plan);
         postpone_syncs(&self.context.store, view, own, peers, &mut plan);
         if self.roles.declines_custody(view, view.me) {
@@ -62,6 +67,11 @@ impl Ownership {
         let is_kept = |slot: Slot| self.context.store.lock(slot).header(slot).copy.as_of() != 0;
         let is_needed = plan.promotes.iter().any(is_kept);
         match self.roles.review_restart(view, is_needed) {
+            Decision::Use | Decision::UseAndReport if is_needed => {
+                let surplus = self.roles.surplus_copies(view).intersection(&plan.promotes);
+                plan.promotes.subtract(&surplus);
+                plan.drops.union_with(&surplus);
+            }
             Decision::Use | Decision::UseAndReport => {}
             Decision::Wait(WaitReason::AbsentMembers) => plan.promotes = SlotSet::new(),
             Decision::Wait(WaitReason::Loading | WaitReason::EmptyStart)
@@ -93,5 +103,28 @@ impl Ownership {
             plan.syncs.values_mut().for_each(|slots| slots.subtract(withheld));
             plan.syncs.retain(|_, slots| !slots.is_empty());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chickadee_store::SlotCopy;
+
+    use super::*;
+    use crate::tests::{node, table};
+
+    #[test]
+    fn a_node_that_has_resigned_claims_no_slot() {
+        let node = node(table(&[(0, Phase::Active)]));
+        node.context.store.lock(Slot::LAST).header_mut(Slot::LAST).copy = SlotCopy::IN_SYNC;
+        node.roles.reports().changed();
+        let claims = || {
+            let (view, own) = (node.context.view(), node.roles.own_report());
+            let plan = node.ownership.plan(&view, &own, &BTreeMap::new(), &BTreeSet::new());
+            (plan.takes.contains(Slot::LAST), plan.promotes.contains(Slot::FIRST))
+        };
+        assert_eq!(claims(), (true, true));
+        node.resign();
+        assert_eq!(claims(), (false, false));
     }
 }

@@ -33,7 +33,7 @@ use chickadee_peer::wire::split::Resumption;
 
 use super::warm_restart::UNKNOWN_CLOCK;
 use crate::fault_injection::Rule;
-use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, TOMBSTONE_AGE_MIN};
+use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, RESIGN_WAIT, TOMBSTONE_AGE_MIN};
 
 /// The writes that a snapshot may lack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,6 +98,12 @@ impl Witness {
     /// Returns whether the member has restarted without the last writes of its previous run.
     pub(crate) fn has_crashed(&self) -> bool {
         self.clock != 0 && self.lag.is_none_or(|lag| lag == SnapshotLag::Behind)
+    }
+
+    /// Returns whether its snapshot has all writes of a stop in which another began at `clock`.
+    pub(super) fn is_complete_at(&self, clock: u64) -> bool {
+        self.lag == Some(SnapshotLag::Complete)
+            && clock <= self.clock.saturating_add(clock_span(RESIGN_WAIT))
     }
 
     /// Returns a clock that the previous run of a crashed member has certainly reached.
@@ -252,10 +258,12 @@ impl Evidence {
     }
 
     fn is_late(&self) -> bool {
+        // Blank nodes yield once the snapshot is loaded.
+        let is_apart = self.is_served_apart && !self.peers.values().any(|peer| peer.is_blank);
         self.snapshot.as_ref().is_some_and(|OwnSnapshot { facts, resumption, .. }| {
             // The writes of a provisional snapshot are carried over instead.
             resumption.is_some_and(|record| record.complete_until < facts.clock)
-                || self.is_served_apart && !facts.is_provisional
+                || is_apart && !facts.is_provisional
         })
     }
 

@@ -118,6 +118,18 @@ impl Roles {
             && self.witnesses(view).all(|(_, node)| node.in_sync.is_empty())
     }
 
+    /// Returns the slots that this node does not hold, and of which a holder has restored a copy
+    /// from the same stop. A former replica may have missed writes before it was dismissed.
+    pub(crate) fn surplus_copies(&self, view: &View) -> SlotSet {
+        let clock = self.own_report().kept;
+        let mut surplus = SlotSet::new();
+        for (node, peer) in self.witnesses(view).filter(|(_, it)| it.is_complete_at(clock)) {
+            surplus.union_with(&peer.kept_slots.intersection(view.placement.slots_of(node)));
+        }
+        surplus.subtract(view.placement.slots_of(view.me));
+        surplus
+    }
+
     /// Returns the slots of which no peer has a copy that is as good as this node's.
     pub(crate) fn last_copies(&self) -> SlotSet {
         let own = self.own_report();

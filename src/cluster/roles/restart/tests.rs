@@ -260,7 +260,9 @@ fn an_empty_start_without_writes_yields_to_a_snapshot() {
     let started = || Witness { is_blank: true, ..serving() };
     let yielded = || Witness { is_blank: true, ..crashed(-60) };
     let blank = |own| Evidence { own, snapshot: None, ..Evidence::orderly() };
+    let apart = Evidence { is_served_apart: true, ..Evidence::orderly() };
     check(vec![
+        ("a snapshot is being loaded", apart.with_peers(&started()).loading(0), Wait(Loading)),
         ("a snapshot arrives", Evidence::orderly().with_peer(FIRST, started()), Wait(EmptyStart)),
         ("at the blank node", blank(started()), Wait(EmptyStart)),
         ("which has yielded", blank(yielded()), Wait(EmptyStart)),
@@ -268,4 +270,12 @@ fn an_empty_start_without_writes_yields_to_a_snapshot() {
         ("and the blank node follows", blank(yielded()).with_peer(FIRST, serving()), Use),
         ("no snapshot arrives", blank(started()).with_peers(&crashed(0)), Use),
     ]);
+}
+
+#[test]
+fn only_the_last_snapshots_of_the_same_stop_replace_a_newer_surplus_copy() {
+    assert!(restored(1, Complete, -1).is_complete_at(at(0)));
+    assert!(!restored(1, Complete, -60).is_complete_at(at(0)));
+    assert!(!restored(1, Outlived, -1).is_complete_at(at(0)));
+    assert!(!restored(1, Behind, -1).is_complete_at(at(0)));
 }
