@@ -210,7 +210,7 @@ impl<'a> ReportSummary<'a> {
         kept.max_by_key(|(node, peer)| (peer.kept, *node)).map(|(node, _)| node)
     }
 
-    /// Returns whether this node should take a slot although this node has left the replica set.
+    /// Returns whether this node should take a slot although it is not in the replica set.
     /// That is so if the slot has no primary, no member of the set is in sync, and this node has
     /// the lowest id among the nodes with an in-sync copy. The set then syncs from this node.
     fn is_only_stray_copy(&self, slot: Slot) -> bool {
@@ -268,7 +268,11 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
             }
             None => {}
         }
-    } else if !assigned && !is_primary && summary.is_only_stray_copy(slot) {
+    } else if (!assigned || view.phase == Phase::Joining)
+        && !is_primary
+        && summary.is_only_stray_copy(slot)
+    {
+        // Two joining nodes could otherwise each wait for the slots that only the other has.
         plan.takes.insert(slot);
     }
 }

@@ -267,3 +267,12 @@ fn the_newest_kept_copy_is_declared_in_sync_whether_its_node_is_of_the_set_or_no
         assert_eq!(fixture.plan().promotes.contains(slot), me == 2, "node 2 may load a newer copy");
     }
 }
+
+#[test]
+fn a_joining_node_takes_a_slot_only_if_no_member_has_it_in_sync() {
+    let mut fixture = Fixture::new(1, &[Phase::Active, Phase::Joining]);
+    fixture.word(1).in_sync.insert(Slot::LAST);
+    assert!(fixture.plan().takes.contains(Slot::LAST));
+    fixture.word(0).in_sync.insert(Slot::LAST);
+    assert!(fixture.plan().takes.is_empty());
+}
