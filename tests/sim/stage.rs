@@ -44,6 +44,8 @@ type Configure = Rc<dyn Fn(&mut Config)>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Stopped,
+    /// It has stopped, and has reported that its snapshot failed.
+    Unsaved,
     Left,
 }
 
@@ -111,7 +113,9 @@ impl Processes {
                 }
             }
         }
-        node.shutdown().await;
+        if node.stop().await.is_err() {
+            exit = Exit::Unsaved;
+        }
         if matches!(leave.and_then(FutureExt::now_or_never), Some(Ok(_))) {
             exit = Exit::Left;
         }

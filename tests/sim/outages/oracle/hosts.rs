@@ -54,6 +54,7 @@ pub(super) struct Host {
     ring_size: usize,
     /// Whether its last live process has ended without a snapshot, or its disk was replaced.
     pub(super) has_crashed: bool,
+    had_crashed_at_boot: bool,
     /// The hosts that may have served after its last live process.
     outlived_by: BTreeSet<usize>,
     /// Whether the disk of such a host is lost, so that nobody can tell for how long it served.
@@ -159,7 +160,7 @@ impl Hosts {
         let running = self.those(|it| it.power.is_on()).count();
         let with_data = || self.all.iter().filter(|it| it.power.is_on() && it.has_snapshot());
         self.since(self.waiting_since) + CONTACT_TIME >= self.settings.ring_grace
-            && with_data().all(|it| it.has_crashed)
+            && with_data().all(|it| it.had_crashed_at_boot)
             && with_data().any(|it| running * 2 > it.ring_size)
     }
 
@@ -180,8 +181,12 @@ impl Hosts {
                 self.record_successors(hosts);
             }
             Event::LeaveBegins(host) => self.all[host].is_leaving = true,
-            Event::Ended(host, Exit::Stopped) => {
-                self.switch_off(host, self.view(host).is_disk_stalled);
+            Event::Ended(host, Exit::Stopped) => self.switch_off(host, false),
+            Event::Ended(host, Exit::Unsaved) => self.switch_off(host, true),
+            Event::WritesSent(_) if !self.any(|host| host.is_live) => {
+                let has_other_history = |host: usize| self.view(host).snapshot().is_some();
+                let is_fork = self.those(|host| host.power == Power::Off).any(has_other_history);
+                self.is_forked |= is_fork;
             }
             Event::Ended(host, Exit::Left) => {
                 self.switch_off(host, false);
@@ -266,6 +271,7 @@ impl Hosts {
         host.usable_since = self.seen.now;
         host.boot_writes = self.seen.hosts[index].snapshot().cloned().unwrap_or_default();
         host.boot_era = host.live_era;
+        host.had_crashed_at_boot = host.has_crashed;
     }
 
     fn make_live(&mut self, index: usize) {

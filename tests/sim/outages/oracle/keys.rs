@@ -36,10 +36,14 @@ pub(super) struct KeyRecord {
     pub(super) index: usize,
     /// The last acknowledged write, and the later ones whose outcome is unknown.
     writes: Vec<Write>,
+    /// The values that acknowledged writes have replaced.
+    old_values: BTreeSet<WriteId>,
     /// The era of the last acknowledged write.
     write_era: u32,
     /// The holders, with the time for which the key was served without each.
     holders: BTreeMap<usize, Duration>,
+    /// The replicas that may have begun their last snapshots before that write arrived.
+    stopping_replicas: Vec<usize>,
     /// The last hosts that had the current value in sync, and the era of that.
     pub(super) last_in_sync: Vec<usize>,
     synced_era: u32,
@@ -103,7 +107,9 @@ impl KeyRecord {
     }
 
     pub(super) fn is_in_file(&self, file: &BTreeSet<WriteId>) -> bool {
+        // A replica can have the witness of a deletion before a repair brings the deletion.
         self.writes.iter().any(|write| file.contains(&write.id))
+            && file.is_disjoint(&self.old_values)
     }
 
     pub(super) fn is_in_sync_at(&self, host: &HostView) -> bool {
@@ -123,9 +129,14 @@ impl KeyRecord {
 
     /// Returns whether a present node has been in a cluster that had the current value.
     pub(super) fn is_known(&self, hosts: &Hosts) -> bool {
+        self.informed(hosts).next().is_some()
+    }
+
+    /// Iterates over those nodes.
+    pub(super) fn informed(&self, hosts: &Hosts) -> impl Iterator<Item = usize> {
         let eras = [self.write_era, self.synced_era];
-        let mut informed = hosts.those(|host| eras.iter().any(|era| host.eras.contains(era)));
-        informed.any(|host| hosts.is_present(host))
+        let informed = hosts.those(move |host| eras.iter().any(|era| host.eras.contains(era)));
+        informed.filter(|host| hosts.is_present(*host))
     }
 
     pub(super) fn note(&mut self, event: Event<'_>, hosts: &Hosts, findings: &mut Findings) {
@@ -136,12 +147,14 @@ impl KeyRecord {
                     self.lose_memory(*host, hosts, findings);
                 }
             }
-            // A replica still receives writes after it has begun its snapshot.
-            Event::Ended(host, Exit::Stopped)
-                if hosts.view(host).is_disk_stalled || self.holders.len() > 1 =>
+            Event::Ended(host, exit)
+                if exit == Exit::Unsaved
+                    || exit == Exit::Stopped
+                        && (self.stopping_replicas.contains(&host) || self.holders.len() > 1) =>
             {
                 self.lose_memory(host, hosts, findings);
             }
+            Event::Booted(host) => self.stopping_replicas.retain(|replica| *replica != host),
             Event::Wiped(host) | Event::Retired(host) => self.destroy_copy(host, findings),
             Event::WritesSent(writes) => {
                 if let Some(write) = writes.iter().find(|write| write.key == index) {
@@ -175,8 +188,15 @@ impl KeyRecord {
     fn end_write(&mut self, write: Write, result: WriteResult, hosts: &Hosts) {
         match result {
             WriteResult::Acknowledged => {
-                self.writes = vec![write];
+                let replaced = std::mem::replace(&mut self.writes, vec![write]);
+                self.old_values.extend(
+                    replaced.into_iter().filter_map(Write::value).filter(|id| *id != write.id),
+                );
                 self.write_era = hosts.era;
+                let stopping = hosts.those(|host| host.power == Power::Stopping);
+                self.stopping_replicas = stopping
+                    .filter(|host| !hosts.view(*host).copy(self.index).is_primary)
+                    .collect();
                 self.holders.clear();
                 self.is_contested = hosts.is_forked && hosts.is_minority();
                 self.is_confirmed = false;

@@ -8,6 +8,7 @@ use super::keys::KeyRecord;
 use super::{Check, Event, Findings};
 use crate::outages::observation::HostView;
 use crate::outages::wording::VerdictText;
+use crate::stage::Exit;
 
 #[derive(Default)]
 pub(super) struct ReportChecker {
@@ -27,9 +28,8 @@ impl ReportChecker {
     pub(super) fn note(&mut self, event: Event<'_>, hosts: &Hosts) {
         match event {
             Event::Crashed(crashed) => self.casualties.extend(crashed),
-            Event::Wiped(host) => self.casualties.extend([host]),
-            Event::Ended(host, _) if hosts.view(host).is_disk_stalled => {
-                self.casualties.insert(host);
+            Event::Wiped(host) | Event::Ended(host, Exit::Unsaved) => {
+                self.casualties.extend([host])
             }
             Event::Retired(_) => self.has_mishap = true,
             _ => {}
@@ -51,8 +51,11 @@ impl ReportChecker {
         let reports_files = verdicts().any(VerdictText::reports_set_aside);
         for key in keys {
             let mut unused = hosts.seen.hosts.iter().flat_map(HostView::unused_files);
-            let is_reported =
-                reports_loss || reports_files && unused.any(|file| key.is_in_file(&file.writes));
+            // Hosts that have joined a rebuilt cluster can report no more than their own files.
+            let is_rebuilt =
+                key.informed(hosts).all(|host| hosts.view(host).unused_files().next().is_some());
+            let is_reported = reports_loss
+                || reports_files && (is_rebuilt || unused.any(|file| key.is_in_file(&file.writes)));
             self.track(key, is_reported, hosts);
         }
         for (host, node) in hosts.seen.nodes() {
