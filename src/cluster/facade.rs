@@ -310,8 +310,10 @@ impl ClusterState {
     pub fn start_over(&self) {
         self.roles.start_over();
         self.registry.start_over();
+        let RestartOptions { wait, has_snapshots, .. } = self.roles.restart_options();
         self.roles.expect_restart(RestartOptions {
-            wait: self.roles.restart_wait_limit(),
+            wait,
+            has_snapshots,
             ..RestartOptions::default()
         });
     }
@@ -444,15 +446,19 @@ impl ClusterState {
         if is_final {
             return self.roles.prepare_final_snapshot();
         }
+        // An empty file would suggest that the cluster has served at its time.
+        if self.view().table.formed && self.own_held() == 0 && !self.has_unproved_copies() {
+            return false;
+        }
         // The file will outrank older ones, although it lacks their keys.
         self.roles.confirm_empty_start();
         true
     }
 
-    /// Returns the members that have served after the snapshot, while it is under review.
+    /// Returns what is known about the snapshot, while it is under review.
     #[doc(hidden)]
-    pub fn snapshot_outlived_by(&self) -> Option<BTreeSet<NodeId>> {
-        self.roles.warm_restart().outlived_by()
+    pub fn snapshot_under_review(&self) -> Option<SnapshotFacts> {
+        self.roles.warm_restart().facts()
     }
 
     /// Returns when this process started, if it has resigned without any role left; otherwise 0.

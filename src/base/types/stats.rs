@@ -201,6 +201,9 @@ impl StatId {
     /// When the node's previous process started, if that has handed all its roles over.
     #[doc(hidden)]
     pub const HANDED_OVER_SINCE: Self = Self(98);
+    /// A clock that the node had reached after the snapshot with which it recovers from a crash.
+    #[doc(hidden)]
+    pub const RAN_UNTIL: Self = Self(99);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

@@ -139,7 +139,7 @@ impl Bootstrap {
 
     /// Returns what the node file says about the last stop, for a snapshot with this lag.
     pub(crate) fn last_stop(&self, lag: SnapshotLag) -> SnapshotFacts {
-        let StoredRing { stopped_earlier, outlived_by, .. } = self.stored_ring();
+        let StoredRing { stopped_earlier, outlived_by, resumed_at, .. } = self.stored_ring();
         // The file of an older release names only those that have stopped earlier.
         let outlived_by = outlived_by.0.unwrap_or_else(|| match lag {
             SnapshotLag::Outlived => {
@@ -147,7 +147,8 @@ impl Bootstrap {
             }
             SnapshotLag::Complete | SnapshotLag::Behind => BTreeSet::new(),
         });
-        SnapshotFacts { lag, stopped_earlier, outlived_by, ..SnapshotFacts::default() }
+        let resumed_at = resumed_at.0.unwrap_or(0);
+        SnapshotFacts { resumed_at, lag, stopped_earlier, outlived_by, ..SnapshotFacts::default() }
     }
 
     fn placeholders(&self, addresses: &Addresses) -> Vec<MemberRecord> {
@@ -373,6 +374,7 @@ impl Bootstrap {
         let has_peer_snapshot = self.config.snapshot.enabled && ring.has_paused_member;
         cluster_state.expect_restart(RestartOptions {
             wait: self.config.cluster.restart_wait,
+            has_snapshots: self.config.snapshot.enabled,
             expects_snapshots: ring.has_held_keys && (self.has_snapshot || has_peer_snapshot),
             ring: self.placed_members(),
             handed_over_since: ring.handed_over_since.0.unwrap_or(0),

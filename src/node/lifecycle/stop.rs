@@ -115,10 +115,10 @@ impl NodeState {
         self.listeners.client.stop();
         self.send_clients_away().await;
         // The ring would give a paused node slots, and the others would drop their copies of them.
-        let view = self.cluster_state.view();
-        let stays_off_ring = view.table.formed
-            && view.phase == Phase::Joining
-            && !self.cluster_state.has_last_copies();
+        let table = self.members.table();
+        let stays_off_ring =
+            table.get(self.me).is_some_and(|own| own.identity.phase == Phase::Joining)
+                && !self.cluster_state.has_last_copies();
         let leaves = self.config.cluster.on_stop == StopPolicy::Leave
             && !stays_off_ring
             && !self.address_watch.is_outdated()
@@ -221,6 +221,11 @@ impl NodeState {
         slots: usize,
         left: Option<Duration>,
     ) -> Result<(), PauseError> {
+        if self.cluster_state.snapshot_clock().is_none() {
+            // The load may be what blocks the disk.
+            log::info!("snapshot not written: the existing file was not loaded yet");
+            return Ok(());
+        }
         let saved = async {
             // The next start needs the ring even without a snapshot.
             self.update_node_file().await;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// The third trailer of the node file. Releases without level 6 omit it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredRing {
-    /// The placeholders of the other members.
+    /// The placeholders of the other members. One that is joining may have got its place since.
     pub members: Vec<MemberRecord>,
     /// Whether one of them has stopped in order, and so may have a snapshot.
     pub has_paused_member: bool,
@@ -25,6 +25,8 @@ pub(crate) struct StoredRing {
     pub late_members: BTreeMap<NodeId, Resumption>,
     /// The members that have served after the snapshot. Releases without level 7 omit them.
     pub outlived_by: Trailer<BTreeSet<NodeId>>,
+    /// The clock at which the cluster has last restarted with the snapshot, or 0.
+    pub resumed_at: Trailer<u64>,
     /// When the process that wrote this started, if it has handed all its roles over.
     pub handed_over_since: Trailer<u64>,
 }

@@ -97,6 +97,34 @@ fn stories_of_outages_keep_the_invariants() {
     assert!(failed.is_empty(), "seeds {failed:?} failed: CHICKADEE_SEED shows one in detail");
 }
 
+/// Each of these stories needs a rule that few seeds reach.
+#[test]
+fn stories_with_rare_overlaps_keep_the_invariants() {
+    let stories = [
+        (47, "a snapshot arrives between the end of a wait and the empty start"),
+        (161, "a new node has synced the slots of an empty start"),
+        (172, "all stop while only some slots have resumed"),
+        (176, "a late member has returned while the node that recorded it was down"),
+        (198, "a stopping node has the only copies that the returning ones need"),
+        (203, "one of two has resumed alone, and stops again"),
+        (222, "a node stops before it has promoted all its copies"),
+        (225, "the last host boots between two promotions"),
+        (282, "a new node sees the others stop"),
+        (293, "a leave is cancelled"),
+        (294, "a second outage interrupts the syncs after a weekend"),
+        (332, "a node crashes just after it has resumed from a kept file"),
+        (427, "the node that has formed the cluster crashes in the wait"),
+        (443, "a node is stopped as it is admitted"),
+        (626, "the node that forms the cluster has missed the end of a join"),
+        (641, "SAVE reaches an empty node during the wait"),
+    ];
+    let failures = in_parallel(&stories, |(seed, overlap)| {
+        let outcome = outcome_of(*seed, None);
+        (!outcome.holds()).then(|| format!("{overlap}: {outcome}"))
+    });
+    assert_eq!(failures.into_iter().flatten().collect::<Vec<_>>(), [""; 0]);
+}
+
 #[test]
 #[ignore = "`outcome_of` runs it, each time with the specification of one story"]
 fn one_story_for_a_parent() {

@@ -81,8 +81,8 @@ struct ReportSummary<'a> {
     all_reported: bool,
     /// Whether a paused member may return with newer copies.
     awaits_paused: bool,
-    /// Whether a dead member is still on the ring. It may have been the custodian of any slot, and
-    /// so may have a newer copy even if it is outside that slot's replica set.
+    /// Whether a dead or unreachable member is still on the ring. It may have been the custodian of
+    /// any slot, and so may have a newer copy even if it is outside that slot's replica set.
     awaits_dead: bool,
 }
 
@@ -136,7 +136,13 @@ impl<'a> ReportSummary<'a> {
         let unawaited = with_roles.map(|(node, _)| node).chain(known.excused).copied().collect();
         let awaits_paused =
             known.view.awaits_paused(&unawaited) && !Rule::PausedIsAwaited.is_broken();
-        let awaits_dead = known.view.dead_ring_members().any(|it| !known.excused.contains(&it));
+        let silent = known
+            .unreachable
+            .iter()
+            .copied()
+            .filter(|node| known.view.phase_of(*node) != Some(Phase::Joining));
+        let awaits_dead =
+            known.view.dead_ring_members().chain(silent).any(|it| !known.excused.contains(&it));
         Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
     }
 
@@ -210,16 +216,17 @@ impl<'a> ReportSummary<'a> {
         kept.max_by_key(|(node, peer)| (peer.kept, *node)).map(|(node, _)| node)
     }
 
-    /// Returns whether this node should take a slot although it is not in the replica set.
-    /// That is so if the slot has no primary, no member of the set is in sync, and this node has
-    /// the lowest id among the nodes with an in-sync copy. The set then syncs from this node.
-    fn is_only_stray_copy(&self, slot: Slot) -> bool {
+    /// Returns whether this node should take a slot although it is no active member of the replica
+    /// set. That is so if the slot has no primary, no other member of the set is in sync, and this
+    /// node has the lowest id among the nodes with an in-sync copy. The set then syncs from it.
+    fn is_only_source(&self, slot: Slot) -> bool {
         let PlanInput { view, peers, .. } = *self.known;
+        let is_other =
+            |placed: &&Placed| placed.node != view.me && placed.standing != Liveness::Gone;
+        let mut others = view.replica_set(slot).filter(is_other).peekable();
         self.is_free(slot)
-            && view.replica_set(slot).all(|placed| {
-                placed.standing == Liveness::Gone
-                    || self.is_in_sync(placed.node, slot) == Some(false)
-            })
+            && (view.phase != Phase::Paused || others.peek().is_some())
+            && others.all(|placed| self.is_in_sync(placed.node, slot) == Some(false))
             && !peers.range(..view.me).any(|(_, peer)| peer.report.in_sync.contains(slot))
     }
 }
@@ -268,11 +275,11 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
             }
             None => {}
         }
-    } else if (!assigned || view.phase == Phase::Joining)
+    } else if (!assigned || view.phase != Phase::Active)
         && !is_primary
-        && summary.is_only_stray_copy(slot)
+        && summary.is_only_source(slot)
     {
-        // Two joining nodes could otherwise each wait for the slots that only the other has.
+        // The others could otherwise never sync the slot, and so never become active.
         plan.takes.insert(slot);
     }
 }

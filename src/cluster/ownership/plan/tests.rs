@@ -276,3 +276,24 @@ fn a_joining_node_takes_a_slot_only_if_no_member_has_it_in_sync() {
     fixture.word(0).in_sync.insert(Slot::LAST);
     assert!(fixture.plan().takes.is_empty());
 }
+
+#[test]
+fn a_node_that_is_not_active_takes_the_slots_that_a_returning_one_needs() {
+    for phase in [Phase::Paused, Phase::Returning] {
+        let mut fixture = Fixture::new(1, &[Phase::Returning, phase]);
+        fixture.word(1).in_sync.insert(Slot::LAST);
+        assert!(fixture.plan().takes.contains(Slot::LAST), "{phase}");
+        let takes = fixture.state(0, MemberState::Dead).plan().takes;
+        assert_eq!(takes.is_empty(), phase == Phase::Paused, "a stop needs a successor");
+    }
+}
+
+#[test]
+fn a_kept_copy_waits_for_a_member_that_has_just_fallen_silent() {
+    let mut fixture = Fixture::new(0, &ACTIVE);
+    fixture.word(0).kept = 7;
+    fixture.word(0).kept_slots = SlotSet::full();
+    assert!(!fixture.plan().promotes.is_empty());
+    fixture.unreachable.insert(NodeId(2));
+    assert!(fixture.plan().promotes.is_empty());
+}

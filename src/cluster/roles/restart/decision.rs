@@ -13,8 +13,9 @@
 //! | it is outdated, and the cluster has written much later or lacks a majority | set aside |
 //! | none of these | use and report |
 //!
-//! A snapshot is *outdated* if its time differs from the present by `cluster.tombstone_grace`. That
-//! matters only if it may lack writes, which the node file and the members' reports tell.
+//! A snapshot is *outdated* once `cluster.tombstone_grace` has passed since its time, or since the
+//! cluster has last restarted with it. That matters only if it may lack writes, which the node file
+//! and the members' reports tell.
 //!
 //! # Decision: all slots resume together
 //!
@@ -35,8 +36,8 @@ use super::warm_restart::UNKNOWN_CLOCK;
 use crate::fault_injection::Rule;
 use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, RESIGN_WAIT, TOMBSTONE_AGE_MIN};
 
-/// The writes that a snapshot may lack.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The writes that a snapshot may lack, from fewest to most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SnapshotLag {
     /// None: its node was the last to stop.
     #[default]
@@ -52,6 +53,8 @@ pub enum SnapshotLag {
 pub struct SnapshotFacts {
     /// The hybrid clock up to which it has all writes.
     pub clock: u64,
+    /// The clock at which the cluster has last restarted with it; 0 if it never has.
+    pub resumed_at: u64,
     /// The writes that it may lack.
     pub lag: SnapshotLag,
     /// The members that had ceased to serve at the stop; `None` if the node file does not tell.
@@ -66,10 +69,19 @@ pub struct SnapshotFacts {
     pub interval: Duration,
 }
 
+impl SnapshotFacts {
+    /// Returns the clock from which its age counts. A cluster that is off misses no write.
+    fn recent_at(&self) -> u64 {
+        self.clock.max(self.resumed_at)
+    }
+}
+
 /// This node's snapshot, with what the members have reported about it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OwnSnapshot {
     pub(super) facts: SnapshotFacts,
+    /// A clock that an earlier process of this node has certainly reached.
+    pub(super) ran_until: u64,
     /// The record that slots have started without it.
     pub(super) resumption: Option<Resumption>,
     /// The clock of the newest write that the members had accepted without it.
@@ -84,6 +96,8 @@ pub(crate) struct Witness {
     /// The clock of its snapshot, or else the clock bound in its node file. It is 0 unless the
     /// member is recovering from a restart.
     pub(crate) clock: u64,
+    /// A clock that it has certainly reached after a snapshot that is behind; otherwise 0.
+    pub(super) ran_until: u64,
     /// `None` without a snapshot.
     pub(crate) lag: Option<SnapshotLag>,
     /// Whether no absent member may have served after its snapshot.
@@ -128,6 +142,8 @@ pub(crate) struct Evidence {
     pub(super) own: Witness,
     /// The other members that have reported in this round.
     pub(super) peers: BTreeMap<NodeId, Witness>,
+    /// The other members of the stored ring.
+    pub(super) ring: BTreeSet<NodeId>,
     /// The members that are down, and may return.
     pub(super) absent: BTreeSet<NodeId>,
     /// The duration of the wait for absent members, while it lasts.
@@ -218,23 +234,17 @@ impl Evidence {
     /// Chooses between the old values of a snapshot that may lack writes, and misses.
     fn weigh_incomplete(&self, snapshot: &OwnSnapshot) -> Decision {
         let facts = &snapshot.facts;
-        let crashes = self.peers.values().map(Witness::crashed_after);
-        let newest_write = crashes.fold(snapshot.newest_write, u64::max);
         // The node file of a crashed member misses the writes of its last moments.
         let is_bypassed = snapshot.resumption.is_some_and(|record| {
             let has_survived = |peer: &Witness| {
                 !peer.has_crashed() && (!peer.in_sync.is_empty() || peer.clock > record.at)
             };
-            newest_write > facts.clock || !self.peers.values().any(has_survived)
+            self.newest_write(snapshot) > facts.clock || !self.peers.values().any(has_survived)
         });
         if is_bypassed && !facts.is_kept && !Rule::BypassedStaysOut.is_broken() {
             return Decision::SetAside(Rejection::Bypassed);
         }
-        // The members of one shutdown stop within this time.
-        let spread = clock_span(self.ring_grace.max(TOMBSTONE_AGE_MIN) + facts.interval);
-        let has_run_on =
-            newest_write > facts.clock.saturating_add(spread) || self.is_clock_set_back(facts);
-        let is_too_old = self.is_outdated(facts) && (has_run_on || !self.has_majority);
+        let is_too_old = self.is_outdated(facts.recent_at()) && self.may_have_run_on(snapshot);
         if is_too_old && !Rule::OutdatedStaysOut.is_broken() {
             Decision::SetAside(Rejection::Outdated)
         } else if Rule::RollbackIsReported.is_broken() {
@@ -242,6 +252,21 @@ impl Evidence {
         } else {
             Decision::UseAndReport
         }
+    }
+
+    /// Returns the clock of the newest write that was certainly accepted without the snapshot.
+    fn newest_write(&self, snapshot: &OwnSnapshot) -> u64 {
+        self.peers.values().map(Witness::crashed_after).fold(snapshot.newest_write, u64::max)
+    }
+
+    /// Returns whether the cluster may have served for a long time without the snapshot.
+    pub(super) fn may_have_run_on(&self, snapshot: &OwnSnapshot) -> bool {
+        let facts = &snapshot.facts;
+        // The members of one shutdown stop within this time.
+        let spread = clock_span(self.ring_grace.max(TOMBSTONE_AGE_MIN) + facts.interval);
+        self.newest_write(snapshot) > facts.recent_at().saturating_add(spread)
+            || self.is_clock_set_back(facts)
+            || !self.has_majority
     }
 
     /// Iterates over this node and the peers that have reported.
@@ -309,10 +334,14 @@ impl Evidence {
     fn may_lack_writes(&self, snapshot: &OwnSnapshot) -> bool {
         let facts = &snapshot.facts;
         let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
+        let has_crashed_later =
+            |peer: &Witness| peer.crashed_after().max(peer.ran_until) > facts.clock;
+        // Any member may have taken part in a resumption.
+        let mut members = self.ring.iter().chain(self.peers.keys());
         facts.lag == SnapshotLag::Behind
-            || snapshot.resumption.is_some()
+            || snapshot.resumption.is_some() && members.any(has_lost_its_copies)
             || facts.outlived_by.iter().any(has_lost_its_copies)
-            || self.peers.values().any(|peer| peer.crashed_after() > facts.clock)
+            || self.peers.values().any(has_crashed_later)
             || self.may_be_outlived_by_absent(snapshot)
             || self.is_clock_set_back(facts)
     }
@@ -338,18 +367,18 @@ impl Evidence {
             facts.lag != SnapshotLag::Behind
                 && facts.stopped_earlier.is_some()
                 && !self.may_be_outlived_by_absent(snapshot)
-                && (self.has_majority || !self.is_outdated(facts))
+                && (self.has_majority || !self.is_outdated(facts.clock))
         })
     }
 
-    /// Returns whether the tombstones of later deletions may be gone.
-    pub(super) fn is_outdated(&self, facts: &SnapshotFacts) -> bool {
-        self.now.abs_diff(facts.clock) >= clock_span(self.tombstone_grace)
+    /// Returns whether the tombstones of deletions after `clock` may be gone.
+    pub(super) fn is_outdated(&self, clock: u64) -> bool {
+        self.now.abs_diff(clock) >= clock_span(self.tombstone_grace)
     }
 
     /// Returns whether a peer has run after the snapshot, under a clock that was set back.
     fn is_clock_set_back(&self, facts: &SnapshotFacts) -> bool {
         let is_past = |peer: &Witness| (UNKNOWN_CLOCK + 2..=self.now).contains(&peer.clock);
-        facts.clock > self.now && self.is_outdated(facts) && self.peers.values().any(is_past)
+        facts.clock > self.now && self.is_outdated(facts.clock) && self.peers.values().any(is_past)
     }
 }

@@ -1,6 +1,6 @@
 //! Gathers the [`Evidence`] of a restart, and applies the decision to this node's state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chickadee_base::hlc;
 use chickadee_base::types::{MemberState, NodeId, NodeStats, Phase, Quorum, SlotSet, StatId};
@@ -8,6 +8,7 @@ use chickadee_peer::wire::message::SlotReport;
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{Decision, Evidence, SnapshotLag, WaitReason, Witness};
+use super::wait::RestartOptions;
 use crate::roles::Roles;
 use crate::view::View;
 
@@ -25,6 +26,7 @@ impl Witness {
             in_sync: report.in_sync,
             kept_slots: report.kept_slots,
             clock: report.kept,
+            ran_until: stats.get(StatId::RAN_UNTIL).unwrap_or(0),
             lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
             is_current: has(StatId::SNAPSHOT_CURRENT),
             lists_empty_slots: has(StatId::SNAPSHOT_LISTS_EMPTY),
@@ -36,12 +38,14 @@ impl Witness {
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
-    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 7] {
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 8] {
         let lag = self.warm_restart.lag();
         let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
         let state = lock(&self.warm_restart.state);
         let (load_stall, is_provisional) = (state.load_stall(), state.is_provisional());
         let has_ring = state.snapshot.as_ref().is_some_and(|it| it.facts.stopped_earlier.is_some());
+        let behind = state.snapshot.as_ref().filter(|_| lag == Some(SnapshotLag::Behind));
+        let ran_until = behind.map_or(0, |snapshot| snapshot.ran_until);
         drop(state);
         let lists_empty = has_ring && !is_provisional && !self.context.options.former.is_empty();
         [
@@ -50,6 +54,7 @@ impl Roles {
             (StatId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
             (StatId::SNAPSHOT_CURRENT, is_current.into()),
             (StatId::SNAPSHOT_LISTS_EMPTY, (lag.is_some() && lists_empty).into()),
+            (StatId::RAN_UNTIL, ran_until),
             (StatId::IS_BLANK, self.is_blank().into()),
             (StatId::LOAD_STATE, load_stall.map_or(0, |stall| 1 + u64::from(!stall.is_zero()))),
         ]
@@ -61,7 +66,8 @@ impl Roles {
         let dead = view.table.members.iter().filter(|member| member.state == MemberState::Dead);
         let had_slots = dead.filter(|member| member.identity.phase != Phase::Joining);
         absent.extend(had_slots.map(|member| member.identity.node));
-        let (restart_wait, quorum) = (self.restart_wait_limit(), self.quorum());
+        let RestartOptions { wait: restart_wait, ring, .. } = self.restart_options();
+        let quorum = self.quorum();
         let state = lock(&self.warm_restart.state);
         Evidence {
             now: hlc::reading_at(self.context.wall()),
@@ -69,6 +75,7 @@ impl Roles {
             tombstone_grace: view.table.facts.tombstone_grace,
             restart_wait,
             has_majority: quorum == Quorum::Majority,
+            ring,
             absent,
             snapshot: state.snapshot.clone().filter(|_| state.is_under_review),
             load_stall: state.load_stall(),
@@ -96,7 +103,12 @@ impl Roles {
         evidence.own = evidence.peers.remove(&view.me).unwrap_or_default();
         evidence.waited = self.restart_wait(view).map(|wait| wait.waited);
         evidence.is_needed = is_needed;
-        let late_members = self.late_members();
+        // The members that have outlived this node may have given its data to a late one.
+        let is_outlived = evidence
+            .snapshot
+            .as_ref()
+            .is_some_and(|snapshot| snapshot.facts.lag == SnapshotLag::Outlived);
+        let late_members = if is_outlived { BTreeMap::new() } else { self.late_members() };
         let lacks_own_data =
             |node| self.context.options.former.is_empty() || late_members.contains_key(&node);
         evidence.is_served_apart = evidence.own.in_sync.is_empty()
@@ -108,6 +120,11 @@ impl Roles {
     pub(crate) fn is_snapshot_doubtful(&self, view: &View) -> bool {
         self.warm_restart.lag().is_none()
             || self.restart_evidence(view, true).decide() != Decision::Use
+    }
+
+    /// Returns whether slots may start from this node's snapshot, and no member is absent.
+    pub(super) fn is_snapshot_undisputed(&self, view: &View) -> bool {
+        self.own_evidence(view).absent.is_empty() && !self.is_snapshot_doubtful(view)
     }
 
     /// Returns whether blank nodes have given up their slots for snapshots, one of which is this
@@ -136,9 +153,9 @@ impl Roles {
         let mut kept =
             if self.warm_restart.is_loading() { SlotSet::full() } else { own.kept_slots };
         let mut elsewhere = SlotSet::new();
-        for peer in self.reports.peers().values() {
+        for (node, peer) in self.reports.peers() {
             elsewhere.union_with(&peer.report.in_sync);
-            if peer.report.kept > own.kept {
+            if (peer.report.kept, node) > (own.kept, self.context.options.me) {
                 kept.subtract(&peer.report.kept_slots);
             }
         }
@@ -159,6 +176,10 @@ impl Roles {
         }
         let has_snapshot = state.is_under_review || state.load_stall().is_some();
         drop(state);
+        // A node that may sync from a blank one must yield with it.
+        if !has_snapshot && self.has_blank_peer(view) && self.own_report().in_sync.is_empty() {
+            self.begin_empty_start();
+        }
         if !has_snapshot && !self.is_blank() && self.restart_wait(view).is_none() {
             return Decision::Use;
         }
@@ -198,8 +219,12 @@ impl Roles {
         };
         let outlived_by: BTreeSet<_> =
             evidence.peers.iter().filter(may_serve).map(|it| *it.0).collect();
-        let writes =
-            evidence.peers.keys().filter_map(|it| self.stats.stat(*it, StatId::NEWEST_WRITE));
+        // The writes of any other node are those of a cluster that it has abandoned.
+        let with_data = evidence
+            .peers
+            .iter()
+            .filter(|(node, peer)| peer.clock != 0 || self.reports.has_copies(**node));
+        let writes = with_data.filter_map(|(node, _)| self.stats.stat(*node, StatId::NEWEST_WRITE));
         let newest_write = writes.max().unwrap_or(0);
 
         let state = &mut *lock(&self.warm_restart.state);
@@ -213,8 +238,16 @@ impl Roles {
         if evidence.load_stall.is_some() || snapshot.resumption.is_some() || !has_resumed {
             snapshot.newest_write = snapshot.newest_write.max(newest_write);
         }
+        let is_resuming = evidence.load_stall.is_none()
+            && (has_resumed
+                || evidence.is_needed
+                    && evidence.decide() != Decision::Wait(WaitReason::AbsentMembers));
+        let is_noted = snapshot.facts.resumed_at >= hlc::reading_at(self.stats.started);
+        if is_resuming && !is_noted && !evidence.may_have_run_on(snapshot) {
+            snapshot.facts.resumed_at = evidence.now;
+        }
         state.is_void |= snapshot.resumption.is_some()
             || view.phase == Phase::Joining
-            || evidence.is_outdated(&snapshot.facts);
+            || evidence.is_outdated(snapshot.facts.clock);
     }
 }

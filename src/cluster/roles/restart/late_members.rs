@@ -5,8 +5,8 @@
 //! sync again. A member that finds itself among them knows that the cluster has resumed after its
 //! snapshot.
 //!
-//! A node is *blank* if it has started slots empty while no node had data, and has not run a write
-//! command since. It withholds its records, and gives the slots up again if a snapshot arrives.
+//! A node is *blank* if its cluster has continued while no node had data, and it has not run a
+//! write command since. It withholds its records, and gives its slots up if a snapshot arrives.
 //!
 //! Slots that start without a majority may get their data back when a split ends. Their loss is
 //! then retracted, and other nodes do not adopt such a record until it is final.
@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 use chickadee_base::log;
 use chickadee_base::ring::Placement;
 use chickadee_base::types::level::LEVEL_SEVEN;
-use chickadee_base::types::{NodeId, Slot, SlotSet, Trailer};
+use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Trailer};
 use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
 
@@ -31,6 +31,7 @@ use super::decision::Rejection;
 use crate::limits::LATE_MEMBERS_MAX;
 use crate::roles::Roles;
 use crate::roles::fence::FenceReason;
+use crate::view::View;
 
 /// Slots that this node has started without all their data.
 #[derive(Clone, Debug, Default)]
@@ -90,15 +91,10 @@ impl Roles {
         resumption: Resumption,
         slots: &StartedSlots,
     ) {
-        // A node of release 0.6.0 would not wait for this one to yield.
-        let is_empty_start = self.context.level() >= LEVEL_SEVEN
-            && self.warm_restart.lag().is_none()
-            && !self.has_run_writes()
-            && !self.context.view().peers().any(|node| self.has_written_since(node, 1));
-        let state = &mut *lock(&self.late);
-        if is_empty_start && state.before_empty_start.is_none() {
-            state.before_empty_start = Some(state.members.clone());
+        if self.reports.peers().values().all(|peer| peer.report.kept_slots.is_empty()) {
+            self.begin_empty_start();
         }
+        let state = &mut *lock(&self.late);
         for node in absent {
             state.record(*node, resumption);
         }
@@ -185,6 +181,24 @@ impl Roles {
         has_started_empty && !self.has_run_writes()
     }
 
+    pub(super) fn has_blank_peer(&self, view: &View) -> bool {
+        view.peers().any(|node| self.stats.stat(node, StatId::IS_BLANK).is_some())
+    }
+
+    /// Makes this node blank, unless a node serves data.
+    pub(super) fn begin_empty_start(&self) {
+        let serves_data = |node| self.reports.has_copies(node) && self.has_written_since(node, 1);
+        // A node of release 0.6.0 would not wait for this one to yield.
+        if self.context.level() >= LEVEL_SEVEN
+            && self.warm_restart.lag().is_none()
+            && !self.has_run_writes()
+            && !self.context.view().peers().any(serves_data)
+        {
+            let state = &mut *lock(&self.late);
+            state.before_empty_start.get_or_insert_with(|| state.members.clone());
+        }
+    }
+
     /// Makes an empty start final.
     pub(crate) fn confirm_empty_start(&self) {
         lock(&self.late).before_empty_start = None;
@@ -193,6 +207,9 @@ impl Roles {
     /// Gives up the empty copies of `slots`, unless a write has arrived.
     pub(super) fn revoke_empty_start(&self, slots: &SlotSet) {
         if slots.is_empty() {
+            if !self.restart_options().expects_snapshots {
+                self.reopen_restart_wait();
+            }
             return;
         }
         self.fence_off(FenceReason::Alone);

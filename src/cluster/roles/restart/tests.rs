@@ -59,6 +59,7 @@ impl Evidence {
             tombstone_grace: Duration::from_hours(1),
             restart_wait: Duration::from_mins(10),
             has_majority: true,
+            ring: [FIRST, SECOND].into(),
             own: restored(0, Complete, 0),
             peers: [(FIRST, restored(1, Complete, -1)), (SECOND, restored(2, Complete, -1))].into(),
             snapshot: Some(OwnSnapshot { facts, ..OwnSnapshot::default() }),
@@ -157,6 +158,7 @@ fn a_snapshot_that_lacks_no_write_is_used_at_any_age() {
             ("a new node has synced already", stop().with_peer(NodeId(9), serving()), Use),
             ("a crash before the stop", stop().with_peer(FIRST, crashed(-1)), Use),
             ("a host is lost that stopped earlier", stop().without(FIRST), Use),
+            ("the others have begun to resume", stop().bypassed(at(5)), Use),
         ]);
     }
 }
@@ -167,7 +169,13 @@ fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
         let stop = || Evidence::orderly().days_later(days);
         let outlived = || stop().outlived_by(FIRST);
         let resumed = stop().bypassed(at(5)).with_peers(&serving()).with_peer(FIRST, crashed(-1));
+        let saved_earlier = Witness { ran_until: at(30), ..restored(1, Behind, -1) };
         check(vec![
+            (
+                "a host has served from an older file",
+                stop().with_peer(FIRST, saved_earlier),
+                UseAndReport,
+            ),
             ("the last host was killed", outlived().with_peer(FIRST, crashed(20)), UseAndReport),
             ("it was killed while idle", outlived().with_peer(FIRST, crashed(-60)), UseAndReport),
             ("it has a new disk", outlived().replacing(FIRST), UseAndReport),
@@ -203,6 +211,16 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ),
         ("a recent snapshot after later writes", ran_on(0), UseAndReport),
         ("an outdated one", ran_on(3), SetAside(Outdated)),
+        (
+            "with which the cluster had just restarted",
+            ran_on(3).with_snapshot(|it| it.facts.resumed_at = at(890)),
+            UseAndReport,
+        ),
+        (
+            "a host of a resumption has a new disk",
+            stop().bypassed(at(5)).replacing(FIRST),
+            SetAside(Bypassed),
+        ),
         ("that no slot needs", ran_on(3).unneeded(), Use),
         ("a minority with a recent snapshot", alone(), UseAndReport),
         ("with an outdated one", alone().days_later(3), SetAside(Outdated)),

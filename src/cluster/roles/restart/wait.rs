@@ -23,6 +23,8 @@ use crate::view::View;
 pub struct RestartOptions {
     /// `cluster.restart_wait`.
     pub wait: Duration,
+    /// `snapshot.enabled`.
+    pub has_snapshots: bool,
     /// Whether this node has a snapshot with keys, or knows that another has.
     pub expects_snapshots: bool,
     /// The other members that had a place on the stored ring.
@@ -69,8 +71,8 @@ impl Roles {
         self.wait.is_over.store(false, Ordering::SeqCst);
     }
 
-    pub(crate) fn restart_wait_limit(&self) -> Duration {
-        lock(&self.wait.state).options.wait
+    pub(crate) fn restart_options(&self) -> RestartOptions {
+        lock(&self.wait.state).options.clone()
     }
 
     pub(crate) fn handed_over_since(&self) -> u64 {
@@ -86,9 +88,10 @@ impl Roles {
         let mut missing = &self.unseen_voters(view) & &self.counted_voters();
         let reported = self.reported_deadline(view);
         let is_served = self.has_resumed(view);
-        let is_blank_peer = |node| self.stats.stat(node, StatId::IS_BLANK).is_some();
+        let is_resuming = !is_served || self.warm_restart.is_recovering();
+        let has_held_keys = self.has_held_keys();
         let undoes_empty_start =
-            self.is_blank() || self.has_unproved_copies() && view.peers().any(is_blank_peer);
+            self.is_blank() || self.has_unproved_copies() && self.has_blank_peer(view);
         let (voters, revision) = self.voters();
         let dead = || view.table.members.iter().filter(|it| it.is_gone() && it.is_placed());
         let state = lock(&self.wait.state);
@@ -105,7 +108,7 @@ impl Roles {
             it.identity.is_placeholder()
                 || state.is_cluster_restart
                     && (it.identity.phase != Phase::Active
-                        || !is_served
+                        || is_resuming
                         || state.missing.contains(&it.identity.node))
         };
         missing.extend(dead().filter(is_awaited).map(|it| it.identity.node));
@@ -113,7 +116,14 @@ impl Roles {
             return None;
         }
         let began = state.began.unwrap_or(now);
-        let is_for_snapshots = state.options.expects_snapshots || reported.is_some();
+        let has_saved = |node: &NodeId| {
+            state.options.has_snapshots
+                && has_held_keys
+                && !is_served
+                && view.phase_of(*node) == Some(Phase::Paused)
+        };
+        let is_for_snapshots =
+            state.options.expects_snapshots || reported.is_some() || missing.iter().any(has_saved);
         let limit = if is_for_snapshots {
             state.options.wait
         } else {
@@ -186,6 +196,10 @@ impl Roles {
             .is_outage
             .store(!is_served && wait.waited >= self.context.options.op_timeout, Ordering::Relaxed);
         if wait.left.is_zero() && !is_suspended {
+            // A snapshot may arrive before any slot has started.
+            if !wait.is_for_snapshots {
+                self.begin_empty_start();
+            }
             self.end_restart_wait();
         }
         Some(wait)
@@ -197,9 +211,11 @@ impl Roles {
         self.request_round();
     }
 
-    /// Begins the wait again, because the slots that have started after it are given up.
+    /// Begins the wait again, because a snapshot has ended an empty start.
     pub(super) fn reopen_restart_wait(&self) {
-        lock(&self.wait.state).began = None;
+        let mut state = lock(&self.wait.state);
+        state.began = None;
+        state.options.expects_snapshots = true;
         self.wait.is_over.store(false, Ordering::SeqCst);
     }
 

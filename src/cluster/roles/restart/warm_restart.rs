@@ -1,16 +1,16 @@
 //! The state of the copies that a node keeps over a restart. A sync compares their digests with
 //! those of the primary, and transfers the missing records.
 
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use chickadee_base::hlc;
-use chickadee_base::types::{Instant, NodeId, Phase, Slot, SlotSet};
+use chickadee_base::types::{Instant, Phase, Slot, SlotSet};
 use chickadee_system::runtime::tasks::lock;
 
-use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag};
+use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
+use crate::limits::CLOCK_RESERVE;
 use crate::roles::Roles;
 
 /// The clock that this node puts in its slot report while it loads its snapshot, so that no other
@@ -95,6 +95,12 @@ impl WarmRestart {
         lock(&self.state).reported_clock()
     }
 
+    /// Returns whether this node has restarted, and some slot has had no primary since.
+    pub(super) fn is_recovering(&self) -> bool {
+        let state = lock(&self.state);
+        state.last_run != 0 && !state.has_recovered
+    }
+
     /// Returns the lag of the snapshot with which this node recovers, if it has one.
     pub(crate) fn lag(&self) -> Option<SnapshotLag> {
         let state = lock(&self.state);
@@ -102,10 +108,10 @@ impl WarmRestart {
         (state.is_restored && state.reported_clock() != 0).then(|| lag.unwrap_or_default())
     }
 
-    /// Returns the members that have served after the snapshot, while it is under review.
-    pub(crate) fn outlived_by(&self) -> Option<BTreeSet<NodeId>> {
+    /// Returns what is known about the snapshot, while it is under review.
+    pub(crate) fn facts(&self) -> Option<SnapshotFacts> {
         let state = lock(&self.state);
-        Some(state.snapshot.as_ref().filter(|_| state.is_under_review)?.facts.outlived_by.clone())
+        Some(state.snapshot.as_ref().filter(|_| state.is_under_review)?.facts.clone())
     }
 
     /// Returns whether the kept copies must contribute nothing to a sync.
@@ -138,7 +144,9 @@ impl WarmRestart {
     /// Begins the review of the snapshot whose head has been read.
     pub(crate) fn open(&self, facts: SnapshotFacts) {
         let mut state = lock(&self.state);
-        state.snapshot = Some(OwnSnapshot { facts, ..OwnSnapshot::default() });
+        let last_write = state.last_run.saturating_sub(clock_span(CLOCK_RESERVE));
+        let ran_until = last_write.max(facts.resumed_at);
+        state.snapshot = Some(OwnSnapshot { facts, ran_until, ..OwnSnapshot::default() });
         state.is_under_review = true;
         // No entry has been loaded yet, so none has expired under a clock that was corrected since.
         state.clock_was_ahead = false;
@@ -287,14 +295,19 @@ impl Roles {
 
     /// Prepares the snapshot of a stop, and returns whether to write one.
     ///
-    /// A file has one clock. A node that has served needs a new one for its writes, so it omits its
-    /// kept copies unless one is the last. A crashed or joining node without data writes no file,
-    /// which would suggest that its slots were empty.
+    /// A file has one clock. A node that has served needs a new one for its writes, so it omits the
+    /// kept copies that others have, and promotes the rest. If it may not, the file keeps its clock.
+    /// A crashed or joining node without data writes no file, which would suggest that its slots
+    /// were empty.
     pub(crate) fn prepare_final_snapshot(&self) -> bool {
         let own = self.own_report();
+        let last = self.last_copies().intersection(&own.kept_slots);
         if self.warm_restart.has_served()
-            && self.last_copies().intersection(&own.kept_slots).is_empty()
+            && (last.is_empty() || self.is_snapshot_undisputed(&self.context.view()))
         {
+            for slot in last.iter() {
+                self.context.store.lock(slot).header_mut(slot).copy.declare_in_sync();
+            }
             self.confirm_kept_copies();
         }
         let has_copies = !own.in_sync.is_empty() || self.has_unproved_copies();

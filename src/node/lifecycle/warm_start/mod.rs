@@ -201,6 +201,8 @@ impl NodeState {
                     disk.set_lag(SnapshotLag::Behind).await;
                 }
             }
+            // A second outage must find the resumption on disk.
+            self.update_node_file().await;
             if is_used || rounds.changed().await.is_err() {
                 return;
             }

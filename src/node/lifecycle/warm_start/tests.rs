@@ -214,7 +214,8 @@ impl Fleet {
     async fn verdict(&self, number: usize, says: &str) -> Verdict {
         let overviews = self.node(number).inner.overviews();
         let verdict = || overviews.borrow().overview.present.verdict.clone();
-        until(says, || verdict().said.contains(says)).await;
+        let is_said = comes_true(|| verdict().said.contains(says)).await;
+        assert!(is_said, "expected {says:?}, found {:?}", verdict());
         verdict()
     }
 

@@ -123,12 +123,13 @@ impl NodeFileWriter {
     fn remember_past(&self, cluster_state: &ClusterState) {
         let has_held_keys = cluster_state.has_held_keys();
         let late_members = cluster_state.late_members();
-        let outlived_by = cluster_state.snapshot_outlived_by();
+        let snapshot = cluster_state.snapshot_under_review();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.late_members = late_members;
-        if outlived_by.is_some() {
-            ring.outlived_by = Trailer(outlived_by);
+        if let Some(facts) = snapshot {
+            ring.outlived_by = Trailer(Some(facts.outlived_by));
+            ring.resumed_at = Trailer(Some(facts.resumed_at));
         }
     }
 
@@ -142,6 +143,7 @@ impl NodeFileWriter {
         ring.handed_over_since = Trailer(Some(handed_over_since));
         ring.stopped_earlier = Some(stopped_earlier);
         ring.outlived_by = Trailer(Some(outlived_by));
+        ring.resumed_at = Trailer(Some(0));
     }
 
     /// Writes the file if it is out of date. `served` is the clock up to which the node has served.
@@ -182,10 +184,19 @@ impl NodeFileWriter {
                 .filter(|it| it.identity.node != table.me && stays(it.identity.node))
         };
         ring.members.retain(|it| table.get(it.identity.node).is_none() && stays(it.identity.node));
+        let is_outlived = table
+            .get(table.me)
+            .is_some_and(|own| own.identity.phase != Phase::Active)
+            && others().any(|member| member.identity.phase == Phase::Active && !member.is_gone());
         ring.members.extend(others().map(|member| {
             // A member that is still leaving has its data, and so its place.
             let is_placed = !member.removed && member.identity.phase != Phase::Joining;
-            placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed)
+            let mut record =
+                placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
+            if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
+                record.identity.phase = Phase::Joining;
+            }
+            record
         }));
         ring.has_paused_member &= others().any(|it| it.is_placed() && it.identity.is_placeholder());
         ring.has_paused_member |= others().any(|it| it.identity.phase == Phase::Paused);

@@ -145,7 +145,9 @@ impl Snapshots {
     pub(crate) fn serving_clock(&self) -> u64 {
         /// Half of the least tolerance for outdated snapshots. Each step writes the node file.
         const STEP_MILLIS: u64 = 30_000;
-        if !self.disk.was_requested() || self.cluster_state.has_unproved_copies() {
+        let is_serving =
+            || self.cluster_state.own_held() > 0 && !self.cluster_state.has_unproved_copies();
+        if !self.disk.was_requested() || !is_serving() {
             return 0;
         }
         chickadee_base::hlc::reading_at(WallMillis(self.clock.wall().0 / STEP_MILLIS * STEP_MILLIS))
@@ -217,6 +219,8 @@ impl Snapshots {
         self.node_file
             .refresh(&self.cluster_state, &self.members, &self.name, self.serving_clock())
             .await;
+        // After a crash, the marker must be true of whichever file is in place.
+        self.disk.set_lag(lag.max(self.disk.lag())).await;
         let began = self.clock.now();
         let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
         match self.write_or_free_space(head).await {

@@ -375,7 +375,9 @@ impl MembershipTask {
 
     /// Enters the placeholders of the former members.
     fn resume_ring(&mut self, now: Instant) {
-        let mut records = std::mem::take(&mut self.stored_ring);
+        // Only the members that have outlived this node know how a join has ended.
+        let is_known = |record: &mut MemberRecord| record.identity.phase != Phase::Joining;
+        let mut records: Vec<_> = self.stored_ring.extract_if(.., is_known).collect();
         for meta in records.iter_mut().filter_map(|record| record.meta.take()) {
             self.metas.merge(meta, &HostNames::NONE);
         }
