@@ -8,6 +8,7 @@ mod client_tls;
 mod clients;
 mod cluster;
 mod collections;
+mod command_docs;
 mod containers;
 mod doctor;
 mod events;

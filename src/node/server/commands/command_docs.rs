@@ -2,6 +2,7 @@
 
 use chickadee_base::resp::Encoder;
 use chickadee_command::table::spec::Keys;
+use chickadee_command::table::syntax::{self, Argument};
 use chickadee_command::table::{self, parse};
 use chickadee_command::{CommandError, CommandSpec, Id, glob};
 
@@ -178,17 +179,56 @@ fn docs(names: &[&[u8]], reply: &mut Encoder<'_>) {
 fn document(spec: &CommandSpec, reply: &mut Encoder<'_>) {
     reply.bulk(spec.name);
     let container = !spec.subcommands.is_empty();
-    reply.map(if container { 4 } else { 3 });
+    reply.map(if container { 5 } else { 4 });
     for (name, value) in
         [("summary", spec.summary), ("since", spec.since), ("group", spec.group.as_str())]
     {
         reply.bulk(name);
         reply.bulk(value);
     }
+    // The last key specification covers all further keys.
+    let last = key_groups(spec.keys).len().saturating_sub(1);
+    let mut key_specs = (0..last).chain(std::iter::repeat(last));
+    document_arguments(&syntax::arguments(spec.id), &mut key_specs, reply);
     if container {
         reply.bulk("subcommands");
         reply.map(spec.subcommands.len());
         spec.subcommands.iter().for_each(|spec| document(spec, reply));
+    }
+}
+
+/// Writes the field `arguments`. `key_specs` yields the index of each key's specification.
+fn document_arguments(
+    arguments: &[Argument],
+    key_specs: &mut impl Iterator<Item = usize>,
+    reply: &mut Encoder<'_>,
+) {
+    reply.bulk("arguments");
+    reply.array(arguments.len());
+    for Argument { name, kind, token, flags, members } in arguments {
+        let name = name.to_ascii_lowercase();
+        let mut texts = vec![("name", name.as_str()), ("type", *kind)];
+        texts.extend(members.is_empty().then_some(("display_text", name.as_str())));
+        texts.extend(token.map(|token| ("token", token)));
+        // No specification describes a key that follows an option, such as `STORE`.
+        let key_spec = if *kind == "key" && token.is_none() { key_specs.next() } else { None };
+        let others = [key_spec.is_some(), !flags.is_empty(), !members.is_empty()];
+        reply.map(texts.len().saturating_add(others.into_iter().map(usize::from).sum()));
+        for (field, text) in texts {
+            reply.bulk(field);
+            reply.bulk(text);
+        }
+        if let Some(index) = key_spec {
+            reply.bulk("key_spec_index");
+            reply.count(index);
+        }
+        if !flags.is_empty() {
+            reply.bulk("flags");
+            words(flags.iter(), reply);
+        }
+        if !members.is_empty() {
+            document_arguments(members, key_specs, reply);
+        }
     }
 }
 
