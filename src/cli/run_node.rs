@@ -1,5 +1,6 @@
 //! The one place where the command line starts a node.
 
+use std::convert::Infallible;
 use std::mem::ManuallyDrop;
 use std::net::IpAddr;
 use std::path::Path;
@@ -9,6 +10,7 @@ use chickadee_node::persist::NodeFileError;
 use chickadee_node::{Error, Node};
 use chickadee_system::config::{Config, StopPolicy};
 use chickadee_system::runtime::tasks::{BoxFuture, Latch};
+use tracing::info;
 
 use crate::cli::reload::Reload;
 use crate::cli::service::ServiceManager;
@@ -76,6 +78,7 @@ pub(super) fn run_node(
                     node.stop().await
                 }
                 () = reload.follow(&node, &manager) => Ok(()),
+                never = log_readiness(&node) => match never {},
             }
         };
         let ended = manager.report_until(&node, stop_timeout, life).await;
@@ -88,4 +91,12 @@ pub(super) fn run_node(
         }
         ended.map_err(|error| NodeFailure::Failed(error.to_string()))
     })
+}
+
+/// Logs when the node is ready for the first time.
+async fn log_readiness(node: &Node) -> Infallible {
+    if node.ready().await.is_ok() {
+        info!("node is ready");
+    }
+    std::future::pending().await
 }

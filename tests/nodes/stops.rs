@@ -168,3 +168,30 @@ fn a_leaving_node_warns_only_if_the_others_may_lack_memory() {
         assert_eq!(cluster.nodes[2].log().contains("may lack the memory"), warns, "{keys} keys");
     }
 }
+
+#[test]
+fn the_log_of_a_healthy_start_and_stop_names_the_node_and_has_no_warning() {
+    for count in [1, 2] {
+        let mut cluster = Cluster::new(&[]);
+        let ports: Vec<_> = (0..count).map(|_| crate::support::free_port()).collect();
+        for own in 0..count {
+            cluster.add_with_seeds(&ports, own);
+        }
+        cluster.wait_agreed(&[0], count as u64);
+        for node in &cluster.nodes {
+            node.wait_logged("node is ready");
+            let version = env!("CARGO_PKG_VERSION");
+            node.wait_logged(&format!("admin={} version={version}", node.address("admin")));
+        }
+        for node in &mut cluster.nodes {
+            assert_eq!(node.terminate(), Some(0));
+            // Other parts may warn of the machine, such as of its small buffers.
+            let log = node.log();
+            let parts = ["node::stop", "membership::service::joining", "audit"];
+            assert!(
+                !parts.iter().any(|it| log.contains(&format!("WARN chickadee::{it}"))),
+                "{log}"
+            );
+        }
+    }
+}

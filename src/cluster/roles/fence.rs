@@ -38,7 +38,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{Instant, Slot};
+use chickadee_base::types::{Instant, Phase, Slot};
 use chickadee_peer::limits::TICK_LATE;
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::tasks::lock;
@@ -288,7 +288,10 @@ impl Roles {
         self.observers.waits.wake_for_lost_slots(Slot::FIRST..=Slot::LAST);
         self.context.metrics.cluster.fences.increment(1);
         self.reports.changed();
-        log::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
+        // A stopping node is alone as soon as it closes its connections.
+        if dropped > 0 || !matches!(self.context.view().phase, Phase::Paused | Phase::Leaving) {
+            log::warn!(reason = %why, slots = dropped, "fenced: primary roles dropped");
+        }
         self.request_round();
     }
 }

@@ -449,6 +449,8 @@ impl NodeState {
             cluster = %self.addresses.cluster,
             gossip = %self.addresses.gossip,
             peer = %self.addresses.peer,
+            admin = %self.addresses.admin.map_or_else(|| "off".to_owned(), |it| it.to_string()),
+            version = %crate::server::CHICKADEE_VERSION,
             "node started"
         );
     }

@@ -184,7 +184,9 @@ impl NodeState {
             .await;
         self.control.end_event_log().await;
         let (_, stranded) = self.cluster_state.unclaimed(&lock(&had));
-        if awaited + stranded > 0 {
+        if self.is_cluster_stopping() {
+            log::info!("no other node keeps running: the cluster stops");
+        } else if awaited + stranded > 0 {
             log::warn!(
                 slots = awaited + stranded,
                 "slots could not be handed over: they have no primary until one of their nodes returns"
@@ -436,6 +438,13 @@ impl NodeState {
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Returns whether all other members, if there are any, have paused or left.
+    fn is_cluster_stopping(&self) -> bool {
+        let table = self.members.table();
+        let mut others = table.members.iter().filter(|it| it.identity.node != self.me);
+        others.all(|it| it.identity.phase == Phase::Paused || it.state == MemberState::Left)
     }
 
     /// Returns whether another member could take over slots.

@@ -15,6 +15,7 @@ use chickadee_base::log;
 use chickadee_base::types::Instant;
 use chickadee_base::types::text::escape_and_truncate;
 use chickadee_system::tls::Side;
+use quinn::{ConnectionError, TransportErrorCode};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -168,7 +169,11 @@ impl Acceptor {
                     }
                     Ok(Err(reason)) => {
                         context.metrics.handshakes_refused.increment(1);
-                        intake.warn(&context, address, &reason);
+                        if let Some(reason) = reason {
+                            intake.warn(&context, address, &reason);
+                        } else {
+                            log::debug!(%address, "peer abandoned its handshake");
+                        }
                     }
                     Err(_) => {
                         context.metrics.handshakes_timeout.increment(1);
@@ -206,16 +211,14 @@ struct AcceptedPeer {
 }
 
 /// Performs the TLS handshake and answers the hello. The error is the cause of the failure, as text
-/// for the log.
+/// for the log, or `None` if the dialler no longer needs the connection.
 async fn handshake(
     context: &Arc<Context>,
     driver: &Driver,
     incoming: Incoming,
-) -> Result<AcceptedPeer, String> {
+) -> Result<AcceptedPeer, Option<String>> {
     let connecting = incoming.accept(driver).map_err(|error| escape_and_truncate(&error))?;
-    let reason = |error: quinn::ConnectionError| {
-        refusal(&error).unwrap_or_else(|| escape_and_truncate(&error))
-    };
+    let reason = |error| failure_reason(&error);
     let connection = connecting.established().await.map_err(reason)?;
     let (mut send, mut recv) = connection.accept_bi().await.map_err(reason)?;
     let checked = match stream::read_hello(&mut recv).await {
@@ -228,7 +231,7 @@ async fn handshake(
         Err(refusal) => {
             let text = refusal.to_string();
             connection.close(close::REFUSED, text.as_bytes());
-            return Err(text);
+            return Err(Some(text));
         }
     };
     let from = Caller { node: hello.node, generation: hello.generation };
@@ -246,6 +249,19 @@ async fn handshake(
         from
     };
     Ok(AcceptedPeer { registered, send, recv, from, purpose: hello.purpose })
+}
+
+/// Describes the end of a connection before its hello, unless the dialler has simply closed it.
+fn failure_reason(error: &ConnectionError) -> Option<String> {
+    let is_abandoned = match error {
+        ConnectionError::ApplicationClosed(_) => true,
+        // QUIC replaces the application's code until the handshake is complete.
+        ConnectionError::ConnectionClosed(close) => {
+            close.error_code == TransportErrorCode::APPLICATION_ERROR
+        }
+        _ => false,
+    };
+    refusal(error).or_else(|| (!is_abandoned).then(|| escape_and_truncate(error)))
 }
 
 fn check_hello(
@@ -297,5 +313,21 @@ async fn serve_connection(
             serve.serve_bulk(from, stream);
             pump.await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_abandoned_handshake_is_no_refusal() {
+        let closed = |error_code| {
+            let close = quinn::ConnectionClose { error_code, frame_type: None, reason: "".into() };
+            failure_reason(&ConnectionError::ConnectionClosed(close))
+        };
+        assert_eq!(closed(TransportErrorCode::APPLICATION_ERROR), None);
+        assert!(closed(TransportErrorCode::PROTOCOL_VIOLATION).is_some());
+        assert!(closed(TransportErrorCode::crypto(48)).is_some());
     }
 }

@@ -41,6 +41,9 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// answered by then.
 const WAITING_LOG_DELAY: Duration = Duration::from_secs(2);
 
+/// The time after which that line is a warning. A healthy cluster forms earlier.
+const WAITING_WARNING_DELAY: Duration = Duration::from_secs(10);
+
 /// The pause between a member's requests to a vacant seed. With the timeout of a request, it is
 /// well below the time after which a new node at that address forms a cluster.
 const SEED_WATCH_PAUSE: Duration = Duration::from_secs(1);
@@ -94,12 +97,16 @@ impl MembershipTask {
 
     /// Logs which nodes this node waits for, once its seeds had time to answer.
     fn log_waiting(&mut self, now: Instant) {
-        let settled =
-            self.forming.as_ref().is_some_and(|forming| forming.waited(now) >= WAITING_LOG_DELAY);
-        if settled
-            && self.throttles.last_waiting_reason != self.waiting_for
-            && self.throttles.waiting.try_log(now).is_some()
+        let waited = self.forming.as_ref().map_or(Duration::ZERO, |forming| forming.waited(now));
+        if waited < WAITING_LOG_DELAY
+            || self.throttles.last_waiting_reason == self.waiting_for
+            || self.throttles.waiting.try_log(now).is_none()
         {
+            return;
+        }
+        if waited < WAITING_WARNING_DELAY {
+            log::info!(waiting_for = %self.waiting_for, "no cluster yet");
+        } else {
             self.throttles.last_waiting_reason.clone_from(&self.waiting_for);
             log::warn!(waiting_for = %self.waiting_for, "no cluster yet");
         }
