@@ -1,6 +1,5 @@
 //! Subcommands of the program that change a node or its cluster, through the admin socket.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use chickadee_base::types::units::{format_span, parse_span};
@@ -15,6 +14,7 @@ use crate::cli::failure::Failure;
 use crate::cli::inspect::facts_page;
 use crate::cli::output::{self, Output, Page};
 use crate::cli::progress::unless_stalled;
+use crate::cli::serve::one_signal;
 
 /// The time that an action may take beyond the node's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
@@ -34,16 +34,24 @@ pub(super) async fn leave(
     force: bool,
     output: Output,
 ) -> Result<(), Failure> {
-    let mut request = pin!(request_leave(admin_client, timeout, force));
+    let report_progress = async {
+        wait_until_leaving(admin_client).await;
+        output::note("leaving: slots are handed over");
+        std::future::pending().await
+    };
     let left = tokio::select! {
         biased;
-        // The node has exited, has refused, or has left immediately, so there is no progress to
-        // report.
-        done = &mut request => done?,
-        () = wait_until_leaving(admin_client) => {
-            output::note("leaving: slots are handed over");
-            request.await?
+        signal = one_signal() => {
+            let number = signal?;
+            output::note("A leave that has begun continues without this command.");
+            if !force {
+                let command = format!("chickadee leave --cancel --socket {admin_client}");
+                output::note(&format!("To keep the node: {command}"));
+            }
+            return Err(Failure::Signal(number));
         }
+        done = request_leave(admin_client, timeout, force) => done?,
+        never = report_progress => never,
     };
     let json = serde_json::json!({ "slots_remaining": left.slots_remaining });
     let rows = vec![vec!["left".to_owned()]];
@@ -84,6 +92,16 @@ async fn wait_until_leaving(admin_client: &AdminClient) {
             return;
         }
     }
+}
+
+/// Runs `leave --cancel`. Exits with 1 if there is no leave, or if it is too late.
+pub(super) async fn cancel_leave(
+    admin_client: &AdminClient,
+    output: Output,
+) -> Result<(), Failure> {
+    let _response: Value = admin_client.post("/v1/leave/cancel", SLACK).await?;
+    let json = serde_json::json!({ "cancelled": true });
+    output.page(&Page { json, head: &[], rows: vec![vec!["cancelled: the node stays".to_owned()]] })
 }
 
 /// Runs `form`.

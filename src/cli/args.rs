@@ -184,6 +184,9 @@ pub(super) enum Verb {
         /// Leave even if some slots were not handed over; their keys are lost
         #[arg(long)]
         force: bool,
+        /// Cancel the leave that is in progress, so that the node stays; Ctrl-C does not
+        #[arg(long, conflicts_with_all = ["timeout", "force"])]
+        cancel: bool,
     },
     /// Form a cluster now, or end the wait of a restarted one for its absent members
     Form,

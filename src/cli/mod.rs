@@ -141,7 +141,10 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         Verb::Data(data) => data::data(&AdminClient::for_query(common)?, &data, output).await,
         Verb::Export(args) => export::export(&AdminClient::for_query(common)?, &args, output).await,
         Verb::Import(args) => import::import(&AdminClient::for_query(common)?, &args, output).await,
-        Verb::Leave { timeout, force } => {
+        Verb::Leave { cancel: true, .. } => {
+            actions::cancel_leave(&AdminClient::for_action(common).await?, output).await
+        }
+        Verb::Leave { timeout, force, cancel: false } => {
             actions::leave(&AdminClient::for_action(common).await?, timeout, force, output).await
         }
         Verb::Doctor(args) => doctor::doctor(&args, common, output).await,

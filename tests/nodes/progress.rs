@@ -7,12 +7,12 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use crate::support::resp::ok;
-use crate::support::{Cluster, Node, now, pause, wait_for};
+use crate::support::{Cluster, Node, now, pause, program, wait_for};
 
 /// Longer than the time after which stalled work ends.
 const LONG: Duration = Duration::from_secs(35);
@@ -139,4 +139,48 @@ fn status_waits_for_a_join_of_more_than_a_minute() {
     let node = &cluster.nodes[new];
     assert_exit(&node.cli(&["status", "--wait", "ready", "--timeout", "2s"]), 4, "within 2s");
     assert_exit(&node.cli(&["status", "--wait", "ready"]), 0, "");
+}
+
+#[test]
+fn a_leave_outlasts_its_command_until_it_is_cancelled() {
+    let cluster = Cluster::started(3, &[SLOW_SYNC]);
+    fill_one_slot(&cluster, 320);
+    let number = holder(&cluster, 0);
+    let node = &cluster.nodes[number];
+    let begin_leave = || {
+        let mut command = program();
+        command.args(["leave", "--socket"]).arg(node.socket()).stderr(Stdio::piped());
+        let leave = command.spawn().unwrap();
+        wait_shown(node, "handing over: ");
+        leave
+    };
+    assert_exit(&node.cli(&["leave", "--cancel"]), 1, "is not leaving");
+
+    let leave = begin_leave();
+    assert!(
+        Command::new("kill").args(["-INT", &leave.id().to_string()]).status().unwrap().success()
+    );
+    assert_exit(&leave.wait_with_output().unwrap(), 130, "leave --cancel");
+    assert_exit(&node.cli(&["leave"]), 1, "leaving already");
+    assert_exit(&node.cli(&["leave", "--cancel"]), 0, "");
+    cluster.wait_settled(3);
+
+    let leave = begin_leave();
+    assert_exit(&node.cli(&["leave", "--cancel"]), 0, "");
+    assert_exit(&leave.wait_with_output().unwrap(), 1, "was cancelled");
+    cluster.wait_settled(3);
+    assert_eq!(cluster.client(number).run(&["DBSIZE"]).int(), Some(320));
+}
+
+#[test]
+fn a_forced_leave_cannot_be_cancelled() {
+    let cluster = Cluster::started(3, &[SLOW_SYNC]);
+    fill_one_slot(&cluster, 320);
+    let node = &cluster.nodes[holder(&cluster, 0)];
+    thread::scope(|scope| {
+        scope.spawn(|| node.cli(&["leave", "--force"]));
+        wait_shown(node, "handing over: ");
+        assert_exit(&node.cli(&["leave", "--cancel"]), 1, "stopping already");
+        node.signal("KILL");
+    });
 }

@@ -20,6 +20,11 @@ pub trait Actions: Send + Sync + 'static {
     /// `force` is set.
     fn leave(&self, timeout: Option<Duration>, force: bool) -> ActionFuture<'_, Left>;
 
+    /// Cancels a leave that was not forced, so that the node stays. The default refuses.
+    fn cancel_leave(&self) -> ActionFuture<'_, ()> {
+        Box::pin(std::future::ready(Err("this node cannot cancel a leave".to_owned())))
+    }
+
     /// Forms a new cluster now, instead of waiting for a member of an existing one to answer.
     fn form(&self) -> ActionFuture<'_, ()>;
 

@@ -44,6 +44,10 @@ impl Actions for NodeSource {
         })
     }
 
+    fn cancel_leave(&self) -> ActionFuture<'_, ()> {
+        Box::pin(self.0.cancel_leave())
+    }
+
     fn form(&self) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             let formed = self.0.members.form().await;

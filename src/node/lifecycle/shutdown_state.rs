@@ -1,6 +1,7 @@
 //! The progress of a node's shutdown, which the other parts can only observe.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::Mutex;
+use std::sync::atomic::AtomicUsize;
 
 use chickadee_system::runtime::tasks::Latch;
 
@@ -10,8 +11,8 @@ pub(crate) struct ShutdownState {
     pub(super) begun: Latch,
     /// Opens when the node has stopped.
     pub(super) ended: Latch,
-    /// Whether `withdraw_or_stay` has begun a leave and has not cancelled it.
-    pub(super) is_leaving: AtomicBool,
+    /// The latch that cancels the leave of `withdraw_or_stay`, while there is such a leave.
+    pub(super) leave_cancellation: Mutex<Option<Latch>>,
     /// The number of slots that a leave did not hand over.
     pub(super) abandoned_slots: AtomicUsize,
 }
@@ -22,7 +23,7 @@ impl ShutdownState {
         Self {
             begun: Latch::new(),
             ended: Latch::new(),
-            is_leaving: AtomicBool::new(false),
+            leave_cancellation: Mutex::new(None),
             abandoned_slots: AtomicUsize::new(0),
         }
     }

@@ -19,7 +19,7 @@ use chickadee_cluster::Port;
 use chickadee_cluster::limits::RESIGN_WAIT;
 use chickadee_system::config::StopPolicy;
 use chickadee_system::runtime::clock::within;
-use chickadee_system::runtime::tasks::{BoxFuture, Executor, lock};
+use chickadee_system::runtime::tasks::{BoxFuture, Executor, Latch, lock};
 use thiserror::Error;
 
 use super::ports::if_open;
@@ -290,8 +290,8 @@ impl NodeState {
         self.stop_tasks().await;
     }
 
-    /// Runs `withdraw` if all data can be handed over within the timeout. Otherwise the node stays
-    /// a member and keeps serving; the error says why.
+    /// Runs `withdraw` if all data can be handed over before the timeout or a cancellation.
+    /// Otherwise the node stays a member and keeps serving; the error says why.
     pub(crate) async fn withdraw_or_stay(
         &self,
         timeout: Option<Duration>,
@@ -311,27 +311,53 @@ impl NodeState {
                 _ => Err(format!("the node stays: no other node can take its slots; {FORCE}")),
             };
         }
-        if self.shutdown.is_leaving.swap(true, Ordering::SeqCst) {
-            return Err("the node is leaving already".to_owned());
-        }
+        let cancellation = {
+            let mut current = lock(&self.shutdown.leave_cancellation);
+            if current.is_some() {
+                return Err("the node is leaving already".to_owned());
+            }
+            current.insert(Latch::new()).clone()
+        };
         log::info!("leaving: handing over slots");
-        let held = self.hand_everything_over(timeout, || self.shutdown.has_begun()).await;
+        let abort = || self.shutdown.has_begun() || cancellation.is_open();
+        let held = self.hand_everything_over(timeout, abort).await;
         if self.shutdown.has_begun() {
             return Err("the node was stopped before it had left".to_owned());
         }
         if held == 0 {
             return Ok(self.withdraw(timeout).await);
         }
-        log::warn!(slots = held, "slots were not handed over in time: this node stays");
         // The node may already have dropped some of its copies. In the phase `Returning` it syncs
         // them again, and then becomes active.
         self.members.set_phase(Phase::Returning).await;
-        self.shutdown.is_leaving.store(false, Ordering::SeqCst);
+        *lock(&self.shutdown.leave_cancellation) = None;
+        if cancellation.is_open() {
+            log::info!("leave cancelled: this node stays");
+            return Err("the node stays: the leave was cancelled".to_owned());
+        }
+        log::warn!(slots = held, "slots were not handed over in time: this node stays");
         let advice = match timeout.or_else(|| self.total_timeout()) {
             Some(_) => "Try a longer --timeout",
             None => "The handover has stalled: see `chickadee status`",
         };
         Err(format!("the node stays: {held} slots were not handed over in time. {advice}; {FORCE}"))
+    }
+
+    /// Cancels the leave of [`Self::withdraw_or_stay`], and waits until the node is sure to stay.
+    pub(crate) async fn cancel_leave(&self) -> Result<(), String> {
+        let cancellation = || lock(&self.shutdown.leave_cancellation).clone();
+        let was_leaving = cancellation().inspect(Latch::open).is_some();
+        while !self.shutdown.has_begun() {
+            if cancellation().is_none_or(|latch| !latch.is_open()) {
+                return if was_leaving {
+                    Ok(())
+                } else {
+                    Err("the node is not leaving".to_owned())
+                };
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        Err("the node is stopping already, which cannot be cancelled".to_owned())
     }
 
     /// Takes the node off the ring and waits until the others have its slots, the timeout passes,

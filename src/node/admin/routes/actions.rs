@@ -18,8 +18,9 @@ use super::{Node, Query, RouterState, refusal};
 type Action = fn() -> MethodRouter<Arc<RouterState>>;
 
 /// Every action by its path.
-pub(super) const ACTIONS: [(&str, Action); 10] = [
+pub(super) const ACTIONS: [(&str, Action); 11] = [
     ("/v1/leave", || post(leave)),
+    ("/v1/leave/cancel", || post(cancel_leave)),
     ("/v1/form", || post(form)),
     ("/v1/reload", || post(reload)),
     ("/v1/forget", || post(forget)),
@@ -61,6 +62,10 @@ async fn leave(State(node): Node, RawQuery(query): RawQuery) -> Response {
         Ok(timeout) => action_response(node.source.leave(timeout, force).await),
         Err(why) => bad_request(why),
     }
+}
+
+async fn cancel_leave(State(node): Node) -> Response {
+    action_response(node.source.cancel_leave().await.map(|()| json!({})))
 }
 
 async fn form(State(node): Node) -> Response {
