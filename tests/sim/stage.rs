@@ -81,6 +81,8 @@ struct Processes {
     stopping: RefCell<BTreeSet<usize>>,
     /// The nodes that are to leave the cluster.
     leaving: RefCell<BTreeSet<usize>>,
+    /// The nodes that are to cancel their leave, and then whether they have done so.
+    cancellations: RefCell<BTreeMap<usize, Option<bool>>>,
     /// The nodes that have ended, on hosts that are still switched on.
     exits: RefCell<BTreeMap<usize, Exit>>,
     operator: Operator,
@@ -101,6 +103,10 @@ impl Processes {
                 self.operator.serve(index, node).await;
                 if self.leaving.borrow_mut().remove(&index) && leave.is_none() {
                     leave = Some(actions.leave(None, false));
+                }
+                if self.cancellations.borrow().get(&index) == Some(&None) {
+                    let stays = actions.cancel_leave().await.is_ok();
+                    self.cancellations.borrow_mut().insert(index, Some(stays));
                 }
                 match leave.as_mut().and_then(FutureExt::now_or_never) {
                     Some(Ok(_)) => {
@@ -327,6 +333,7 @@ impl Stage {
         self.processes.running.borrow_mut().remove(&node);
         self.processes.stopping.borrow_mut().remove(&node);
         self.processes.leaving.borrow_mut().remove(&node);
+        self.processes.cancellations.borrow_mut().remove(&node);
         self.processes.exits.borrow_mut().remove(&node);
         self.sim.crash(name(node));
     }
@@ -339,6 +346,16 @@ impl Stage {
     /// Begins `chickadee leave` at a node, which stays if it cannot hand its data over.
     pub(crate) fn begin_leave(&self, node: usize) {
         self.processes.leaving.borrow_mut().insert(node);
+    }
+
+    /// Begins `chickadee leave --cancel` at a node.
+    pub(crate) fn begin_cancellation(&self, node: usize) {
+        self.processes.cancellations.borrow_mut().insert(node, None);
+    }
+
+    /// Returns whether that has succeeded, or `None` while it runs.
+    pub(crate) fn cancellation(&self, node: usize) -> Option<bool> {
+        self.processes.cancellations.borrow().get(&node).copied().unwrap_or(Some(false))
     }
 
     /// Stops a node in order.

@@ -127,8 +127,21 @@ pub(super) fn draw(seed: u64) -> Story {
         generator.outage(remaining == 0);
     }
     let latencies = (0..generator.hosts).map(|_| generator.latencies()).collect();
-    let steps = generator.with_boot_jitter();
+    let steps = with_cancellations(generator.with_boot_jitter(), seed);
     Story { seed, settings, latencies, steps }
+}
+
+/// Cancels half of the leaves. These draws have their own stream, so they change no other step.
+fn with_cancellations(steps: Vec<Step>, seed: u64) -> Vec<Step> {
+    let mut rng = StdRng::seed_from_u64(!seed);
+    let expand = |step| match step {
+        Step::Leave(host) if rng.random_bool(0.5) => {
+            let delay = Duration::from_millis(pick(&mut rng, &[50, 150, 400, 1_000, 3_000]));
+            vec![step, Step::Pause(delay), Step::CancelLeave(host)]
+        }
+        _ => vec![step],
+    };
+    steps.into_iter().flat_map(expand).collect()
 }
 
 fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
@@ -420,4 +433,12 @@ impl Generator {
 fn a_story_follows_from_its_seed() {
     let stories: BTreeSet<_> = (0..2_000).map(|seed| draw(seed).to_string()).collect();
     assert!((0..2_000).all(|seed| stories.contains(&draw(seed).to_string())));
+}
+
+#[test]
+fn some_stories_cancel_a_leave() {
+    let cancels =
+        |seed: &u64| draw(*seed).steps.iter().any(|it| matches!(it, Step::CancelLeave(_)));
+    let seeds: Vec<_> = (0..500).filter(cancels).collect();
+    assert!(seeds.len() >= 5, "{seeds:?}");
 }

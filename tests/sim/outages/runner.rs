@@ -100,7 +100,10 @@ impl Runner {
                 self.stage.begin_leave(host);
                 self.note(Event::LeaveBegins(host));
             }
-            Step::Leave(_) => {}
+            Step::CancelLeave(host) if self.oracle.power(host) == Power::Running => {
+                self.cancel_leave(host);
+            }
+            Step::Leave(_) | Step::CancelLeave(_) => {}
             Step::Wipe(host) => {
                 self.await_stop(host);
                 self.stage.wipe(host);
@@ -184,6 +187,16 @@ impl Runner {
     fn await_stop(&mut self, host: usize) {
         if !self.run_until(TIMEOUT, |runner| !runner.oracle.power(host).is_on()) {
             self.crash(&[host]);
+        }
+    }
+
+    fn cancel_leave(&mut self, host: usize) {
+        self.stage.begin_cancellation(host);
+        let has_ended = self.run_until(TIMEOUT, |runner| runner.stage.cancellation(host).is_some());
+        assert!(has_ended, "n{host} does not answer the cancellation");
+        if self.stage.cancellation(host) == Some(true) {
+            self.print(&format_args!("n{host} stays"));
+            self.note(Event::LeaveCancelled(host));
         }
     }
 

@@ -64,6 +64,8 @@ pub(super) enum Step {
     Boot(usize),
     /// The start of `chickadee leave`.
     Leave(usize),
+    /// `chickadee leave --cancel`, which may come too late.
+    CancelLeave(usize),
     /// The replacement of a host's disk with an empty one.
     Wipe(usize),
     /// The end of a host that is down: it never boots again.
@@ -108,6 +110,7 @@ impl fmt::Display for Step {
             Self::Crash(hosts) => write!(f, "crash {}", host_names(hosts)),
             Self::Boot(host) => write!(f, "boot n{host}"),
             Self::Leave(host) => write!(f, "n{host} leaves"),
+            Self::CancelLeave(host) => write!(f, "n{host} cancels its leave"),
             Self::Wipe(host) => write!(f, "n{host} gets an empty disk"),
             Self::Retire(host) => write!(f, "n{host} is gone for good"),
             Self::SlowDisk(host, delay) => write!(f, "n{host}'s disk takes {delay:?} per access"),

@@ -181,6 +181,7 @@ impl Hosts {
                 self.record_successors(hosts);
             }
             Event::LeaveBegins(host) => self.all[host].is_leaving = true,
+            Event::LeaveCancelled(host) => self.all[host].is_leaving = false,
             Event::Ended(host, Exit::Stopped) => self.switch_off(host, false),
             Event::Ended(host, Exit::Unsaved) => self.switch_off(host, true),
             Event::WritesSent(_) if !self.any(|host| host.is_live) => {
@@ -189,6 +190,7 @@ impl Hosts {
                 self.is_forked |= is_fork;
             }
             Event::Ended(host, Exit::Left) => {
+                assert!(self.all[host].is_leaving, "n{host} has left after a cancellation");
                 self.switch_off(host, false);
                 self.all[host].power = Power::Gone;
             }

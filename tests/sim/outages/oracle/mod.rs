@@ -79,6 +79,7 @@ pub(super) enum Event<'a> {
     Booted(usize),
     StopBegins(&'a [usize]),
     LeaveBegins(usize),
+    LeaveCancelled(usize),
     Ended(usize, Exit),
     Crashed(&'a [usize]),
     Wiped(usize),
