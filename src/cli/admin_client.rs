@@ -76,41 +76,66 @@ impl AdminClient {
     pub(super) async fn for_action(common: &Common) -> Result<Self, Failure> {
         match (&common.socket, &common.addr) {
             (Some(socket), _) => Ok(Self::Unix(socket.clone())),
-            (None, Some(address)) => {
-                let status: Value = Self::tcp(address)?.get("/v1/status").await?;
-                let node = Field(&status).at("node");
-                let advice = match node.at("socket").text() {
-                    Some(socket) if !is_absent(socket) => {
-                        // Nodes on different hosts usually have the same path.
-                        let local = Self::Unix(socket.into());
-                        let found: Value = local.get("/v1/status").await?;
-                        if found["node"]["id"] == node.0["id"] {
-                            return Ok(local);
-                        }
-                        format!("because here {} belongs to another node", node.at("socket"))
-                    }
-                    Some(_) => format!("where the socket is {}", node.at("socket")),
-                    None => "with --socket".to_owned(),
-                };
-                Err(Failure::Usage(format!(
-                    "{} takes actions on its admin socket only: run this on its own host, {advice}",
-                    node.at("name")
-                )))
-            }
+            (None, Some(address)) => Self::tcp(address)?.local_socket().await,
             (None, None) if !is_absent(SYSTEM_SOCKET) => Ok(Self::Unix(SYSTEM_SOCKET.into())),
             (None, None) => Ok(Self::Unix(sources::machine().data_dir.join("admin.sock"))),
         }
     }
 
-    /// Returns a client for an admin address.
-    pub(super) fn tcp(address: &str) -> Result<Self, Failure> {
+    /// Returns the client for a query that needs a Unix socket. If no flag selects a node and none
+    /// is at the default socket, that is the node at the default admin address. Actions do not look
+    /// there: they could change another node than the user means.
+    pub(super) async fn for_private_query(common: &Common) -> Result<Self, Failure> {
+        let usual = Self::for_action(common).await?;
+        if !common.names_a_node()
+            && let Err(Failure::Unreachable(first)) = usual.text("/healthz").await
+        {
+            return Self::for_query(common)?.local_socket().await.map_err(
+                |failure| match failure {
+                    Failure::Unreachable(second) => {
+                        Failure::Unreachable(format!("{first}; {second}"))
+                    }
+                    other => other,
+                },
+            );
+        }
+        Ok(usual)
+    }
+
+    /// Returns a client for the socket of the same node, which must run on this host.
+    async fn local_socket(&self) -> Result<Self, Failure> {
+        let status: Value = self.get("/v1/status").await?;
+        let node = Field(&status).at("node");
+        let advice = match node.at("socket").text() {
+            Some(socket) if !is_absent(socket) => {
+                // Nodes on different hosts usually have the same path.
+                let local = Self::Unix(socket.into());
+                let found: Value = local.get("/v1/status").await?;
+                if found["node"]["id"] == node.0["id"] {
+                    return Ok(local);
+                }
+                format!("because here {} belongs to another node", node.at("socket"))
+            }
+            Some(_) => format!("where the socket is {}", node.at("socket")),
+            None => "with --socket".to_owned(),
+        };
+        Err(Failure::Usage(format!(
+            "{} takes actions on its admin socket only: run this on its own host, {advice}",
+            node.at("name")
+        )))
+    }
+
+    /// Returns a client for an admin address, or for the URL of a page at that address.
+    pub(super) fn tcp(given: &str) -> Result<Self, Failure> {
+        let in_url = given.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+        let address = in_url.unwrap_or(given);
         let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
             !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0)
         });
-        if has_port {
+        if has_port && !address.contains('/') {
             Ok(Self::Tcp(address.to_owned()))
         } else {
-            Err(Failure::Usage(format!("not HOST:PORT: {address:?}")))
+            Err(Failure::Usage(format!("not HOST:PORT or http://HOST:PORT/: {given:?}")))
         }
     }
 
@@ -328,8 +353,15 @@ mod tests {
     fn an_address_needs_its_port() {
         assert!(AdminClient::tcp("localhost:9400").is_ok());
         assert_eq!(AdminClient::tcp("[::1]:9400").unwrap().host(), "[::1]");
-        for wrong in ["localhost", ":1", "a:0", "a:b", ""] {
+        for wrong in ["localhost", ":1", "a:0", "a:b", "", "http://a/", "redis://a:1"] {
             assert!(AdminClient::tcp(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_url_stands_for_its_address() {
+        for url in ["http://[::1]:9400", "http://[::1]:9400/", "http://[::1]:9400/metrics"] {
+            assert_eq!(AdminClient::tcp(url).unwrap().to_string(), "[::1]:9400");
         }
     }
 }

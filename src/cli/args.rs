@@ -70,7 +70,7 @@ pub(super) struct Args {
 /// Flags that every verb takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct Common {
-    /// The admin address of the node
+    /// The admin address of the node, or the URL of its status page
     #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "socket")]
     pub(super) addr: Option<String>,
     /// The admin socket of the node

@@ -71,7 +71,7 @@ use std::process::ExitCode;
 use clap::FromArgMatches;
 
 use crate::cli::admin_client::AdminClient;
-use crate::cli::args::{Args, ClusterVerb, Common, Verb};
+use crate::cli::args::{Args, ClusterVerb, Common, KeysVerb, Verb};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 
@@ -132,10 +132,10 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
             usage::usage(&AdminClient::for_query(common)?, depth, output).await
         }
         Verb::Hotkeys { count } => {
-            usage::hot_keys(&AdminClient::for_action(common).await?, count, output).await
+            usage::hot_keys(&AdminClient::for_private_query(common).await?, count, output).await
         }
         Verb::Slowlog { count } => {
-            usage::slow_log(&AdminClient::for_action(common).await?, count, output).await
+            usage::slow_log(&AdminClient::for_private_query(common).await?, count, output).await
         }
         Verb::Inspect(verb) => inspect::run(&AdminClient::for_query(common)?, &verb, output).await,
         Verb::Data(data) => data::data(&AdminClient::for_query(common)?, &data, output).await,
@@ -152,6 +152,9 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         Verb::Reload => actions::reload(&AdminClient::for_action(common).await?, output).await,
         Verb::Forget { member } => {
             actions::forget(&AdminClient::for_action(common).await?, &member, output).await
+        }
+        Verb::Keys { verb: verb @ KeysVerb::List } => {
+            keys::keys(&AdminClient::for_private_query(common).await?, &verb, output).await
         }
         Verb::Keys { verb } => {
             keys::keys(&AdminClient::for_action(common).await?, &verb, output).await
