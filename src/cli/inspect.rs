@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chickadee_base::types::units::format_span;
-use chickadee_base::types::{Instant, MemberState};
+use chickadee_base::types::{Instant, MemberState, Phase};
 use chickadee_node::admin::stats::Stats;
 use chickadee_overview::Level;
 use chickadee_system::runtime::clock::{Clock, SystemClock};
@@ -15,7 +15,7 @@ use crate::cli::admin_client::{AdminClient, query_escaped};
 use crate::cli::answer::{ABSENT, Field};
 use crate::cli::args::{InspectVerb, RingVerb, Watch};
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output, Page, in_utc, printable, span};
+use crate::cli::output::{Format, Output, Page, counted, in_utc, printable, span};
 use crate::cli::progress::describe_activities;
 use crate::cli::report::{slots_rows, stats_rows};
 
@@ -36,7 +36,7 @@ pub(super) async fn status(
         let ready = Field(&status).at("ready").is_true();
         let why = if ready { Vec::new() } else { admin_client.reasons().await? };
         let lead = verdict(Field(&status).at("verdict"), output);
-        let page = status_page(status, &why);
+        let page = status_page(status, &why, output.format);
         if !watch.watch {
             output.page_under(&lead, &page)?;
             return if ready { Ok(()) } else { Err(Failure::Unhealthy) };
@@ -53,8 +53,8 @@ fn verdict(verdict: Field<'_>, output: Output) -> String {
         return String::new();
     }
     let level = Level::deserialize(verdict.at("level").0).unwrap_or(Level::Soft);
-    let said = output.painted(level, &line("said"));
-    format!("{said}\n{}\n{}\n\n", line("cost"), line("advice"))
+    let [said, cost, advice] = ["said", "cost", "advice"].map(|name| output.wrapped(line(name)));
+    format!("{}\n{cost}\n{advice}\n\n", output.painted(level, &said))
 }
 
 /// Runs `members`, `ring`, `slots`, `peers`, `stats` or `explain`.
@@ -111,7 +111,9 @@ async fn page(
 ) -> Result<Page, Failure> {
     let summarize = output.format == Format::Table;
     Ok(match verb {
-        InspectVerb::Members { .. } => members_page(admin_client.get("/v1/members").await?),
+        InspectVerb::Members { .. } => {
+            members_page(admin_client.get("/v1/members").await?, output.format)
+        }
         InspectVerb::Ring { verb: None, .. } => ring_page(admin_client.get("/v1/ring").await?),
         InspectVerb::Ring { verb: Some(RingVerb::Locate { key }), .. } => {
             let path = format!("/v1/ring/locate?key={}", query_escaped(key));
@@ -168,7 +170,7 @@ pub(super) fn level(level: Field<'_>) -> String {
 }
 
 /// Returns the page of `status`; `why` has the reasons of a node that is not ready.
-pub(super) fn status_page(json: Value, why: &[String]) -> Page {
+pub(super) fn status_page(json: Value, why: &[String], format: Format) -> Page {
     let status = Field(&json);
     let [node, members, ring, store, addresses] =
         ["node", "members", "ring", "store", "addresses"].map(|name| status.at(name));
@@ -190,7 +192,16 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
     );
     let used = store.at("used_bytes").size();
     let limit = store.at("limit_bytes").size();
+    let nodes = ring.cell("nodes");
+    let nodes = if format == Format::Table { counted(&nodes, "node") } else { nodes + " nodes" };
     let row = |name: &str, value: String| vec![name.to_owned(), value];
+    let optional = |ports: [(&str, &str); 2]| {
+        let cells = ports.into_iter().filter_map(|(name, label)| match format {
+            Format::Table => addresses.at(name).text().map(|_| addresses.cell(name) + label),
+            Format::Plain | Format::Json => Some(addresses.cell(name)),
+        });
+        cells.collect::<Vec<_>>().join(", ")
+    };
     let mut rows = vec![
         row(
             "node",
@@ -200,23 +211,34 @@ pub(super) fn status_page(json: Value, why: &[String]) -> Page {
         row("level", level(status.at("level"))),
         row("state", format!("{state}, {}, up {uptime}", status.at("phase"))),
         row("members", counts.join(", ")),
-        row("placement", format!("{} of {} nodes", ring.at("placement_id"), ring.at("nodes"))),
+        row("placement", format!("{} of {nodes}", ring.at("placement_id"))),
         row("slots", slots),
-        row("keys", format!("{} and {} tombstones", store.at("keys"), store.at("tombstones"))),
+        row("keys", keys(store, format)),
         row("memory", format!("{used} of {limit}")),
         row("clients", addresses.cell("client")),
         row("cluster clients", addresses.cell("cluster")),
-        row("over TLS", cells(addresses, &["client_tls", "cluster_tls"]).join(", ")),
-        row("sentinel", cells(addresses, &["sentinel", "sentinel_tls"]).join(", ")),
+        row("over TLS", optional([("client_tls", ""), ("cluster_tls", " for cluster clients")])),
+        row("sentinel", optional([("sentinel", ""), ("sentinel_tls", " over TLS")])),
         row("gossip, peers", cells(addresses, &["gossip", "peer"]).join(", ")),
         row("admin", addresses.cell("admin")),
     ];
+    rows.retain(|row| !row.iter().any(String::is_empty));
     rows.extend(describe_activities(status).map(|activity| row("progress", activity)));
     Page { json, head: &[], rows }
 }
 
+/// Describes the keys in a node's store. Scripts rely on the words of the plain format.
+fn keys(store: Field<'_>, format: Format) -> String {
+    let [keys, tombstones] = ["keys", "tombstones"].map(|name| store.cell(name));
+    if format == Format::Table {
+        format!("{keys} on this node, and {}", counted(&tombstones, "tombstone"))
+    } else {
+        format!("{keys} and {tombstones} tombstones")
+    }
+}
+
 /// Returns the page of `members`.
-pub(super) fn members_page(json: Value) -> Page {
+pub(super) fn members_page(json: Value, format: Format) -> Page {
     let now = SystemClock::new().wall();
     let is_shown = |member: &Field<'_>| {
         let has_left = member.at("state").text() == Some(MemberState::Left.as_str());
@@ -225,11 +247,17 @@ pub(super) fn members_page(json: Value) -> Page {
     let row = |member: Field<'_>| {
         let own = if member.at("self").is_true() { " (this node)" } else { "" };
         let age = member.at("since").age(now);
+        // The last phase of a member that is gone matters only if it has stopped for a restart.
+        let is_gone = [MemberState::Dead, MemberState::Left]
+            .iter()
+            .any(|it| member.0["state"] == it.as_str());
+        let hides_phase =
+            format == Format::Table && is_gone && member.0["phase"] != Phase::Paused.as_str();
         vec![
             format!("{}{own}", member.at("name")),
             member.cell("gossip"),
             member.cell("state"),
-            member.cell("phase"),
+            if hides_phase { ABSENT.to_owned() } else { member.cell("phase") },
             age.map_or_else(|| ABSENT.to_owned(), |age| span(age.as_secs_f64())),
             member.at("rtt_seconds").span(),
             member.cell("zone"),
@@ -244,7 +272,8 @@ pub(super) fn members_page(json: Value) -> Page {
 
 fn ring_page(json: Value) -> Page {
     let row = |node| cells(node, &["name", "zone", "weight", "slots_preferred", "slots_replica"]);
-    let rows = Field(&json).at("nodes").items().map(row).collect();
+    let mut rows: Vec<_> = Field(&json).at("nodes").items().map(row).collect();
+    rows.sort();
     Page { json, head: &["NODE", "ZONE", "WEIGHT", "PREFERRED OF", "REPLICA OF"], rows }
 }
 
@@ -320,4 +349,49 @@ fn explained_page(json: Value) -> Page {
     };
     let rows = explained.at("copies").items().map(row).collect();
     Page { json, head: &["SLOT", "NODE", "PRESENT", "VERSION", "EXPIRES", "BYTES"], rows }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn text(page: &Page) -> String {
+        page.rows.iter().map(|row| row.join("|") + "\n").collect()
+    }
+
+    #[test]
+    fn only_the_table_of_the_status_is_worded_for_people() {
+        let status = json!({
+            "store": { "keys": 0, "tombstones": 1 },
+            "addresses": { "sentinel_tls": "a:1" },
+        });
+        let table = text(&status_page(status.clone(), &[], Format::Table));
+        assert!(table.contains("keys|0 on this node, and 1 tombstone\n"), "{table}");
+        assert!(table.contains("cluster clients|-\nsentinel|a:1 over TLS\n"), "{table}");
+        let plain = text(&status_page(status, &[], Format::Plain));
+        assert!(plain.contains("keys|0 and 1 tombstones\n"), "{plain}");
+        assert!(plain.contains("over TLS|-, -\nsentinel|-, a:1\n"), "{plain}");
+    }
+
+    #[test]
+    fn a_member_that_is_gone_has_no_phase_unless_it_has_paused() {
+        for (state, phase, shown) in [
+            ("suspect", "active", "active"),
+            ("dead", "active", "-"),
+            ("left", "leaving", "-"),
+            ("dead", "paused", "paused"),
+        ] {
+            let page = |format| members_page(json!([{ "state": state, "phase": phase }]), format);
+            assert_eq!(page(Format::Table).rows[0][3], shown);
+            assert_eq!(page(Format::Plain).rows[0][3], phase);
+        }
+    }
+
+    #[test]
+    fn the_ring_is_sorted_by_name() {
+        let page = ring_page(json!({ "nodes": [{ "name": "b" }, { "name": "a" }] }));
+        assert_eq!(page.rows[0][0], "a");
+    }
 }

@@ -5,12 +5,19 @@ use std::io::{self, IsTerminal, Write};
 use chickadee_base::types::text::escaped;
 use chickadee_overview::Level;
 use clap::ValueEnum;
-use comfy_table::{ContentArrangement, Table, presets};
+use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
 use ratatui::crossterm::style::{Color, Stylize};
 use ratatui::crossterm::terminal;
 use serde_json::Value;
 
 use crate::cli::failure::Failure;
+
+/// The spaces between two columns.
+pub(super) const COLUMN_GAP: u16 = 2;
+/// The header of the column that a table omits if the terminal is too narrow.
+const DISPENSABLE_COLUMN: &str = "GOSSIP";
+/// The width up to which a column is never wrapped. An IPv4 address with its port fits.
+const SHORT_COLUMN: u16 = 21;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -98,6 +105,12 @@ impl Output {
         table(page, self.width())
     }
 
+    /// Breaks a sentence between words, so that it fits the terminal.
+    pub(super) fn wrapped(self, sentence: String) -> String {
+        let page = Page { json: Value::Null, head: &[], rows: vec![vec![sentence]] };
+        self.table(&page).trim_end().to_owned()
+    }
+
     fn text_of(self, page: &Page) -> String {
         match self.format {
             Format::Json => format!("{:#}\n", page.json),
@@ -122,17 +135,43 @@ fn table(page: &Page, width: Option<u16>) -> String {
     }
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    if let Some(width) = width {
-        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
-    }
     if !page.head.is_empty() {
         table.set_header(page.head.to_vec());
     }
     table.add_rows(page.rows.clone());
     for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
+        column.set_padding((0, COLUMN_GAP));
+    }
+    if let Some(width) = width {
+        // The gap after the last column is trimmed.
+        fit(&mut table, page.head, width.saturating_add(COLUMN_GAP));
     }
     table.trim_fmt() + "\n"
+}
+
+/// Fits a table into `width`. If that suffices, it wraps only the long columns.
+fn fit(table: &mut Table, head: &[&str], width: u16) {
+    table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
+    let contents = table.column_max_content_widths();
+    let fits = |omitted: Option<usize>, limit: u16| {
+        let shown = contents.iter().enumerate().filter(|(at, _)| Some(*at) != omitted);
+        let widths = shown.map(|(_, content)| limit.min(*content).saturating_add(COLUMN_GAP));
+        widths.fold(0, u16::saturating_add) <= width
+    };
+    let omitted =
+        head.iter().position(|it| *it == DISPENSABLE_COLUMN).filter(|_| !fits(None, width));
+    for (column, content) in table.column_iter_mut().zip(&contents) {
+        if Some(column.index) == omitted {
+            column.set_constraint(ColumnConstraint::Hidden);
+        } else if *content <= SHORT_COLUMN && fits(omitted, SHORT_COLUMN) {
+            column.set_constraint(ColumnConstraint::ContentWidth);
+        }
+    }
+}
+
+/// Appends a noun to a formatted number, in the singular or the plural.
+pub(super) fn counted(number: &str, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
 /// Prints one line to stderr, ignoring write errors.
@@ -222,5 +261,14 @@ mod tests {
     fn spans_are_short() {
         let texts: Vec<String> = [0.0004, 0.0123, 3.0, 600.0, 9000.0, 200_000.0].map(span).to_vec();
         assert_eq!(texts, ["400us", "12.3ms", "3s", "10m", "2.5h", "2.3d"]);
+    }
+
+    #[test]
+    fn a_narrow_table_keeps_its_addresses_whole() {
+        let row = ["node1 (this node)", "127.0.0.1:7400", "127.0.0.1:6379"].map(str::to_owned);
+        let head = &["NODE", "GOSSIP", "CLIENTS"];
+        let page = Page { json: Value::Null, head, rows: vec![row.to_vec()] };
+        assert_eq!(table(&page, Some(49)), table(&page, None));
+        assert!(table(&page, Some(48)).ends_with("\nnode1 (this node)  127.0.0.1:6379\n"));
     }
 }

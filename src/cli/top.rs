@@ -18,7 +18,7 @@ use ratatui::widgets::{Paragraph, Row, Sparkline, Table};
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Output, in_utc, printable, short, span};
+use crate::cli::output::{COLUMN_GAP, Format, Output, counted, in_utc, printable, short, span};
 use crate::cli::{inspect, lenient};
 
 /// How often the node is polled.
@@ -70,8 +70,9 @@ async fn fetch_screen(admin_client: &AdminClient, output: Output) -> Result<Scre
         let status = inspect::status_page(
             admin_client.get("/v1/status").await?,
             &admin_client.reasons().await?,
+            Format::Table,
         );
-        let members = inspect::members_page(admin_client.get("/v1/members").await?);
+        let members = inspect::members_page(admin_client.get("/v1/members").await?, Format::Table);
         screen.tables = Some(format!("{}\n{}", output.table(&status), output.table(&members)));
     }
     Ok(screen)
@@ -275,7 +276,7 @@ fn table(screen: &Screen, width: u16) -> Table<'_> {
         // Widths change in steps, so that the columns do not move with every new digit.
         let width = width.clamp(COLUMN_MIN, COLUMN_MAX).next_multiple_of(2);
         let fits = left >= width;
-        left = left.saturating_sub(width + 1);
+        left = left.saturating_sub(width + COLUMN_GAP);
         fits.then_some(Constraint::Length(width))
     });
     let widths: Vec<Constraint> = widths.collect();
@@ -287,7 +288,7 @@ fn table(screen: &Screen, width: u16) -> Table<'_> {
     });
     let faint = Style::default().add_modifier(Modifier::DIM);
     let head = Row::new(fit.iter().map(|(head, ..)| *head)).style(faint);
-    Table::new(rows, widths).header(head).column_spacing(1)
+    Table::new(rows, widths).header(head).column_spacing(COLUMN_GAP)
 }
 
 /// Returns the sentence with the stats of the whole cluster.
@@ -296,13 +297,14 @@ fn totals(Overview { present, past }: &Overview) -> String {
     let rate = |values: &[Option<f64>]| last(values).map_or_else(|| "-".to_owned(), short);
     #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
     let keys = present.keys.map_or_else(|| "-".to_owned(), |keys| short(keys as f64));
-    let hits =
-        last(&past.hits).map_or_else(|| "-".to_owned(), |part| format!("{:.1} %", part * 100.0));
+    let hits = last(&past.hits).map(|part| format!(", {:.1} % of reads hit", part * 100.0));
     format!(
-        "{keys} keys, {hits} of reads hit; a second: {} commands, {} evictions, {} errors",
-        rate(&past.commands),
-        rate(&past.evictions),
-        rate(&past.failures)
+        "{}{}; a second: {}, {}, {}",
+        counted(&keys, "key"),
+        hits.unwrap_or_default(),
+        counted(&rate(&past.commands), "command"),
+        counted(&rate(&past.evictions), "eviction"),
+        counted(&rate(&past.failures), "error")
     )
 }
 
@@ -369,5 +371,15 @@ mod tests {
             assert!(text.contains(&format!("the end of {word}.")), "{text}");
         }
         assert_eq!(text.matches("sentence.").count(), 24, "{text}");
+    }
+
+    #[test]
+    fn titles_stand_apart_and_one_key_is_singular() {
+        let mut screen = Screen::default();
+        screen.overview.present.keys = Some(1);
+        let mut terminal = Terminal::new(TestBackend::new(120, 24)).unwrap();
+        terminal.draw(|frame| draw(frame, &screen)).unwrap();
+        let text = terminal.backend().to_string();
+        assert!(text.contains("SERVES  ONLY HERE") && text.contains("1 key; a second"), "{text}");
     }
 }
