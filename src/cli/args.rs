@@ -109,6 +109,7 @@ pub(super) enum Verb {
     #[command(after_help = examples![
         "chickadee dev" => "three nodes",
         "chickadee dev --nodes 5 --set memory.limit=1GiB" => "five larger ones",
+        "kill -USR1 PID" => "makes the dev with this process id start its dead nodes again",
     ])]
     Dev(DevArgs),
     /// Show the health of the cluster and the state of a node; exit 1 if the node is not ready

@@ -3,6 +3,9 @@
 //! The first node forms the cluster, and the others join it. The nodes never outlive this process:
 //! it kills them before it exits. If it dies instead, their stdin pipes close, which makes them
 //! exit. Their folder is removed too.
+//!
+//! SIGUSR1 starts the nodes that have ended again. Unlike a key, a signal also reaches a `dev` in
+//! the background.
 
 use std::future::poll_fn;
 use std::io;
@@ -12,11 +15,12 @@ use std::time::Duration;
 
 use chickadee_node::admin::status::Status;
 use chickadee_system::runtime::clock::within;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::args::DevArgs;
 use crate::cli::dev_nodes::{DevNode, Folder, Plan};
-use crate::cli::failure::Failure;
-use crate::cli::output::{self, Output, Page};
+use crate::cli::failure::{Failure, USAGE};
+use crate::cli::output::{self, Format, Output, Page};
 use crate::cli::progress::unless_stalled;
 use crate::cli::serve::one_signal;
 
@@ -44,6 +48,8 @@ pub(super) async fn dev(args: DevArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Result<(), Failure> {
+    let restarts = signal(SignalKind::user_defined1())
+        .map_err(|error| Failure::Failed(format!("cannot receive signals: {error}")))?;
     let founder = plan.start(0, None)?;
     let admin_client = founder.admin_client.clone();
     nodes.push(founder);
@@ -62,12 +68,49 @@ async fn run(plan: &Plan<'_>, nodes: &mut Vec<DevNode>, output: Output) -> Resul
     .await;
     let late = || Failure::TimedOut(format!("the start made no progress for {READY_TIMEOUT:?}"));
     let ready = ready.ok_or_else(late)??;
-    output.page(&page(nodes, &ready))?;
+    print_addresses(nodes, &ready, output)?;
     output::note(&things_to_try(nodes, &ready));
+    supervise(plan, nodes, &ready, restarts).await
+}
+
+/// Reports the nodes that end, and starts them again on request, until none runs. `ready` has the
+/// status of each node after its first start.
+async fn supervise(
+    plan: &Plan<'_>,
+    nodes: &mut Vec<DevNode>,
+    ready: &[Status],
+    mut restarts: Signal,
+) -> Result<(), Failure> {
+    let all: Vec<_> = nodes.iter().map(|node| node.name.clone()).zip(ready).collect();
+    let seeds: Vec<_> = ready.iter().map(|status| status.addresses.peer.to_string()).collect();
     while !nodes.is_empty() {
-        let (index, status) = any_ended(nodes).await;
-        let node = nodes.swap_remove(index);
-        output::note(&format!("dev: {} was ended from outside ({})", node.name, ending(&status)));
+        tokio::select! {
+            biased;
+            (index, status) = any_ended(nodes) => {
+                let mut node = nodes.swap_remove(index);
+                if status.as_ref().is_ok_and(|it| it.code().is_some_and(|code| code != 0)) {
+                    node.print_last_lines().await;
+                }
+                let how = ending(&status);
+                output::note(&format!("dev: {} was ended from outside ({how})", node.name));
+                if !nodes.is_empty() {
+                    output::note(&format!("dev: `{}` starts it again", restart_command()));
+                }
+            }
+            _ = restarts.recv() => {
+                if nodes.len() == all.len() {
+                    output::note("dev: all nodes are running");
+                }
+                for (name, status) in &all {
+                    if nodes.iter().all(|node| node.name != *name) {
+                        let node = plan.restart(name, &status.addresses, &seeds.join(","))?;
+                        let pid = node.pid().unwrap_or_default();
+                        output::note(&format!("dev: {name} starts again, as process {pid}"));
+                        nodes.push(node);
+                    }
+                }
+            }
+        }
     }
     Err(Failure::Failed("every node was ended".to_owned()))
 }
@@ -93,7 +136,9 @@ async fn until(
             node.print_last_lines().await;
             let name = &node.name;
             let how = ending(&status);
-            return Err(Failure::Failed(format!("{name} did not start ({how}); its log says why")));
+            let text = format!("{name} did not start ({how}); its log says why");
+            let is_usage = status.is_ok_and(|status| status.code() == Some(USAGE.into()));
+            return Err(if is_usage { Failure::Usage(text) } else { Failure::Failed(text) });
         }
     }
 }
@@ -119,14 +164,15 @@ fn things_to_try(nodes: &[DevNode], ready: &[Status]) -> String {
     let admin = ready.first().and_then(|status| status.addresses.admin);
     let admin = admin.map(|address| address.to_string()).unwrap_or_default();
     let mut lines = vec![
-        (format!("redis-cli -p {client} set user:7 Ada"), "any Redis client at any node"),
-        (format!("{program} top --addr {admin}"), "the cluster, live; or open the status page"),
+        (format!("redis-cli -p {client} set user:7 Ada"), "any client, at any node"),
+        (format!("{program} top --addr {admin}"), "live, like the status page"),
     ];
     // The first node must survive: it serves the status page and the commands above.
     if let [_, .., last] = nodes
         && let Some(pid) = last.pid()
     {
-        lines.push((format!("kill -9 {pid}"), "one node dies, and the others go on"));
+        lines.push((format!("kill -9 {pid}"), "a node dies, the rest go on"));
+        lines.push((restart_command(), "it starts again"));
     }
     let width = lines.iter().map(|(line, _)| line.len()).max().unwrap_or(0);
     let lines: Vec<String> = lines
@@ -136,11 +182,15 @@ fn things_to_try(nodes: &[DevNode], ready: &[Status]) -> String {
     format!("\nTry:\n{}\nCtrl-C ends it and leaves nothing behind.", lines.concat())
 }
 
+fn restart_command() -> String {
+    format!("kill -USR1 {}", std::process::id())
+}
+
 fn ending(status: &io::Result<ExitStatus>) -> String {
     status.as_ref().map_or_else(ToString::to_string, ToString::to_string)
 }
 
-fn page(nodes: &[DevNode], ready: &[Status]) -> Page {
+fn print_addresses(nodes: &[DevNode], ready: &[Status], output: Output) -> Result<(), Failure> {
     let page = ready.first().and_then(|status| status.addresses.admin);
     let page = page.map(|address| format!("http://{address}/")).unwrap_or_default();
     let both = || nodes.iter().zip(ready);
@@ -168,8 +218,13 @@ fn page(nodes: &[DevNode], ready: &[Status]) -> Page {
             addresses.admin.map(|address| address.to_string()).unwrap_or_default(),
         ]
     };
-    let last = vec!["status page".to_owned(), String::new(), page];
-    let rows = both().map(row).chain(std::iter::once(last)).collect();
+    let mut rows: Vec<_> = both().map(row).collect();
     let head = &["NODE", "PID", "CLIENTS", "CLUSTER CLIENTS", "PEERS", "ADMIN"];
-    Page { json, head, rows }
+    if output.format == Format::Table {
+        // As a row, the URL would widen the table beyond 80 columns.
+        let table = output.table(&Page { json, head, rows });
+        return output::write(format!("{table}\nstatus page  {page}\n").as_bytes());
+    }
+    rows.push(vec!["status page".to_owned(), String::new(), page]);
+    output.page(&Page { json, head, rows })
 }

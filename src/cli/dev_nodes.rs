@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::rng::Randomness;
+use chickadee_node::admin::status::Addresses;
 use chickadee_system::config::keys;
 use chickadee_system::config::load::VARIABLE_PREFIX;
 use chickadee_system::runtime::clock::within;
@@ -162,14 +163,34 @@ pub(super) struct Plan<'a> {
 impl Plan<'_> {
     /// Starts node `index`, counted from 0. `seed` is the peer address of a running node.
     pub(super) fn start(&self, index: u16, seed: Option<&str>) -> Result<DevNode, Failure> {
-        let name = format!("node{}", index + 1);
+        self.spawn(format!("node{}", index + 1), self.ports(index)?, seed)
+    }
+
+    /// Starts a node that has ended again, with its data folder and its former addresses.
+    pub(super) fn restart(
+        &self,
+        name: &str,
+        former: &Addresses,
+        seeds: &str,
+    ) -> Result<DevNode, Failure> {
+        let ports = Ports {
+            client: former.client.port(),
+            cluster: former.cluster.port(),
+            gossip: former.gossip.port(),
+            peer: former.peer.port(),
+            admin: former.admin.map_or(0, |address| address.port()),
+        };
+        self.spawn(name.to_owned(), ports, Some(seeds))
+    }
+
+    fn spawn(&self, name: String, ports: Ports, seed: Option<&str>) -> Result<DevNode, Failure> {
         let admin_client = AdminClient::Unix(self.folder.socket(&name));
         let program = std::env::current_exe()
             .map_err(|error| Failure::Failed(format!("cannot find this program: {error}")))?;
         let mut command = Command::new(program);
         command.arg("serve").arg("--config").arg(self.folder.settings());
         command.arg("--throwaway").arg(&self.folder.0);
-        for (key, value) in self.settings(&name, self.ports(index)?, seed) {
+        for (key, value) in self.settings(&name, ports, seed) {
             command.arg("--set").arg(format!("{key}={value}"));
         }
         for (variable, _) in std::env::vars_os() {

@@ -16,7 +16,9 @@ from tempfile import TemporaryDirectory
 
 from pages import ENVIRONMENT, MANUAL, TIMEOUT_SECONDS, attempts, blocks, dev_output, running
 
-PORT_OR_PID = re.compile(r'(?:(?<=127\.0\.0\.1:)|(?<=0\.1", )|(?<=-p )|(?<=kill -9 ))\d+')
+PORT_OR_PID = re.compile(
+    r'(?:(?<=127\.0\.0\.1:)|(?<=0\.1", )|(?<=-p )|(?<=kill -9 )|(?<=-USR1 ))\d+'
+)
 # The parts of the output that differ between runs. Everything else must be equal.
 VARYING = [
     r"\b[0-9a-f]{16,32}\b",
@@ -25,7 +27,7 @@ VARYING = [
     r"(?<=version )\S+",
     r"(?<=, up ).*",
     r"(?<=primary of )\d+|(?<=replica of )\d+|[\d,]+(?= of 16,384)",
-    r"(?<=^keys )[01](?= and)",
+    r"(?<=^keys )[01](?= on this node)",
     r"[\d.]+([KMGT]i)?B\b",
     r"(?<=^seconds )[\d.]+",
     r"(?<=^gossip, peers )[\d.:]+",
@@ -34,14 +36,17 @@ VARYING = [
 
 def stable(output: str) -> str:
     """Returns output without its varying parts and the widths of its columns."""
+    # A leave that ends before the first poll reports no progress.
+    output = output.replace("leaving: slots are handed over\n", "")
     lines = (" ".join(line.split()) for line in output.strip().splitlines())
     return "\n".join(re.sub("|".join(VARYING), "*", line) for line in lines)
 
 
 def table_numbers(output: str) -> list[str]:
-    """Returns the process ids and ports in the table of `dev`."""
+    """Returns the process ids and ports in the table of `dev`, and its own process id."""
     rows = [line.split() for line in output.splitlines() if re.match(r"node\d ", line)]
-    return [cell.split(":")[-1] for row in rows for cell in row[1:]]
+    own: list[str] = re.findall(r"-USR1 (\d+)", output)
+    return [cell.split(":")[-1] for row in rows for cell in row[1:]] + own
 
 
 class Reader:

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::skip::skip;
-use crate::support::{PROGRAM, free_port, program};
+use crate::support::{PROGRAM, free_port, namespace, program, wait_for};
 
 const PYTHON: &str = "/usr/bin/python3";
 
@@ -51,4 +51,39 @@ fn dev_spares_the_node_of_the_status_page_if_it_has_no_other() {
     dev.kill().unwrap();
     dev.wait().unwrap();
     assert!(advice.contains("status page") && !advice.contains("kill -9"), "{advice}");
+}
+
+#[test]
+fn dev_exits_with_2_for_a_wrong_setting() {
+    for setting in ["memory.limt=1GiB", "memory.limit=lots"] {
+        let done = program().args(["dev", "--base-port", "0", "--set", setting]).output().unwrap();
+        assert_eq!(done.status.code(), Some(2), "{done:?}");
+    }
+}
+
+#[test]
+fn beside_dev_the_inspecting_verbs_need_no_flags() {
+    if !namespace::is_inside() {
+        return namespace::run_inside();
+    }
+    namespace::make_ready();
+    // Hide the socket of a node that is installed on this machine.
+    for folder in
+        ["/run/chickadee", "/var/lib/chickadee"].iter().filter(|it| Path::new(it).exists())
+    {
+        assert!(
+            Command::new("mount").args(["-t", "tmpfs", "none", folder]).status().unwrap().success()
+        );
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut dev =
+        program().args(["dev", "--nodes", "1"]).env("TMPDIR", folder.path()).spawn().unwrap();
+    let run = |verb: &str| program().args(verb.split(' ')).output().unwrap().status.code();
+    wait_for("the node is ready", || (run("status") == Some(0)).then_some(()));
+    for verb in ["members", "usage", "hotkeys", "slowlog", "keys list", "cluster show"] {
+        assert_eq!(run(verb), Some(0), "{verb}");
+    }
+    assert_eq!(run("leave"), Some(3), "an action does not guess its node");
+    dev.kill().unwrap();
+    dev.wait().unwrap();
 }

@@ -35,7 +35,7 @@ pub(crate) fn run_inside() {
     let own = std::env::current_exe().expect("the test knows its file");
     let mut command = Command::new("unshare");
     command.args(UNSHARE_ARGS).arg(own);
-    command.args(["--exact", test, "--ignored", "--nocapture"]).env(INSIDE, "1");
+    command.args(["--exact", test, "--include-ignored", "--nocapture"]).env(INSIDE, "1");
     let output = command.stderr(Stdio::inherit()).output().expect("unshare runs");
     let report = String::from_utf8_lossy(&output.stdout);
     print!("{report}");
