@@ -1,6 +1,6 @@
 //! The journal of cluster events, derived by comparing each health input with the previous one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use chickadee_base::types::{MemberState, NodeId, Phase, WallMillis};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use super::Level;
 use super::health_input::{HealthInput, Member};
 use super::symptoms::symptoms_of;
 use super::verdict::copies;
-use super::words::{count, names};
+use super::words::{count, exactly, names};
 
 /// The most events that are kept.
 const EVENTS_MAX: usize = 100;
@@ -60,6 +60,9 @@ pub(super) struct Journal {
     /// Whether every slot has had all its copies, and more than one, at some time. Until then the
     /// cluster is making its first copies, which is no recovery.
     was_replicated: bool,
+    /// The members whose last event says that they do not answer. A new member has not answered
+    /// either, but its first answer is no news.
+    silent: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -88,16 +91,24 @@ impl Journal {
         let is_replicated = is_replicated(input);
         let was_replicated = self.was_replicated;
         self.was_replicated |= is_replicated;
-        let members = input.members.iter().map(|member| (member.node, member.clone())).collect();
+        let members: BTreeMap<_, _> =
+            input.members.iter().map(|it| (it.node, self.confirmed(it).clone())).collect();
+        self.silent.retain(|node| members.contains_key(node));
         let Some(last) = self.last.replace(PreviousInput { members, is_short }) else { return };
         if input.waiting_for.is_some() {
             return;
         }
         for member in &input.members {
-            if let Some((kind, level, text)) = news(input, last.members.get(&member.node), member) {
+            let before = last.members.get(&member.node);
+            if before.is_some_and(|before| is_unconfirmed_return(before, member)) {
+                continue;
+            }
+            let was_silent = self.silent.contains(&member.node);
+            if let Some((kind, level, text)) = news(input, before, member, was_silent) {
+                self.silent.remove(&member.node);
+                self.silent.extend((kind == Kind::Suspect).then_some(member.node));
                 self.add(input.now, kind, level, text);
             }
-            let before = last.members.get(&member.node);
             for symptom in symptoms_of(member) {
                 if !before.into_iter().flat_map(symptoms_of).any(|known| known == symptom) {
                     let text = format!("{} {symptom}.", member.name);
@@ -110,6 +121,12 @@ impl Journal {
             let text = format!("Every key has {} again.", copies(input));
             self.add(input.now, Kind::Whole, Level::Well, text);
         }
+    }
+
+    /// Returns the state of a member with which the next input is compared.
+    fn confirmed<'a>(&'a self, member: &'a Member) -> &'a Member {
+        let before = self.last.as_ref().and_then(|last| last.members.get(&member.node));
+        before.filter(|before| is_unconfirmed_return(before, member)).unwrap_or(member)
     }
 
     /// Records takeovers of slots. Nodes take over a failed member's slots one after the other, so
@@ -174,11 +191,17 @@ fn is_replicated(input: &HealthInput) -> bool {
     input.waiting_for.is_none() && input.slots.short == 0 && input.replicas > 1 && holders > 1
 }
 
+/// Returns whether gossip says that a member has started again, but it has not answered a call yet.
+fn is_unconfirmed_return(before: &Member, now: &Member) -> bool {
+    now.is_suspect() && (before.is_dead() || before.phase == Phase::Paused)
+}
+
 /// Describes the change of a member between two health inputs, if there is one.
 fn news(
     input: &HealthInput,
     before: Option<&Member>,
     now: &Member,
+    was_silent: bool,
 ) -> Option<(Kind, Level, String)> {
     let name = &now.name;
     let Some(before) = before else {
@@ -192,12 +215,9 @@ fn news(
         return Some((kind, level, format!("{name} {description}.")));
     };
     if now.is_dead() && !before.is_dead() {
-        let grace = input.ring_grace.as_secs();
-        let place = if now.is_placed {
-            format!(" Its place is kept for {grace} s.")
-        } else {
-            String::new()
-        };
+        let grace = exactly(input.ring_grace);
+        let place =
+            if now.is_placed { format!(" Its place is kept for {grace}.") } else { String::new() };
         return Some((Kind::Dead, Level::Bad, format!("{name} is given up as dead.{place}")));
     }
     let (kind, level, description) = match (before.phase, now.phase) {
@@ -215,19 +235,22 @@ fn news(
         (before, Phase::Leaving) if before != Phase::Leaving => {
             (Kind::Paused, Level::Soft, "leaves for good and hands its slots over")
         }
-        _ if now.is_suspect() && !before.is_suspect() && !before.is_dead() => {
+        _ if now.is_suspect() && !before.is_suspect() => {
             (Kind::Suspect, Level::Care, "does not answer")
         }
         _ if !now.is_well() => return None,
         (Phase::Joining | Phase::Returning, Phase::Active) => {
             (Kind::Whole, Level::Well, "has all its data and serves its share")
         }
+        (Phase::Leaving, Phase::Returning | Phase::Active) if before.is_well() => {
+            (Kind::Took, Level::Soft, "stays in the cluster and takes its slots back")
+        }
         (before, Phase::Returning) if before != Phase::Returning => {
             (Kind::Took, Level::Soft, "is back and fetches the writes that it missed")
         }
         (Phase::Paused, Phase::Active) => (Kind::Whole, Level::Well, "is back with all its data"),
         _ if before.is_dead() => (Kind::Alive, Level::Well, "is back"),
-        _ if before.is_suspect() => (Kind::Alive, Level::Well, "answers again"),
+        _ if was_silent => (Kind::Alive, Level::Well, "answers again"),
         _ => return None,
     };
     Some((kind, level, format!("{name} {description}.")))
@@ -314,6 +337,7 @@ mod tests {
             (Phase::Paused, MemberState::Alive, true),
             (Phase::Paused, MemberState::Alive, false),
             (Phase::Paused, MemberState::Dead, false),
+            (Phase::Returning, MemberState::Alive, false),
             (Phase::Returning, MemberState::Alive, true),
             (Phase::Active, MemberState::Alive, true),
         ] {
@@ -325,6 +349,23 @@ mod tests {
             "node1 stops for a restart and hands its slots over.",
             "node1 is back and fetches the writes that it missed.",
             "node1 has all its data and serves its share.",
+        ];
+        assert_eq!(texts(&journal), expected);
+    }
+
+    #[test]
+    fn only_a_member_that_was_reported_silent_answers_again() {
+        let mut journal = Journal::default();
+        journal.note(&health_input(1));
+        let mut input = health_input(2);
+        for answers in [false, true, false, true, true] {
+            input.members[1].answers = answers;
+            journal.note(&input);
+        }
+        let expected = [
+            "node2 has joined and serves its share.",
+            "node2 does not answer.",
+            "node2 answers again.",
         ];
         assert_eq!(texts(&journal), expected);
     }

@@ -61,6 +61,15 @@ pub(super) fn time(at: WallMillis) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
 }
 
+/// Formats a duration exactly, in the largest unit that divides it.
+pub(super) fn exactly(span: Duration) -> String {
+    let millis = span.as_millis();
+    let units = [(3_600_000, "h"), (60_000, "min"), (1_000, "s")];
+    let unit = units.into_iter().find(|(size, _)| millis >= *size && millis.is_multiple_of(*size));
+    let (size, name) = unit.unwrap_or((1, "ms"));
+    format!("{} {name}", millis / size)
+}
+
 /// Formats an estimate coarsely, so that it does not flicker: in steps of five seconds, and in
 /// minutes above 90 seconds.
 pub(super) fn about(span: Duration) -> String {
@@ -98,5 +107,11 @@ mod tests {
     #[test]
     fn times_are_rfc_3339() {
         assert_eq!(time(WallMillis(1_795_000_000_123)), "2026-11-18T11:06:40Z");
+    }
+
+    #[test]
+    fn a_duration_has_its_largest_whole_unit() {
+        let spans = [1_500, 90_000, 1_800_000, 7_200_000].map(Duration::from_millis).map(exactly);
+        assert_eq!(spans, ["1500 ms", "90 s", "30 min", "2 h"]);
     }
 }

@@ -142,6 +142,7 @@ fn the_page_follows_a_node_failure_until_recovery() {
     for event in ["n2 does not answer.", "took over", "n2 is given up as dead.", "copies again."] {
         assert!(events.contains(event), "{event}: {events}");
     }
+    assert_eq!(browser.text("main").matches("n2 is given up as dead.").count(), 1);
     // The page must not keep showing a healthy cluster when its own node stops responding.
     cluster.nodes[0].kill();
     until(&mut browser, "n0 no longer answers this page.");
