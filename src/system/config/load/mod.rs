@@ -394,6 +394,18 @@ fn expand_home(path: String, environment: &BTreeMap<String, String>) -> Result<S
 
 type Assignment = (&'static Setting, Raw, Origin);
 
+/// Returns whether a line is a common directive of Redis, Valkey or Sentinel, such as `port 6379`.
+fn is_redis_directive(line: &str) -> bool {
+    const NAMES: &str = "aclfile appendonly bind cluster-enabled daemonize dbfilename dir include \
+        loadmodule logfile loglevel maxclients maxmemory maxmemory-policy notify-keyspace-events \
+        port protected-mode replicaof requirepass save sentinel slaveof tcp-keepalive timeout \
+        tls-port unixsocket user";
+    line.trim().split_once([' ', '\t']).is_some_and(|(name, value)| {
+        NAMES.split(' ').any(|known| known.eq_ignore_ascii_case(name))
+            && !value.trim_start().starts_with('=')
+    })
+}
+
 fn read_file(file: FileText<'_>) -> Result<Vec<Assignment>, ConfigError> {
     let at = |offset: usize| origin_at(file, offset);
     let document = DeTable::parse(file.text).map_err(|error| {
@@ -403,6 +415,12 @@ fn read_file(file: FileText<'_>) -> Result<Vec<Assignment>, ConfigError> {
         if let Some(cause) = file.text.lines().nth(index).and_then(text_file::hidden_character) {
             message.push_str("; ");
             message.push_str(cause);
+        }
+        if file.text.lines().any(is_redis_directive) {
+            message.push_str(
+                "; this looks like a redis.conf, but the settings are TOML: see `chickadee config \
+                 example`, and the manual's page Migrating (migrating.md)",
+            );
         }
         ConfigError::Syntax { origin: at(offset), message }
     })?;

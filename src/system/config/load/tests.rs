@@ -289,3 +289,15 @@ fn a_tilde_is_the_home_folder() {
     }
     assert!(folder("~/a", &[]).unwrap_err().contains("a.toml:1:17: node.data_dir: \"~/a\" begins"));
 }
+
+#[test]
+fn a_file_of_redis_is_recognized() {
+    let error = |file| load_all(file, &[], &[]).err().unwrap();
+    for file in ["# Cache\nbind 127.0.0.1 -::1\n", "hz 10\nMAXMEMORY\t2gb", "requirepass hunter2="]
+    {
+        assert!(error(file).contains("migrating.md") && !error(file).contains("hunter2"), "{file}");
+    }
+    for file in ["[memory]\nlimit 2GiB", "port = 1\n["] {
+        assert!(!error(file).contains("redis.conf"), "{file}");
+    }
+}
