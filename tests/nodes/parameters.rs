@@ -90,3 +90,35 @@ fn saved_keys_survive_a_crash_of_all_nodes() {
     let refused = cluster.client(0).run(&["save"]);
     assert!(is_error(&refused, "n2 wrote no snapshot: snapshot.enabled"), "{refused:?}");
 }
+
+#[test]
+fn the_idle_timeout_spares_clients_that_listen_or_wait() {
+    let cluster = Cluster::started(1, &["client.idle_timeout=2s"]);
+    let spared = ["MONITOR", "SUBSCRIBE a", "PSUBSCRIBE a", "SSUBSCRIBE a", "BLPOP a 0"];
+    let _clients = spared.map(|request| {
+        let mut client = cluster.client(0);
+        client.send_raw(format!("CLIENT SETNAME spared\r\n{request}\r\n").as_bytes()).unwrap();
+        client
+    });
+    // These send nothing, because each line for a monitor would restart its timeout.
+    for _timeout in 0..2 {
+        assert_eq!(cluster.client(0).rest(), "");
+    }
+    let list = cluster.client(0).run(&["CLIENT", "LIST"]).text().unwrap();
+    assert_eq!(list.matches("name=spared").count(), spared.len(), "{list}");
+}
+
+#[test]
+fn info_reports_the_largest_recent_buffers() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = cluster.client(0);
+    let value = "v".repeat(500_000);
+    for name in ["client_recent_max_input_buffer:", "client_recent_max_output_buffer:"] {
+        wait_for(name, || {
+            assert!(!client.run(&["ECHO", &value]).is_error());
+            let info = client.run(&["INFO", "clients"]).text().unwrap();
+            let bytes = info.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+            (bytes.parse::<usize>().unwrap() >= 400_000).then_some(())
+        });
+    }
+}

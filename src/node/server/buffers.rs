@@ -5,25 +5,56 @@
 //! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
 //! other connections wait until the closed ones have released their memory.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use chickadee_base::log;
+use chickadee_base::types::Instant;
 use chickadee_system::metrics::level;
 use chickadee_system::runtime::tasks::lock;
 
 use crate::server::Server;
 use crate::server::clients::Client;
+use crate::server::clients::line::BufferSizes;
 
 /// The unit of charges, in bytes. They are rounded down, so an idle connection has none.
-const STEP: usize = 16 * 1024;
+pub(super) const STEP: usize = 16 * 1024;
 
 /// The total size of the buffers of all connections.
 #[derive(Debug, Default)]
 pub(super) struct Buffers {
     held: AtomicUsize,
     closing: Mutex<()>,
+    input_peak: RecentPeak,
+    output_peak: RecentPeak,
+}
+
+/// The largest size in the current and the previous period of five seconds. Each word has the
+/// period's number above the size, so that a later period replaces an earlier one.
+#[derive(Debug, Default)]
+struct RecentPeak([AtomicU64; 2]);
+
+impl RecentPeak {
+    fn period(now: Instant) -> u64 {
+        now.since_origin().as_secs() / 5
+    }
+
+    fn record(&self, bytes: usize, now: Instant) {
+        let period = Self::period(now);
+        let word = (period << u32::BITS) | u64::from(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let peak = &self.0[usize::from(period.is_multiple_of(2))];
+        // Most calls only read, so that the threads can share the cache line.
+        if word > peak.load(Ordering::Relaxed) {
+            peak.fetch_max(word, Ordering::Relaxed);
+        }
+    }
+
+    fn get(&self, now: Instant) -> usize {
+        let words = self.0.iter().map(|peak| peak.load(Ordering::Relaxed));
+        let recent = words.filter(|word| (word >> u32::BITS) + 1 >= Self::period(now));
+        recent.map(|word| (word & 0xffff_ffff) as usize).max().unwrap_or(0)
+    }
 }
 
 /// One connection's share of the budget. It is released when dropped.
@@ -73,6 +104,26 @@ impl Server {
     /// Returns the total size of the buffers of all connections, in bytes.
     pub fn buffered(&self) -> usize {
         self.buffers.held.load(Ordering::Relaxed)
+    }
+
+    /// Records the buffers of one connection for [`Self::largest_recent_buffers`].
+    #[cold]
+    pub(super) fn record_buffers(&self, sizes: BufferSizes) {
+        let now = self.clock.now();
+        self.buffers.input_peak.record(sizes.input, now);
+        self.buffers.output_peak.record(sizes.output, now);
+    }
+
+    /// Returns the largest buffers that a connection has now, or was charged for recently.
+    pub(super) fn largest_recent_buffers(&self) -> BufferSizes {
+        for client in self.clients.all() {
+            self.record_buffers(client.buffer_sizes());
+        }
+        let now = self.clock.now();
+        BufferSizes {
+            input: self.buffers.input_peak.get(now),
+            output: self.buffers.output_peak.get(now),
+        }
     }
 
     /// Waits until the connections that were closed for exceeding the budget have released their
@@ -194,5 +245,16 @@ mod tests {
         let closed = timeout(Duration::from_secs(10), connections.take(16).count());
         assert_eq!(closed.await, Ok(16));
         assert_eq!(most.into_inner(), 5 * REPLY);
+    }
+
+    #[test]
+    fn a_peak_is_reported_for_two_periods() {
+        let at = |seconds| Instant::ORIGIN + Duration::from_secs(seconds);
+        let peak = RecentPeak::default();
+        peak.record(900, at(4));
+        peak.record(20, at(5));
+        assert_eq!([9, 10, 15].map(|seconds| peak.get(at(seconds))), [900, 20, 0]);
+        peak.record(30, at(10));
+        assert_eq!(peak.get(at(10)), 30);
     }
 }

@@ -720,7 +720,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "0s",
         change: Change::Reload,
         doc: "How long a client may be idle before it is disconnected.",
-        more: "A new value applies to each client from its next request on.",
+        more: "Subscribers, monitors and clients that wait for a reply are exempt. A new value \
+               applies to each client from its next request on.",
         put: |c, v| c.client.idle_timeout = v.span(),
         get: |c| Value::Span(c.client.idle_timeout),
         ..BLANK

@@ -48,7 +48,22 @@ impl SocketState {
     }
 }
 
+/// The bytes of unprocessed requests, and of unsent replies and messages.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::server) struct BufferSizes {
+    pub(in crate::server) input: usize,
+    pub(in crate::server) output: usize,
+}
+
 impl Client {
+    pub(in crate::server) fn buffer_sizes(&self) -> BufferSizes {
+        let messages = self.mailbox.get().map_or(0, |mailbox| mailbox.bytes());
+        BufferSizes {
+            input: self.socket.input.load(Ordering::Relaxed),
+            output: self.socket.output.load(Ordering::Relaxed) + messages,
+        }
+    }
+
     /// Returns the client's line. The fields for buffers that only Redis has are 0.
     pub(in crate::server) fn line(&self, now: Instant) -> String {
         let info = self.info();

@@ -104,10 +104,13 @@ fn server_section(context: &CommandContext<'_>, facts: &ServerFacts, text: &mut 
 
 fn clients_section(context: &CommandContext<'_>, _: &ServerFacts, text: &mut String) {
     let clients = context.server.clients();
+    let largest = context.server.largest_recent_buffers();
     lines!(text,
         "connected_clients": clients.count(),
         "cluster_connections": clients.count_on(Port::Cluster),
         "maxclients": context.server.live().config.max_clients,
+        "client_recent_max_input_buffer": largest.input,
+        "client_recent_max_output_buffer": largest.output,
         "blocked_clients": clients.count_blocked(),
         "tracking_clients": context.backend.channels().tracked().0,
     );

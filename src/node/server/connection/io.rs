@@ -18,8 +18,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use crate::limits;
 use crate::server::Server;
-use crate::server::buffers::BufferCharge;
+use crate::server::buffers::{self, BufferCharge};
 use crate::server::clients::Client;
+use crate::server::clients::line::BufferSizes;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::outbox::Outbox;
 
@@ -115,6 +116,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             self.input.len()
         };
         self.buffer_charge.set(input + self.outbox.len() + self.other_bytes + more);
+        if input + self.outbox.len() >= buffers::STEP {
+            self.server.record_buffers(BufferSizes { input, output: self.outbox.len() });
+        }
     }
 
     /// Prepares for [`Self::poll_work`]. `may_idle` exempts the client from the idle timeout.

@@ -259,7 +259,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             // While the client is backlogged, pause its requests and its pub/sub messages.
             let is_backlogged = mailbox.is_some() && self.io.is_backlogged();
             let waits = next != NextStep::Read || is_backlogged;
-            while !self.io.try_begin_wait(waits, self.session.is_subscribed) {
+            let is_listener = self.session.is_subscribed || self.session.monitor.is_some();
+            while !self.io.try_begin_wait(waits, is_listener) {
                 tokio::task::yield_now().await;
             }
             let work = poll_fn(|context| self.io.poll_work(waits, context));
