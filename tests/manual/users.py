@@ -27,7 +27,7 @@ OF_LIBRARIES = (
     "SENTINEL SENTINELS dev",
 )
 ALLOWED_USERS = {
-    "GET app:1": {"app", "reports", "ops"},
+    "GET app:1": {"app", "reports", "ops", "issued"},
     "SET app:1 x": {"app", "ops"},
     "EVAL return(1) 1 app:1": {"app", "ops"},
     "GET other": {"ops"},
@@ -67,6 +67,9 @@ def main() -> None:
     (rules,) = (text for text in texts if text.startswith("user "))
     passwords = dict(re.findall(r"(?m)^user (\w+) on >(\S+)", rules))
     assert list(passwords) == ["app", "reports", "ops"]
+    (vault_role,) = re.findall(r"creation_statements='(.*)'", "".join(texts))
+    passwords["issued"] = "issued-password"
+    rules += f"user issued on >issued-password {' '.join(json.loads(vault_role))}\n"
     with TemporaryDirectory() as folder:
         file = Path(folder, "users.acl")
         file.write_text(rules)
