@@ -35,7 +35,7 @@ use crate::persist::writers::key_file::KeyFile;
 use crate::persist::writers::node_file_writer::NodeFileWriter;
 use crate::persist::writers::{library_file, provisional_file, user_file};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file, snapshot_file};
-use crate::reload::certificates::{client_tls, peer_credentials};
+use crate::reload::certificates::{client_tls, peer_credentials_at_start};
 use crate::reload::overrides::store_policy;
 use crate::reload::secret_watch::read_secret;
 use crate::server::{Admission, Users, UsersDigest};
@@ -93,7 +93,7 @@ impl Bootstrap {
             NodeFile::begin(&*seams.storage, seams.clock.wall(), new_id)?
         };
         let keys = key_file(&config, &seams, &secret).read(&*seams.storage, &secret)?;
-        let credentials = peer_credentials(&config, seams.clock.wall())?;
+        let credentials = peer_credentials_at_start(&config, seams.clock.wall())?;
         let has_snapshot =
             config.snapshot.enabled && seams.storage.contains(snapshot_file::NAME)?;
         Ok(Self {

@@ -9,7 +9,7 @@ use chickadee_base::types::WallMillis;
 use chickadee_system::config::{Config, keys};
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::tasks::Executor;
-use chickadee_system::tls::pem::PemFile;
+use chickadee_system::tls::pem::{PemFile, describe};
 use chickadee_system::tls::{ClientTls, ClientTlsFiles, Credentials, PeerFiles};
 
 use crate::admin::status::Stamp;
@@ -70,6 +70,21 @@ pub(crate) fn peer_credentials(
         warn_of_expiry("authority", end, now);
     }
     Ok(Some(credentials))
+}
+
+/// Like [`peer_credentials`], but accepts a certificate that is not valid yet. The host may have
+/// booted with an old date, and its node then joins when the clock is corrected.
+pub(crate) fn peer_credentials_at_start(
+    config: &Config,
+    now: WallMillis,
+) -> Result<Option<Credentials>, Error> {
+    // `peer_credentials` reports an unreadable file, with the name of its setting.
+    let chain = config.security.cert_file.iter().flat_map(|path| describe(path)).flatten();
+    let from = chain.map(|it| it.not_before).fold(now, WallMillis::max);
+    if from > now {
+        log::warn!(from = %Stamp(from), "peer certificate is not valid yet, check the clock");
+    }
+    peer_credentials(config, from)
 }
 
 /// Logs a warning if a certificate has expired or soon will. Returns whether it warned.

@@ -240,9 +240,7 @@ impl Transport {
         let credentials = if let Some(given) = options.credentials.take() {
             given
         } else {
-            let own = options.own.node;
-            let now = options.clock.wall();
-            Credentials::derived(&options.secret, &options.cluster, own, now)?
+            Credentials::derived(&options.secret, &options.cluster, options.own.node)?
         };
         let settings = Arc::new(endpoint::transport_config(&options)?);
         let keep_alive_settings = Arc::new(endpoint::keep_alive_config(&options)?);

@@ -106,10 +106,9 @@ impl Credentials {
         secret: &Secret,
         cluster: &ClusterName,
         node: NodeId,
-        now: WallMillis,
     ) -> Result<Self, IdentityError> {
         let trust = ClusterTrust::derive(secret, cluster)?;
-        let own = trust.issue(node, now)?;
+        let own = trust.issue(node)?;
         let mut roots = vec![trust.certificate().clone()];
         if let Some(second) = secret.second() {
             roots.push(ClusterTrust::derive(second, cluster)?.certificate().clone());

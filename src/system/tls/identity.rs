@@ -12,13 +12,13 @@
 //! - `peer.<cluster>.chickadee`, to connect to a seed;
 //! - the URI `chickadee://<cluster>/node/<node id>`, from which a listener reads the id.
 //!
-//! A leaf is valid for ten years, from a day before the start. Its private key is never written to
-//! disk.
+//! A leaf's validity does not depend on the clock, which may be wrong at the start. Its private key
+//! is never written to disk, and disappears with the process.
 
 use std::fmt;
-use std::time::Duration;
+use std::ops::Range;
 
-use chickadee_base::types::{ClusterName, NodeId, WallMillis};
+use chickadee_base::types::{ClusterName, NodeId};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber, date_time_ymd,
@@ -30,13 +30,8 @@ use zeroize::Zeroizing;
 
 use super::secret::{Secret, write_hex};
 
-/// How far a peer's clock may be behind this node's without that peer rejecting a new leaf as not
-/// yet valid.
-const SKEW_ALLOWED: Duration = Duration::from_hours(24);
-
-/// The lifetime of a leaf, which must outlast any process. Its key exists only in memory, and
-/// disappears with the process.
-const LEAF_VALID: Duration = Duration::from_hours(10 * 365 * 24);
+/// The years in which the authority and all leaves are valid.
+const VALID_YEARS: Range<i32> = 2020..2120;
 
 /// The bytes that precede the 32-byte private key (Ed25519's *seed*) in its PKCS#8 encoding.
 const PKCS8_ED25519: [u8; 16] =
@@ -116,8 +111,8 @@ impl ClusterTrust {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, format!("chickadee cluster {key_id}"));
         params.serial_number = Some(SerialNumber::from(1_u64));
-        params.not_before = date_time_ymd(2020, 1, 1);
-        params.not_after = date_time_ymd(2120, 1, 1);
+        params.not_before = date_time_ymd(VALID_YEARS.start, 1, 1);
+        params.not_after = date_time_ymd(VALID_YEARS.end, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let certificate = params.self_signed(&key)?.der().clone();
@@ -130,13 +125,8 @@ impl ClusterTrust {
     }
 
     /// Generates the key and the certificate for this start of `node`.
-    pub(crate) fn issue(
-        &self,
-        node: NodeId,
-        now: WallMillis,
-    ) -> Result<NodeCertificate, IdentityError> {
+    pub(crate) fn issue(&self, node: NodeId) -> Result<NodeCertificate, IdentityError> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now.0);
         let mut params = CertificateParams::new(vec![
             node_server_name(&self.cluster, node),
             seed_server_name(&self.cluster),
@@ -153,8 +143,8 @@ impl ClusterTrust {
         serial.iter_mut().zip(hash.as_ref()).for_each(|(to, from)| *to = *from);
         serial[0] = serial[0] & 0x3f | 0x40;
         params.serial_number = Some(SerialNumber::from_slice(&serial));
-        params.not_before = now - SKEW_ALLOWED;
-        params.not_after = now + LEAF_VALID;
+        params.not_before = date_time_ymd(VALID_YEARS.start, 1, 1);
+        params.not_after = date_time_ymd(VALID_YEARS.end, 1, 1);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
@@ -203,8 +193,6 @@ mod tests {
         ClusterTrust::derive(&Secret::from_random([1; 32]), &cluster.parse().unwrap()).unwrap()
     }
 
-    const NOW: WallMillis = WallMillis(1_800_000_000_000);
-
     #[test]
     fn every_node_makes_the_same_authority() {
         assert_eq!(trust("flock").certificate(), trust("flock").certificate());
@@ -213,7 +201,7 @@ mod tests {
 
     #[test]
     fn the_node_id_is_read_back_from_the_leaf_within_its_cluster_only() {
-        let leaf = trust("flock").issue(NodeId(42), NOW).unwrap();
+        let leaf = trust("flock").issue(NodeId(42)).unwrap();
         let certificate = &leaf.chain()[0];
         assert_eq!(node_of(certificate, &"flock".parse().unwrap()), Some(NodeId(42)));
         assert_eq!(node_of(certificate, &"other".parse().unwrap()), None);
@@ -232,7 +220,7 @@ mod tests {
         for name in odd.into_iter().chain(["a", &"n".repeat(63)]) {
             let server_name = node_server_name(&name.parse().unwrap(), NodeId(u128::MAX));
             assert!(rustls::pki_types::DnsName::try_from(server_name).is_ok(), "{name}");
-            assert!(trust(name).issue(NodeId(1), NOW).is_ok(), "{name}");
+            assert!(trust(name).issue(NodeId(1)).is_ok(), "{name}");
         }
     }
 }

@@ -482,8 +482,7 @@ async fn another_secret_is_refused_with_a_clear_message() {
 #[tokio::test]
 async fn another_secret_is_refused_although_the_certificate_is_right() {
     let (lane, seed) = refusal_of(|o| {
-        let trusted =
-            Credentials::derived(&o.secret, &o.cluster, o.own.node, o.clock.wall()).unwrap();
+        let trusted = Credentials::derived(&o.secret, &o.cluster, o.own.node).unwrap();
         o.credentials = Some(trusted);
         o.secret = Secret::from_random([4; 32]);
     })
