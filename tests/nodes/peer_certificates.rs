@@ -3,10 +3,12 @@
 
 #![expect(clippy::unwrap_used, reason = "a test whose cluster answers something else has failed")]
 
+use std::env::consts::ARCH;
 use std::fs;
 use std::path::Path;
 
 use crate::support::resp::{bulk, ok};
+use crate::support::skip::skip;
 use crate::support::{Cluster, Node, program, wait_for};
 
 /// Runs `chickadee cert …` and returns whether it succeeded, and its stderr.
@@ -214,4 +216,32 @@ fn certificates_are_made_privately_never_overwritten_and_shown_with_their_end() 
     run_cert(&["issue", "n2", "--ca", at, "--out", at, "--valid", "0s"]);
     assert_eq!(show("n2.pem").0, Some(1), "the certificate has expired");
     assert_eq!(show("n2.key").0, Some(1), "no certificate");
+}
+
+#[test]
+fn a_node_whose_date_precedes_its_certificate_joins_when_the_clock_is_corrected() {
+    let library = format!("/usr/lib/{ARCH}-linux-gnu/faketime/libfaketimeMT.so.1");
+    if !Path::new(&library).exists() {
+        return skip("no libfaketime, which makes a clock wrong");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let at = folder.path().to_str().unwrap();
+    run_cert(&["ca", "--out", at]);
+    run_cert(&["issue", "node", "--ca", at, "--out", at]);
+    let mut cluster = Cluster::new(&[]);
+    add(&mut cluster, folder.path(), "node");
+    let clock = format!("{at}/clock");
+    fs::write(&clock, "-3d").unwrap();
+    let variables = [
+        ("LD_PRELOAD", library.as_str()),
+        ("FAKETIME_TIMESTAMP_FILE", &clock),
+        ("FAKETIME_CACHE_DURATION", "1"),
+        ("DONT_FAKE_MONOTONIC", "1"),
+    ];
+    cluster.variables = variables.map(|(name, value)| (name.into(), value.into())).to_vec();
+    add(&mut cluster, folder.path(), "node");
+    cluster.nodes[1].wait_logged("peer certificate is not valid yet");
+    fs::write(format!("{clock}.new"), "+0").unwrap();
+    fs::rename(format!("{clock}.new"), &clock).unwrap();
+    cluster.wait_settled(2);
 }

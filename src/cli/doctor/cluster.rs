@@ -199,9 +199,8 @@ pub(super) fn equal_settings(facts: &Facts) -> Vec<Finding> {
     facts.node.iter().flat_map(|node| &node.differing_settings).map(finding).collect()
 }
 
-/// Checks the clock offsets to the peers. These are offsets between system clocks. They matter
-/// although a running node keeps its own time when its system clock jumps, because a restarted node
-/// begins with the system clock.
+/// Compares the system clock with the node's own clock, and with the system clocks of the peers.
+/// Applications and a restarted node use the system clock.
 pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "clock";
     let Some(node) = &facts.node else { return Vec::new() };
@@ -209,15 +208,17 @@ pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
         Some((peer.name.clone(), peer.clock_offset_seconds?))
     };
     let offsets: Vec<(String, f64)> = node.peers.iter().filter_map(offset).collect();
+    let lead = node.stats.get("system_clock_lead_seconds");
+    let own = lead.map(|lead| ("the time that this node keeps".to_owned(), -lead));
     let far = |limit: f64| {
-        let far = offsets.iter().filter(move |(_, offset)| offset.abs() >= limit);
+        let far = own.iter().chain(&offsets).filter(move |(_, offset)| offset.abs() >= limit);
         let describe = |(name, offset): &(String, f64)| format!("{name} is {offset:+.3} s off");
         far.map(describe).collect::<Vec<_>>().join(", ")
     };
     let wrong = far(CLOCK_OFFSET_FAIL);
     let off = far(CLOCK_OFFSET_WARN);
-    let fix =
-        "`chronyc tracking` or `timedatectl` on both, `chronyc makestep` on the one that is wrong";
+    let fix = "`chronyc tracking` or `timedatectl` on the hosts, `chronyc makestep` on a wrong one; \
+               the nodes follow a step of most hosts within five minutes";
     let worst = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
     vec![if !wrong.is_empty() {
         Finding::fail(CHECK, wrong, fix)
@@ -447,6 +448,9 @@ mod tests {
         {
             let facts = with(|node| node.peers[0].clock_offset_seconds = Some(offset));
             assert_eq!(clocks(&facts)[0].level, expected, "{offset}");
+            let lead = ("system_clock_lead_seconds".to_owned(), offset);
+            let facts = with(|node| node.stats.extend([lead.clone()]));
+            assert_eq!(clocks(&facts)[0].level, expected, "{lead:?}");
         }
         assert!(clocks(&with(|node| node.peers[0].clock_offset_seconds = None)).is_empty());
     }

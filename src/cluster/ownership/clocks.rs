@@ -6,7 +6,10 @@
 //! *serving* if it is active, is not fenced, and has no unconfirmed copies. After a round, the node
 //! adjusts its own clock:
 //!
-//! - A node that is not serving adopts the time of the serving nodes.
+//! - In a *young* cluster, where no member has run for [`STEP_DELAY`], a node follows its system
+//!   clock at once if those of all members agree with it. The hosts have then booted with a wrong
+//!   time. A node that has not joined yet has no rounds, and always follows its system clock.
+//! - Otherwise, a node that is not serving adopts the time of the serving nodes.
 //! - A serving node follows the median of all members' system clocks, so all nodes have one time
 //!   even if their hosts do not (module `alignment`). It follows a step of a second or more only
 //!   after the step has persisted for [`STEP_DELAY`].
@@ -22,8 +25,8 @@
 //! # Decision: nodes keep an agreed clock
 //!
 //! A step of one system clock would expire keys early. The price: a real correction also takes five
-//! minutes. Below a second, nodes follow the median at once, so that an expiry means the same at
-//! all of them.
+//! minutes, unless the cluster is young. Below a second, nodes follow the median at once, so that
+//! an expiry means the same at all of them.
 //!
 //! *Rejected:* slewing. A machine that boots in 1970 would never catch up. Giving a transaction the
 //! clock of one primary: its other keys would still expire by other clocks.
@@ -34,7 +37,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{Instant, NodeId, Phase, WallMillis};
+use chickadee_base::types::level::LEVEL_SEVEN;
+use chickadee_base::types::{Instant, MemberState, NodeId, Phase, StatId, WallMillis};
 use chickadee_system::runtime::clock::{Clock, SharedClock, SteadyClock};
 use chickadee_system::runtime::tasks::{Latch, lock};
 
@@ -182,6 +186,21 @@ impl Clocks {
         if has_stepped { lead } else { middle }
     }
 
+    /// Follows a step of the system clock, unless this node has had the time of a cluster.
+    pub(super) fn follow_system(&self) {
+        let lead = self.lead();
+        if !self.is_set() && lead.unsigned_abs() >= STEP_MILLIS {
+            self.shift(lead);
+        }
+    }
+
+    /// Returns whether a peer has answered in this round, and the clock that `offset` selects
+    /// agrees with this node's system clock.
+    fn confirms_system(&self, node: NodeId, offset: fn(Offsets) -> i64) -> bool {
+        let clocks = lock(&self.samples).get(&node).filter(|it| it.fresh).and_then(|it| it.clocks);
+        clocks.is_some_and(|it| offset(it).abs_diff(self.lead()) < STEP_MILLIS)
+    }
+
     /// Returns the correction if no step is due. A clock that is a step away has no say in it.
     fn alignment(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
         let samples = lock(&self.samples);
@@ -219,6 +238,9 @@ impl Clocks {
     /// Shifts the clock and adjusts the peers' offsets to match.
     fn shift(&self, millis: i64) {
         self.own.shift(millis);
+        if millis.unsigned_abs() >= STEP_MILLIS {
+            log::warn!(by_seconds = seconds(millis), "the node clock was stepped");
+        }
         for clocks in lock(&self.samples).values_mut().filter_map(|sample| sample.clocks.as_mut()) {
             clocks.own = clocks.own.saturating_sub(millis);
             clocks.system = clocks.system.saturating_sub(millis);
@@ -285,6 +307,24 @@ impl Ownership {
         self.clocks.set.opened().await;
     }
 
+    /// Returns whether the system clock is right without waiting: those of all members agree with
+    /// it, and the cluster is young or a `serving` peer has that time already. A dead member never
+    /// agrees, because this node may be the one that is cut off.
+    fn trusts_system_clock(&self, view: &View, serving: &[NodeId]) -> bool {
+        let members = (view.table.members.iter())
+            .filter(|it| it.state != MemberState::Left && it.identity.phase != Phase::Joining)
+            .filter(|it| !it.identity.is_placeholder())
+            .map(|it| it.identity.node);
+        let uptime = |node| self.roles.stats.stat(node, StatId::UPTIME_SECONDS);
+        let is_young = members.clone().filter_map(uptime).all(|it| it < STEP_DELAY.as_secs());
+        let has_followed = |node: &NodeId| self.clocks.confirms_system(*node, |it| it.own);
+        let mut peers = members.filter(|node| *node != view.me);
+        // Nodes of a lower level would keep the old time meanwhile.
+        view.table.level.current >= LEVEL_SEVEN
+            && peers.all(|node| self.clocks.confirms_system(node, |it| it.system))
+            && (is_young || serving.iter().any(has_followed))
+    }
+
     /// Adjusts this node's clock. Called after a full round, which asks all members. After a quiet
     /// round, which asks only a few, it is called only if `Clocks::agree` holds.
     pub(super) fn set_clock(&self, view: &View) {
@@ -302,13 +342,13 @@ impl Ownership {
         let serves = is_active(view.me) && is_sure;
         let wanted = clocks.correction(serves, &placed, &serving);
         let is_step = wanted.unsigned_abs() >= STEP_MILLIS;
-        if Rule::NodeClock.is_broken() {
-            clocks.shift(clocks.lead());
+        let lead = clocks.lead();
+        let is_off = is_step || lead.unsigned_abs() >= STEP_MILLIS;
+        if Rule::NodeClock.is_broken() || is_off && self.trusts_system_clock(view, &serving) {
+            // The snapshots keep their order. Otherwise all of them could lose it at once.
+            clocks.shift(lead);
         } else if !is_step || !serves || clocks.has_persisted(wanted, self.context.clock.now()) {
             clocks.shift(wanted);
-            if is_step {
-                log::warn!(by_seconds = seconds(wanted), "the node clock was stepped");
-            }
             if is_step && wanted < 0 {
                 // The clock was ahead, so entries were treated as expired too early.
                 self.roles.warm_restart().note_clock_was_ahead();

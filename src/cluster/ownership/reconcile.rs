@@ -47,6 +47,7 @@ pub(crate) async fn run(
             () = tokio::time::sleep(pause) => false,
         };
         if !reconciler.context.view().table.formed {
+            reconciler.ownership.clocks.follow_system();
             pause = RECONCILE_INTERVAL;
             continue;
         }

@@ -318,6 +318,7 @@ impl MembershipTask {
         let vitals = Arc::clone(&self.parts.vitals);
         let mut buffer = vec![0; GOSSIP_DATAGRAM_MAX + 1];
         loop {
+            self.follow_clock_step();
             self.handle_timers();
             self.review_lineage(self.now());
             self.drain_core().await;
@@ -643,6 +644,16 @@ impl MembershipTask {
         }
         if !is_steady {
             self.watch_seeds(self.now());
+        }
+    }
+
+    /// Moves the times in the member table after a step of the clock, of a second or more.
+    fn follow_clock_step(&mut self) {
+        let now = self.now();
+        let origin = self.parts.clock.wall_at(now).0.saturating_sub(millis(now.since_origin()));
+        if origin.abs_diff(self.wall_origin.0) >= 1_000 {
+            self.wall_origin = WallMillis(origin);
+            self.changed = true;
         }
     }
 
