@@ -70,7 +70,7 @@ impl Survey {
             let ip = self.best(|it| {
                 let ip = it.net.addr();
                 let is_named = matches!(network, Network::Subnet(_)) || !is_link_local(ip);
-                fits(ip) && is_named && network.contains(&it.interface, ip)
+                it.has_carrier && fits(ip) && is_named && network.contains(&it.interface, ip)
             })?;
             return Some(self.choice(ip, Evidence::Setting));
         }
@@ -100,7 +100,10 @@ impl Survey {
             let family = if wildcard.is_ipv4() { "IPv4 " } else { "" };
             return Some(match &self.failure {
                 Some(error) => format!("the interfaces cannot be listed (node.network): {error}"),
-                None => format!("this host has no {family}address in {network} (node.network)"),
+                None => format!(
+                    "this host has no {family}address in {network} (node.network), or its link is \
+                     down"
+                ),
             });
         }
         let peer = config.peer.advertise.unwrap_or(config.peer.listen).ip();

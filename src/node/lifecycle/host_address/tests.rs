@@ -24,11 +24,11 @@ fn host(items: &str) -> Survey {
                 interface: interface.to_owned(),
                 net: words[1].parse().unwrap(),
                 state: match words.get(2) {
-                    None => AddressState::Stable,
+                    None | Some(&"down") => AddressState::Stable,
                     Some(&"temporary") => AddressState::Temporary,
                     Some(_) => AddressState::Tentative,
                 },
-                has_carrier: true,
+                has_carrier: words.get(2) != Some(&"down"),
             }),
         }
     }
@@ -64,6 +64,8 @@ fn the_address_that_other_nodes_reach_is_chosen() {
         (TEMPORARY, None, Some("fd00::9")),
         ("eth0 fd00::3/64 tentative, eth0 169.254.0.3/16", Some("eth0"), None),
         ("eth0 10.0.0.99/32, eth0 10.0.0.3/24", Some("eth0"), Some("10.0.0.3")),
+        ("br0 10.8.0.1/16 down, eth0 10.0.0.3/32", Some("10.0.0.0/8"), Some("10.0.0.3")),
+        ("br0 10.8.0.1/16 down", Some("10.0.0.0/8"), None),
         ("lo 127.0.0.1/8, eth0 169.254.0.3/16, eth1 10.7.0.3/24", None, Some("10.7.0.3")),
     ] {
         assert_eq!(choice(items, network).map(|it| it.ip), chosen.map(ip), "{items} {network:?}");
@@ -110,4 +112,11 @@ fn only_a_node_that_expects_other_hosts_waits_for_a_route() {
     assert!(waits(Survey { has_targets: true, ..unrouted() }));
     assert!(!waits(Survey { has_unresolved_seeds: true, ..unrouted() }));
     assert!(!waits(Survey { has_targets: true, ..host(ONE_CARD) }));
+}
+
+#[test]
+fn an_address_in_the_named_network_outlasts_an_outage_of_its_link() {
+    let after = "eth0 10.0.0.3/24 down, br0 10.8.0.1/16";
+    let [old, new] = [ONE_CARD, after].map(|items| choice(items, Some("10.0.0.0/8")).unwrap());
+    assert!(!host(after).supersedes(&new, &old));
 }
