@@ -813,6 +813,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Switch,
         default: "false",
         change: Change::Reload,
+        compared_as: Some(13),
         doc: "Whether other clients see all pipelined writes of a connection in its order.",
         more: "A pipeline that writes to several slots then runs as a transaction, or one write \
                after the other. It takes several times the round trips and the CPU time.",
