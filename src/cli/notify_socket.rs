@@ -6,6 +6,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
+use chickadee_system::runtime::platform::unix_address;
+
 /// The notifications for which the manager's socket had no space.
 pub(super) struct Outbox(VecDeque<String>);
 
@@ -26,7 +28,7 @@ impl Outbox {
         while let Some(message) = self.0.front() {
             let socket = UnixDatagram::unbound()?;
             socket.set_nonblocking(true)?;
-            let sent = socket.send_to(message.as_bytes(), path);
+            let sent = socket.send_to_addr(message.as_bytes(), &unix_address(path)?);
             if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
                 break;
             }

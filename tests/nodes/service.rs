@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use chickadee_system::runtime::platform::unix_address;
+
 use crate::support::resp::{Client, Reply, bulk};
 use crate::support::{free_port, program, wait_for};
 
@@ -25,9 +27,13 @@ struct Service {
 
 impl Service {
     fn start(settings: &str, seeds: &[u16]) -> Self {
+        Self::with_socket_prefix("", settings, seeds)
+    }
+
+    fn with_socket_prefix(prefix: &str, settings: &str, seeds: &[u16]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("notify");
-        let manager = UnixDatagram::bind(&socket).unwrap();
+        let socket = format!("{prefix}{}/notify", folder.path().display());
+        let manager = UnixDatagram::bind_addr(&unix_address(socket.as_ref()).unwrap()).unwrap();
         manager.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         let client_port = free_port();
         let file = folder.path().join("settings.toml");
@@ -214,4 +220,10 @@ fn the_reload_verb_reports_the_changes_or_the_error() {
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("settings.toml:2:1"), "{refused:?}");
     assert_eq!(service.max_clients(), Reply::Array(Some(vec![bulk("maxclients"), bulk("71")])));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_manager_with_an_abstract_socket_is_notified() {
+    Service::with_socket_prefix("@", "", &[]).wait_notified("READY=1");
 }

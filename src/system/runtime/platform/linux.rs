@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net as unix;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -21,6 +23,14 @@ pub const HAS_LANE_SOCKETS: bool = true;
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The file with the mode of transparent huge pages.
 const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
+
+/// Returns the address of a Unix socket. A leading `@` selects the abstract namespace.
+pub fn unix_address(name: &Path) -> io::Result<unix::SocketAddr> {
+    match name.as_os_str().as_encoded_bytes() {
+        [b'@', name @ ..] => unix::SocketAddr::from_abstract_name(name),
+        _ => unix::SocketAddr::from_pathname(name),
+    }
+}
 
 /// Returns the nanoseconds since a fixed moment, including suspensions of the machine.
 #[inline]

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::net as unix;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -24,6 +26,10 @@ pub const HAS_LANE_SOCKETS: bool = false;
 const OPEN_MAX: u64 = 10_240;
 /// The memory of a machine that does not report its own.
 const ASSUMED_MEMORY: ByteSize = ByteSize(1 << 30);
+
+pub fn unix_address(name: &Path) -> io::Result<unix::SocketAddr> {
+    unix::SocketAddr::from_pathname(name)
+}
 
 /// On macOS, this clock runs during a suspension. The standard library's does not.
 #[inline]
@@ -153,6 +159,7 @@ mod tests {
     #[test]
     fn what_only_linux_has_is_absent() {
         const { assert!(!HAS_LANE_SOCKETS) };
+        assert!(unix_address(Path::new("@name")).unwrap().as_pathname().is_some());
         assert_eq!(coarse_stamp(), None);
         assert_eq!(processor_time(), None);
         assert_eq!(huge_page_mode(), None);
