@@ -31,6 +31,23 @@ fn a_replaced_host_is_exposed_and_discovered_once() {
 }
 
 #[test]
+fn the_hosts_for_which_a_restarted_node_waits_stay_targets() {
+    let mut cluster = Cluster::started(3, &[]);
+    assert!(!cluster.client(0).run(&["SET", "key", "value"]).is_error());
+    let before = cluster.nodes[1].json("/v1/sd").expect("the node answers");
+    for number in [1, 0, 2] {
+        assert_eq!(cluster.nodes[number].terminate(), Some(0));
+    }
+    cluster.nodes[1].start();
+    let after = wait_for("the node answers", || cluster.nodes[1].json("/v1/sd"));
+    let after = after.as_array().expect("targets are a list");
+    assert!(
+        after.len() == 3 && after.contains(&before[0]) && after.contains(&before[2]),
+        "{after:?}"
+    );
+}
+
+#[test]
 fn a_good_verdict_counts_the_nodes_that_have_just_joined() {
     let mut cluster = Cluster::started(1, &[]);
     cluster.add(&[]);

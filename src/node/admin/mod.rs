@@ -54,7 +54,8 @@ use tokio::sync::watch;
 
 use crate::admin::slow_log::SlowCommands;
 use crate::admin::status::{
-    Convergence, Explained, Facts, Located, Member, Peer, Ring, SlotFilter, SlotRow, Status,
+    Convergence, Explained, Facts, Located, Member, Peer, Ring, SdTarget, SlotFilter, SlotRow,
+    Status, sd_targets,
 };
 use crate::admin::usage::{HotKeys, PrefixMetrics, Usage};
 
@@ -69,6 +70,12 @@ pub trait AdminSource: Actions {
     /// Returns every member in this node's member table, sorted by name. That includes this node,
     /// and members that are dead or have left.
     fn members(&self) -> Vec<Member>;
+
+    /// Returns the targets for Prometheus.
+    #[doc(hidden)]
+    fn targets(&self) -> Vec<SdTarget> {
+        sd_targets(&self.status().cluster, &self.members())
+    }
 
     /// Returns every other member, sorted by name.
     fn peers(&self) -> Vec<Peer>;

@@ -609,6 +609,20 @@ pub struct SdTarget {
     pub labels: BTreeMap<String, String>,
 }
 
+impl SdTarget {
+    pub(crate) fn new(
+        cluster: &str,
+        admin: SocketAddr,
+        node: String,
+        zone: Option<String>,
+    ) -> Self {
+        let mut labels =
+            BTreeMap::from([("cluster".to_owned(), cluster.to_owned()), ("node".to_owned(), node)]);
+        labels.extend(zone.map(|zone| ("zone".to_owned(), zone)));
+        Self { targets: vec![admin.to_string()], labels }
+    }
+}
+
 /// Returns the targets of the members that have not left and serve admin HTTP.
 ///
 /// A suspect or dead member stays a target, so that an alert fires, until another member replaces
@@ -627,14 +641,8 @@ pub fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
         }
         MemberState::Left => false,
     };
-    let target = |member: &Member| {
-        let mut labels = BTreeMap::from([
-            ("cluster".to_owned(), cluster.to_owned()),
-            ("node".to_owned(), member.name.clone()),
-        ]);
-        labels.extend(member.zone.clone().map(|zone| ("zone".to_owned(), zone)));
-        Some(SdTarget { targets: vec![member.admin?.to_string()], labels })
-    };
+    let target =
+        |it: &Member| Some(SdTarget::new(cluster, it.admin?, it.name.clone(), it.zone.clone()));
     members.iter().filter(stays).filter_map(target).collect()
 }
 

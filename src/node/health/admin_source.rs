@@ -21,8 +21,8 @@ use crate::NodeState;
 use crate::admin::slow_log::SlowCommands;
 use crate::admin::status::{
     ClusterLevel, Convergence, Copy, Explained, Facts, Located, Member, MemberCounts, NodeStatus,
-    Peer, Replica, Ring, RingNode, RingStatus, Role, SlotFilter, SlotRow, Stamp, Status,
-    StoreStatus, WorkProgress,
+    Peer, Replica, Ring, RingNode, RingStatus, Role, SdTarget, SlotFilter, SlotRow, Stamp, Status,
+    StoreStatus, WorkProgress, sd_targets,
 };
 use crate::admin::usage::{HotKeys, PrefixMetrics, Usage};
 use crate::admin::{AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions};
@@ -210,6 +210,23 @@ impl AdminSource for NodeSource {
             .collect();
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         rows
+    }
+
+    /// A restarted node has no other members until it has joined, so it adds those of its file.
+    fn targets(&self) -> Vec<SdTarget> {
+        let view = self.0.cluster_state.view();
+        let cluster = view.table.facts.name.to_string();
+        let mut targets = sd_targets(&cluster, &self.members());
+        let stored = if view.table.formed { Vec::new() } else { self.0.node_file.former_members() };
+        for meta in stored {
+            let Some(admin) = meta.admin else { continue };
+            let zone = meta.zone.as_ref().map(ToString::to_string);
+            let target = SdTarget::new(&cluster, admin, meta.name.to_string(), zone);
+            if targets.iter().all(|it| it.targets != target.targets) {
+                targets.push(target);
+            }
+        }
+        targets
     }
 
     fn peers(&self) -> Vec<Peer> {

@@ -44,7 +44,7 @@ use tokio::sync::Semaphore;
 use crate::admin::overview_stream::events;
 use crate::admin::response_cache::ResponseCache;
 use crate::admin::stats::Stats;
-use crate::admin::status::{Convergence, Refusal, Role, SlotFilter, Slots, sd_targets};
+use crate::admin::status::{Convergence, Refusal, Role, SlotFilter, Slots};
 use crate::admin::survey_pacer::SurveyPacer;
 use crate::admin::{AdminSource, AllowedHosts, exposition};
 use crate::limits;
@@ -191,7 +191,7 @@ async fn stats(State(node): Node) -> Json<Stats> {
 }
 
 async fn sd(State(node): Node) -> impl IntoResponse {
-    Json(sd_targets(&node.source.status().cluster, &node.source.members()))
+    Json(node.source.targets())
 }
 
 async fn converged(State(node): Node) -> Json<Convergence> {

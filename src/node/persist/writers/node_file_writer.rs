@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use chickadee_base::types::{Generation, MemberState, NodeId, NodeName, Phase, Trailer};
+use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Phase, Trailer};
 use chickadee_base::{hlc, log};
 use chickadee_cluster::ClusterState;
 use chickadee_cluster::limits::CLOCK_RESERVE;
@@ -228,6 +228,11 @@ impl NodeFileWriter {
             }
         })
         .await;
+    }
+
+    /// Returns the other members that the file had at the start.
+    pub(crate) fn former_members(&self) -> Vec<NodeMeta> {
+        lock(&self.state).ring.members.iter().filter_map(|it| it.meta.clone()).collect()
     }
 
     /// Returns whether the file on disk names another member.
