@@ -233,16 +233,18 @@ groups:
             See runbooks.md#a-peer-is-slow in the manual.
 
       - alert: ChickadeeEvictingHard
+        # Every full cache evicts. That matters if twice the memory would turn a tenth of the reads from
+        # misses into hits. Replicas serve reads too, so only the cluster's sums are comparable.
         expr: >-
-          (sum by (cluster, namespace, instance) (rate(chickadee_evictions_total{reason="memory"}[5m]))
-          > 0.5 * sum by (cluster, namespace, instance) (rate(chickadee_writes_total{origin="client"}[5m])))
-          and on (cluster, namespace, instance) chickadee_memory_used_bytes / chickadee_memory_limit_bytes > 0.9
+          sum by (cluster, namespace, instance) (rate(chickadee_evictions_total{reason="memory"}[5m])) > 0
+          and on (cluster, namespace) sum by (cluster, namespace) (rate(chickadee_eviction_avoidable_misses_total[5m]))
+          > 0.1 * sum by (cluster, namespace) (rate(chickadee_reads_total[5m]))
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} evicts more than one entry for every two writes"
+          summary: "{{ $labels.instance }} evicts keys that are read again"
           runbook: >-
-            The cache may be too small for the keys in use.
+            Twice the memory would raise the hit ratio by more than ten points.
             See runbooks.md#memory-is-full in the manual.
 
       - alert: ChickadeeWritesRefused

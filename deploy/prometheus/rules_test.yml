@@ -29,10 +29,9 @@ tests:
       - {series: 'chickadee_clients{cluster="c",instance="a",kind="cluster"}', values: '300x80'}
       - {series: 'chickadee_clients_limit{cluster="c",instance="a"}', values: '1000x80'}
       - {series: 'chickadee_replication_ops_total{cluster="c",instance="a",result="missed"}', values: '5x80'}
-      - {series: 'chickadee_evictions_total{cluster="c",instance="a",reason="memory"}', values: '0+10x80'}
-      - {series: 'chickadee_writes_total{cluster="c",instance="a",origin="client"}', values: '0+3000x80'}
-      - {series: 'chickadee_memory_used_bytes{cluster="c",instance="a"}', values: '95x80'}
-      - {series: 'chickadee_memory_limit_bytes{cluster="c",instance="a"}', values: '100x80'}
+      - {series: 'chickadee_evictions_total{cluster="c",instance="a",reason="memory"}', values: '0+3000x80'}
+      - {series: 'chickadee_reads_total{cluster="c",instance="a",result="miss"}', values: '0+3000x80'}
+      - {series: 'chickadee_eviction_avoidable_misses_total{cluster="c",instance="a"}', values: '0+200x80'}
       - {series: 'chickadee_writes_refused_total{cluster="c",instance="a"}', values: '7x80'}
       - {series: 'chickadee_outcome_unknown_total{cluster="c",instance="a"}', values: '7x80'}
       - {series: 'chickadee_command_duration_seconds_bucket{cluster="c",instance="a",class="read",route="local",le="0.001"}', values: '0+1000x80'}
@@ -94,9 +93,8 @@ tests:
       - {series: 'chickadee_clients_limit{cluster="c",instance="a"}', values: '1000x80'}
       - {series: 'chickadee_replication_ops_total{cluster="c",instance="a",result="missed"}', values: '0+5x80'}
       - {series: 'chickadee_evictions_total{cluster="c",instance="a",reason="memory"}', values: '0+2000x80'}
-      - {series: 'chickadee_writes_total{cluster="c",instance="a",origin="client"}', values: '0+3000x80'}
-      - {series: 'chickadee_memory_used_bytes{cluster="c",instance="a"}', values: '95x80'}
-      - {series: 'chickadee_memory_limit_bytes{cluster="c",instance="a"}', values: '100x80'}
+      - {series: 'chickadee_reads_total{cluster="c",instance="a",result="miss"}', values: '0+3000x80'}
+      - {series: 'chickadee_eviction_avoidable_misses_total{cluster="c",instance="a"}', values: '0+400x80'}
       - {series: 'chickadee_writes_refused_total{cluster="c",instance="a"}', values: '0+7x80'}
       - {series: 'chickadee_disk_shortfall_bytes{cluster="c",instance="a"}', values: '4096x80'}
       - {series: 'chickadee_snapshot_consecutive_failures{cluster="c",instance="a"}', values: '0+1x80'}

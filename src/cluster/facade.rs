@@ -719,6 +719,7 @@ impl ClusterState {
     /// Updates the metrics that are derived from the store and its slot headers.
     pub fn show_gauges(&self) {
         self.status.show_gauges();
+        self.usage.update_metrics();
     }
 
     /// Stores this node's stats. Peers receive them in the next rounds.

@@ -55,6 +55,11 @@ impl Usage {
         listed
     }
 
+    /// Updates the metric that the model of the cache supplies.
+    pub(crate) fn update_metrics(&self) {
+        self.context.metrics.store.avoidable_misses.absolute(self.recorder.avoidable_misses());
+    }
+
     fn prefix_report(&self, depth: u8) -> PrefixReport {
         let now = self.context.clock.wall();
         let mut tally = PrefixTally::new(depth.clamp(1, DEPTH_MAX));

@@ -185,4 +185,8 @@ impl UsageRecorder {
     pub(super) fn curve(&self, now: WallMillis) -> MissCurve {
         lock(&self.model).curve(now)
     }
+
+    pub(super) fn avoidable_misses(&self) -> u64 {
+        lock(&self.model).avoidable_misses()
+    }
 }

@@ -296,6 +296,10 @@ family! {
             "Sparsely used pages whose entries were compacted."
             cleaned;
         }
+        Counter "chickadee_eviction_avoidable_misses_total" {
+            "Estimated misses in the node's primary slots that twice the memory would have avoided."
+            avoidable_misses;
+        }
         Counter "chickadee_eviction_ghost_hits_total" {
             "Keys written again soon after they were evicted."
             ghost_hits;

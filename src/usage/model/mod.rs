@@ -92,6 +92,8 @@ pub struct CacheModel {
     tracked_reads: u64,
     /// The misses of each miniature, scaled to all keys.
     simulated_misses: [u64; 4],
+    /// The total of the real misses that twice the memory would have avoided, in thousandths.
+    avoidable_misses: u64,
 }
 
 impl CacheModel {
@@ -119,6 +121,14 @@ impl CacheModel {
         let counts = outcome.counts(weight.into());
         self.reads += counts.hits + counts.misses;
         self.misses += counts.misses;
+        let [.., actual, twice] = self.simulated_misses;
+        let avoidable = counts.misses.saturating_mul(actual.saturating_sub(twice) * 1_000);
+        self.avoidable_misses += avoidable / actual.max(1);
+    }
+
+    /// Returns the estimated misses since the start that twice the memory would have avoided.
+    pub const fn avoidable_misses(&self) -> u64 {
+        self.avoidable_misses / 1_000
     }
 
     /// Simulates a read of a tracked key. `found` is the value that the read found in the real

@@ -77,6 +77,21 @@ fn more_memory_does_not_help_if_keys_expire_first() {
 }
 
 #[test]
+fn only_the_misses_of_keys_that_return_are_avoidable() {
+    let mut once = Replay::new(1_000, None);
+    let mut repeated = Replay::new(1_000, None);
+    let mut draws = Draws::new(3);
+    for number in 0..20_000 {
+        once.get_or_set(number);
+        repeated.get_or_set(u16::try_from((draws.draw() >> 32) % 2_000).unwrap());
+    }
+    assert_eq!(once.model.avoidable_misses(), 0);
+    // Half of the reads miss, and 2,000 of those are the first of their keys.
+    let avoidable = repeated.model.avoidable_misses();
+    assert!((4_000..9_000).contains(&avoidable), "{avoidable}");
+}
+
+#[test]
 fn a_high_rate_lowers_the_share_of_tracked_keys() {
     let mut model = CacheModel::default();
     (0..200_000).for_each(|_| model.read(0, None, WallMillis(0)));

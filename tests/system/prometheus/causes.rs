@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::server::Prometheus;
 use super::{Certificates, SHORT_REPAIR_INTERVAL};
-use crate::support::resp::{Client, ok};
+use crate::support::resp::{Client, bulk, ok};
 use crate::support::{Cluster, WAIT_TIMEOUT, free_port, now, pause, wait_for};
 
 /// The connection limit of a node.
@@ -276,8 +276,9 @@ impl MonitoredCluster {
         set_policy_of_one_node("noeviction");
         self.fire(&["ChickadeeSettingsDiffer"], |_| {});
         let mut load = Load::at(self.cluster.nodes[0].address("client"));
-        self.fire(&["ChickadeeEvictingHard", "ChickadeeWritesRefused"], |_| load.fill());
+        self.fire(&["ChickadeeWritesRefused"], |_| load.fill());
         set_policy_of_one_node("default");
+        self.fire(&["ChickadeeEvictingHard"], |_| load.look_aside());
         self.clear(&["ChickadeeEvictingHard", "ChickadeeWritesRefused", "ChickadeeSettingsDiffer"]);
     }
 }
@@ -322,6 +323,18 @@ impl Load {
             self.send_large();
         }
         self.receive_replies(BATCH);
+    }
+
+    /// Reads in a loop over more values than the nodes can hold, and writes those that are missing.
+    fn look_aside(&mut self) {
+        let value = "v".repeat(64 * 1024);
+        for _ in 0..BATCH {
+            self.number += 1;
+            let key = format!("page:{}", self.number % 500);
+            if self.client.run(&["GETRANGE", &key, "0", "0"]) != bulk("v") {
+                self.client.run(&["SET", &key, &value]);
+            }
+        }
     }
 
     fn send_large(&mut self) {

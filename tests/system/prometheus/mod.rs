@@ -275,7 +275,7 @@ fn a_real_prometheus_has_series_for_every_panel_and_rule_and_no_alert_fires_in_h
     assert_eq!(prometheus.without_series(vec![wrong.clone()]), [wrong], "the check can fail");
 
     // No alert fires, except those that the traffic or a busy machine may cause.
-    let expected = "ChickadeeSlow|ChickadeeReplicaSlow|ChickadeeCpuStarved|ChickadeeEvictingHard";
+    let expected = "ChickadeeSlow|ChickadeeReplicaSlow|ChickadeeCpuStarved";
     prometheus
         .wait_series(&format!("ALERTS{{alertstate=\"firing\",alertname!~\"{expected}\"}}"), 0);
 }
