@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
 use crate::cli::serve::{THROWAWAY_MARK, remove_throwaway};
-use crate::cli::sources::CREDENTIALS_VARIABLE;
+use crate::cli::sources::{CONFIGURATION_VARIABLE, CREDENTIALS_VARIABLE};
 use crate::cli::{generate, output, service};
 
 /// The default client port of the first node.
@@ -202,9 +202,9 @@ impl Plan<'_> {
         // inherit this variable.
         command.env_remove(service::NOTIFY_VARIABLE);
         command.env_remove("RUNTIME_DIRECTORY");
-        // This variable names a service manager's folder of credentials. The nodes must not read
+        // These variables name a service manager's folders of credentials. The nodes must not read
         // another cluster's secret and password from there.
-        command.env_remove(CREDENTIALS_VARIABLE);
+        command.env_remove(CREDENTIALS_VARIABLE).env_remove(CONFIGURATION_VARIABLE);
         // A separate process group, so that Ctrl-C reaches only this process, which ends the nodes.
         command.process_group(0).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

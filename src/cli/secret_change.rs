@@ -55,7 +55,7 @@ pub(super) fn source_of(config: &Config) -> Option<SecretSource> {
     let path = config.security.secret_file.as_ref()?;
     let folder = |variable| std::env::var_os(variable).map(PathBuf::from);
     let name = folder(sources::CREDENTIALS_VARIABLE).and_then(|it| path.strip_prefix(it).ok());
-    Some(match (name, folder("CONFIGURATION_DIRECTORY")) {
+    Some(match (name, folder(sources::CONFIGURATION_VARIABLE)) {
         (Some(name), Some(originals)) => SecretSource::credential(originals.join(name)),
         _ => SecretSource::file(path.clone()),
     })

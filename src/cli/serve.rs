@@ -38,6 +38,9 @@ pub(super) fn serve(args: &ServeArgs) -> Result<(), Failure> {
             "variables of a Kubernetes service were ignored, `enableServiceLinks: false` keeps them out"
         );
     }
+    if sources::lacks_credentials() {
+        warn!("{}", sources::NO_CREDENTIALS);
+    }
     let runtime = runtime()?;
     let done = runtime.block_on(async {
         let stop = Latch::new();

@@ -7,7 +7,7 @@ use chickadee_system::config::load::{
     FileText, Flag, HOME_VARIABLE, Loaded, Machine, Sources, load, service_variables,
 };
 use chickadee_system::runtime::input_file::is_absent;
-pub(super) use chickadee_system::sources::{CREDENTIALS_VARIABLE, STATE_VARIABLE, machine};
+pub(super) use chickadee_system::sources::{CREDENTIALS_VARIABLE, STATE_VARIABLE};
 use chickadee_system::sources::{environment, machine_with, read_settings};
 use zeroize::Zeroizing;
 
@@ -19,6 +19,26 @@ pub(super) const DEFAULT_FILE: &str = "/etc/chickadee/chickadee.toml";
 /// The folder from which the systemd units load the credentials. Each file has the name of its
 /// credential.
 pub(super) const UNIT_FILES: &str = "/etc/chickadee";
+
+/// The variable in which the systemd units name [`UNIT_FILES`].
+pub(super) const CONFIGURATION_VARIABLE: &str = "CONFIGURATION_DIRECTORY";
+
+/// The explanation for a unit that gets no credentials.
+pub(super) const NO_CREDENTIALS: &str = "systemd passes no credentials, which needs version 247 \
+    and `LoadCredential=`, so the node's user must be able to read the secret and the password";
+
+/// Returns whether this process belongs to one of the units, but has got no credentials.
+pub(super) fn lacks_credentials() -> bool {
+    std::env::var_os(CREDENTIALS_VARIABLE).is_none()
+        && std::env::var_os(CONFIGURATION_VARIABLE).is_some_and(|folder| folder == UNIT_FILES)
+}
+
+/// Returns the properties of this machine. A unit without credentials uses their source files, so
+/// that a password is never ignored.
+pub(super) fn machine() -> Machine {
+    let handed = std::env::var_os(CREDENTIALS_VARIABLE).map(PathBuf::from);
+    machine_with(if lacks_credentials() { Some(UNIT_FILES.into()) } else { handed })
+}
 
 /// Loads settings as `serve` does.
 pub(super) fn settings(file: Option<&Path>, flags: &[Flag], form: bool) -> Result<Loaded, Failure> {

@@ -27,6 +27,10 @@ unit() {
   printf '%s\n' LoadState=loaded User=chickadee StateDirectory=chickadee "$@" >/run/unit
   printf '#!/bin/sh\ncat /run/unit\n' >/run/bin/systemctl; chmod +x /run/bin/systemctl
 }
+systemd() {
+  unit FragmentPath=/run/unit "$2"
+  sed -i "1a [ \$1 != --version ] || exec echo systemd $1" /run/bin/systemctl
+}
 "#;
 
 /// Runs each change and then `command` on a new host, and checks the exit code and the message.
@@ -99,6 +103,23 @@ fn the_check_of_root_follows_drop_ins_instances_and_drafts() {
             ("install -m 600 *.toml /run/a; set /run/a --unit chickadee", 0, "chickadee.service"),
             ("set -- --unit nothing", 2, "there is no unit nothing"),
         ],
+    );
+}
+
+#[test]
+fn a_password_counts_although_systemd_passes_no_credentials() {
+    assert_outcomes(
+        "chickadee config check",
+        &[
+            ("systemd 247 LoadCredential=password", 0, "settings are good"),
+            ("systemd 246 LoadCredential=password", 2, "needs version 247"),
+            ("systemd 252", 2, "may not read /etc/chickadee/password"),
+            ("systemd 239; chown 990 password", 0, "settings are good"),
+        ],
+    );
+    assert_outcomes(
+        "timeout 60 setpriv --reuid=990 --regid=991 --clear-groups chickadee serve",
+        &[("export CONFIGURATION_DIRECTORY=/etc/chickadee", 2, "/etc/chickadee/password")],
     );
 }
 

@@ -12,7 +12,7 @@ use chickadee_system::runtime::input_file::is_absent;
 use super::Unit;
 use super::account::Account;
 use crate::cli::output;
-use crate::cli::sources::{DEFAULT_FILE, UNIT_FILES};
+use crate::cli::sources::{DEFAULT_FILE, NO_CREDENTIALS, UNIT_FILES};
 
 /// The folders that each option of a unit hides.
 const HIDDEN: [(&str, &[&str]); 2] =
@@ -37,7 +37,11 @@ impl Unit {
             account.add_group(group);
         }
         let mut errors = Vec::new();
-        for (path, right) in self.needed_rights(loaded) {
+        let lacks_credentials = self.lacks_credentials();
+        if lacks_credentials {
+            output::note(&format!("warning: {NO_CREDENTIALS}"));
+        }
+        for (path, right) in self.needed_rights(loaded, lacks_credentials) {
             if let Some(warning) = self.sandbox_warning(&path, right) {
                 output::note(&format!("warning: {}: {warning}", path.display()));
             }
@@ -52,7 +56,7 @@ impl Unit {
         errors
     }
 
-    fn needed_rights(&self, loaded: &Loaded) -> Vec<(PathBuf, Right)> {
+    fn needed_rights(&self, loaded: &Loaded, lacks_credentials: bool) -> Vec<(PathBuf, Right)> {
         let config = &loaded.config;
         let data = &config.node.data_dir;
         let mut needs = vec![(PathBuf::from(UNIT_FILES), ENTER)];
@@ -60,7 +64,7 @@ impl Unit {
         // A file elsewhere is a draft, whose permissions say nothing about the installed one.
         needs.extend(file.starts_with(UNIT_FILES).then_some((file, READ)));
         for row in SETTINGS.iter().filter(|row| row.key.ends_with("_file")) {
-            if !matches!(loaded.origin(row.key), Origin::Credential(_)) {
+            if lacks_credentials || !matches!(loaded.origin(row.key), Origin::Credential(_)) {
                 needs.push((row.show(config).into(), READ));
             }
         }

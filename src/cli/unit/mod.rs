@@ -30,6 +30,8 @@ use crate::cli::sources::{self, DEFAULT_FILE, STATE_VARIABLE, UNIT_FILES};
 const MAIN_UNIT: &str = "chickadee";
 /// The folder that exists while systemd manages the host.
 const SYSTEMD_MARK: &str = "/run/systemd/system";
+/// The first version of systemd that has credentials.
+const CREDENTIALS_VERSION: u32 = 247;
 
 /// A unit that runs a node.
 pub(super) struct Unit {
@@ -78,6 +80,20 @@ impl Unit {
 
     fn user(&self) -> &str {
         self.values("User").next().unwrap_or("root")
+    }
+
+    /// Returns whether a running systemd is too old for credentials, or the unit loads none.
+    /// `systemctl show` does not print them.
+    fn lacks_credentials(&self) -> bool {
+        if self.values("FragmentPath").next().is_none() {
+            return false;
+        }
+        let version = output_of("systemctl", &["--version"])
+            .and_then(|text| text.split_whitespace().nth(1)?.parse::<u32>().ok());
+        let text = output_of("systemctl", &["cat", "--", &format!("{}.service", self.name)]);
+        let loads = |line: &str| !line.starts_with(['#', ';']) && line.contains("Credential");
+        version.is_some_and(|it| it < CREDENTIALS_VERSION)
+            || text.is_some_and(|text| !text.lines().any(loads))
     }
 
     fn state_folder(&self) -> Option<PathBuf> {
