@@ -11,6 +11,8 @@ Version: %{deb_version}
 Release: 1
 Summary: %{deb_summary}
 License: Apache-2.0 OR MIT
+# The units pass the secret and the password as credentials.
+Conflicts: systemd < 247
 
 %description
 %include %{_topdir}/description

@@ -34,7 +34,7 @@ pub(super) fn receive_buffer(facts: &Facts) -> Vec<Finding> {
     vec![Finding::warn(
         CHECK,
         found,
-        "sysctl -w net.core.rmem_max=7500000 (deploy/systemd/60-chickadee.conf sets it at boot), \
+        "sysctl -w net.core.rmem_max=7500000 (deploy/systemd/40-chickadee.conf sets it at boot), \
          then restart the node",
     )]
 }
