@@ -79,3 +79,14 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
 {{- if not (int .Values.leaveTimeoutSeconds) }}{{ $_ := unset $fixed "cluster.leave_timeout" }}{{ end -}}
 {{- merge $settings $fixed | toYaml -}}
 {{- end -}}
+
+{{/* cluster.restart_wait in seconds. */}}
+{{- define "chickadee.restartWait" -}}
+{{- $text := ((.Values.settings).cluster).restart_wait | default "10m" | toString | nospace | lower -}}
+{{- $units := dict "us" 0.000001 "µs" 0.000001 "ms" 0.001 "" 1 "s" 1 "m" 60 "h" 3600 "d" 86400 -}}
+{{- $seconds := 0 -}}
+{{- range regexFindAll "[0-9.]+([uµm]s|[smhd])?" $text -1 -}}
+  {{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) (get $units (regexFind "[^0-9.]+" .))) -}}
+{{- end -}}
+{{- $seconds | ceil | int -}}
+{{- end -}}

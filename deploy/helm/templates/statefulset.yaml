@@ -96,12 +96,13 @@ spec:
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: peer, containerPort: 7401, protocol: UDP}
             - {name: admin, containerPort: 9400}
-          # A new pod has an hour to get its data, and more if it is large. An update waits for that.
+          # After cluster.restart_wait, a pod has 50 minutes to get its data, and more if it is large.
+          # An update waits for that.
           startupProbe:
             httpGet: {port: admin, path: /readyz}
             periodSeconds: 2
             timeoutSeconds: 5
-            failureThreshold: {{ add 1800 (div $dataSeconds 2) }}
+            failureThreshold: {{ div (add 3000 $dataSeconds (include "chickadee.restartWait" .)) 2 }}
           # All nodes sync when one leaves, so /readyz would empty the service.
           readinessProbe:
             httpGet: {port: admin, path: "/readyz?serving"}
