@@ -90,6 +90,10 @@ fn query_faults(panel: &Value) -> impl Iterator<Item = String> {
     };
     let found = [
         (ids.len() != targets.len() || ids.contains(""), "two queries have one refId, or one none"),
+        (
+            text(panel, "type") == "stat" && targets.iter().any(|it| it["instant"] != true),
+            "a range query shows the last value of a dead node",
+        ),
         (targets.is_empty(), "it has no query"),
         (
             !has_source(panel) || !targets.iter().all(has_source),
@@ -184,11 +188,15 @@ fn every_fault_of_a_dashboard_is_found() {
 fn dashboards_and_data_source_are_provisioned() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/grafana/provisioning");
     for (file, parts) in [
-        ("datasources/prometheus.yaml", ["apiVersion: 1", "type: prometheus", "timeInterval: 10s"]),
+        (
+            "datasources/chickadee.yaml",
+            ["name: Chickadee", "type: prometheus", "timeInterval: 10s"],
+        ),
         ("dashboards/chickadee.yaml", ["apiVersion: 1", "type: file", "path: /var/lib/grafana/"]),
     ] {
         let yaml = fs::read_to_string(folder.join(file)).unwrap();
         assert!(parts.iter().all(|part| yaml.contains(part)), "{file}:\n{yaml}");
+        assert!(!yaml.contains("isDefault"), "{file}: a second default stops Grafana");
         assert!(!yaml.contains('\t'), "{file}: YAML allows no tabs");
     }
     let scrapes = fs::read_to_string(super::deployed("prometheus.yml")).unwrap();
