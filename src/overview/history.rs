@@ -27,6 +27,10 @@ impl History {
     /// Adds the latest span in each member's stats, unless an earlier call has already added it.
     pub(super) fn note(&mut self, input: &HealthInput) {
         let oldest = Span::number_at(input.now).saturating_sub(SPANS);
+        // After the clock was set back, the spans of the future would block all new ones.
+        if self.added.values().any(|number| *number > oldest + SPANS) {
+            *self = Self::default();
+        }
         for member in &input.members {
             let Some(stats) = &member.figures else { continue };
             let last = stats.last;
@@ -127,6 +131,11 @@ mod tests {
         report(&mut input, number + 720);
         history.note(&input);
         assert_eq!(history.of_all(NOW), all);
+        // The history starts again if the cluster's clock is set back.
+        input.now = WallMillis(NOW.0 - 60 * MINUTE);
+        report(&mut input, number - 720);
+        history.note(&input);
+        assert_eq!(history.of_all(input.now).last().unwrap().unwrap().commands, 35);
         input.now = WallMillis(NOW.0 + 11 * MINUTE);
         history.note(&input);
         assert!(history.spans.is_empty() && history.nodes.is_empty());

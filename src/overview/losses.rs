@@ -16,6 +16,8 @@ use super::health_input::{HealthInput, Member};
 const STARTED_TOGETHER: u64 = 5;
 /// The time within which all connected nodes learn of a loss.
 const SPREAD_MILLIS: u64 = 5_000;
+/// The smallest step of the clock that the uptime reveals. The uptime may be some seconds old.
+const CLOCK_STEP_MILLIS: u64 = 30_000;
 
 /// The time of the last loss in a series, and the total of that series. A series ends after
 /// `SHOWN_MILLIS` without a loss.
@@ -73,6 +75,8 @@ struct LossTally {
     /// The losses that this node reports to younger ones. They exclude the sums of members that
     /// still answer, so that a retraction need not pass through every node in turn.
     passed_on: Series,
+    /// The clock minus the uptime at the last input, in milliseconds.
+    origin: Option<u64>,
 }
 
 impl LossTally {
@@ -91,9 +95,22 @@ impl LossTally {
         }
     }
 
+    /// Moves the time of the witnessed losses with a step of the clock, so that they keep their age.
+    fn follow_clock(&mut self, now: WallMillis, own: &Member) {
+        let uptime = own.figures.as_ref().and_then(|it| it.get(StatId::UPTIME_SECONDS));
+        let origin = uptime.map(|seconds| now.0.saturating_sub(seconds * 1_000));
+        if let Some((old, new)) = std::mem::replace(&mut self.origin, origin).zip(origin)
+            && old.abs_diff(new) >= CLOCK_STEP_MILLIS
+            && let Some((at, _)) = &mut self.witnessed
+        {
+            at.0 = (at.0 + new).saturating_sub(old);
+        }
+    }
+
     /// Records a health input, and returns the size of the new losses.
     fn observe(&mut self, input: &HealthInput, kind: &LossKind) -> u64 {
         let Some(own) = input.members.iter().find(|member| member.is_self) else { return 0 };
+        self.follow_clock(input.now, own);
         let is_recent = |(at, _): &(WallMillis, u64)| input.now.0.abs_diff(at.0) < SHOWN_MILLIS;
         let (mut at, mut total) = self.witnessed.filter(is_recent).unwrap_or_default();
         let mut news = 0u64;
@@ -268,6 +285,19 @@ mod tests {
             losses.observe(&input);
         }
         assert_eq!(losses.slots(), Some((input.now, 100)));
+    }
+
+    #[test]
+    fn a_loss_keeps_its_age_through_steps_of_the_clock() {
+        let mut nodes = Nodes::new();
+        nodes.stats(0).lost = 100;
+        nodes.lost_after(0);
+        let start = nodes.input.now;
+        for now in [start.saturating_add(120 * MINUTE), start] {
+            nodes.input.now = now;
+            nodes.losses[0].observe(&nodes.input);
+            assert_eq!(nodes.losses[0].slots(), Some((now, 100)));
+        }
     }
 
     #[test]
