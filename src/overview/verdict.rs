@@ -220,7 +220,7 @@ fn looks_for_cluster(input: &HealthInput, observations: Observations) -> Option<
     Some(verdict(
         level,
         format!("{name} has not found its cluster."),
-        format!("It is {waits}."),
+        format!("Its search: {waits}."),
         advice,
     ))
 }
@@ -721,7 +721,7 @@ mod tests {
         let observations = Observations { is_lost: true, ..Observations::default() };
         let lost = verdict_on(&input, observations);
         assert_eq!((lost.level, &*lost.said), (Level::Care, "node1 has not found its cluster."));
-        assert_eq!(lost.cost, "It is looking for members: 10.0.0.1:7401 (no answer).");
+        assert_eq!(lost.cost, "Its search: looking for members: 10.0.0.1:7401 (no answer).");
         assert_eq!(input.now, NOW);
     }
 

@@ -62,6 +62,11 @@ impl Actions for NodeSource {
     fn forget(&self, member: String) -> ActionFuture<'_, ()> {
         Box::pin(async move {
             let table = self.0.members.table();
+            if !table.formed {
+                return Err("this node is in no cluster yet: `chickadee form` continues without \
+                            the absent members"
+                    .to_owned());
+            }
             // A member that has left may have had the same name, so prefer one that has not left.
             let called = table.members.iter().filter(|known| is_called(known, &member));
             let found = called.min_by_key(|known| known.state == MemberState::Left);
