@@ -95,7 +95,7 @@ impl LossTally {
         }
     }
 
-    /// Moves the time of the witnessed losses with a step of the clock, so that they keep their age.
+    /// Moves the witnessed losses with a step of the clock, so that they keep their age.
     fn follow_clock(&mut self, now: WallMillis, own: &Member) {
         let uptime = own.figures.as_ref().and_then(|it| it.get(StatId::UPTIME_SECONDS));
         let origin = uptime.map(|seconds| now.0.saturating_sub(seconds * 1_000));
