@@ -238,8 +238,9 @@ impl Roles {
         tally: Tally,
         start: VoteStart,
     ) -> bool {
-        let is_recovering =
-            self.has_unproved_copies() || !self.reports.cover_all(&self.own_report().primary);
+        let is_recovering = self.has_unproved_copies()
+            || self.is_blank()
+            || !self.reports.cover_all(&self.own_report().primary);
         let census = Census { is_recovering, ..self.census(view) };
         let quorum_state = &mut *lock(&self.quorum_state.machine);
         if self.is_void(quorum_state, start) {

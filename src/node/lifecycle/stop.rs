@@ -40,6 +40,8 @@ const REDIRECT_GRACE: Duration = Duration::from_secs(3);
 const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
 /// How long a leave that has timed out waits for current slot reports.
 const REPORT_GRACE: Duration = Duration::from_secs(2);
+/// How long a pausing node waits for an exchange with its peers.
+const ANNOUNCEMENT_GRACE: Duration = Duration::from_millis(500);
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
@@ -164,6 +166,7 @@ impl NodeState {
         log::info!("pausing: handing over slots");
         let had = Mutex::new(self.cluster_state.primary_slots());
         self.members.set_phase(phase).await;
+        let mut rounds = self.cluster_state.completed_rounds();
         let timeout = self.total_timeout();
         let began = self.clock.now();
         // Wait until the new primaries report their roles: the response to a handover may still be
@@ -212,6 +215,9 @@ impl NodeState {
         }
         if phase == Phase::Leaving {
             self.members.leave().await;
+        } else if self.has_successors() {
+            // A node without roles could end before its announcement has arrived.
+            within(ANNOUNCEMENT_GRACE, rounds.changed()).await;
         }
         self.stop_tasks().await;
         saved

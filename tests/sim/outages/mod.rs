@@ -117,6 +117,8 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (443, "a node is stopped as it is admitted"),
         (626, "the node that forms the cluster has missed the end of a join"),
         (641, "SAVE reaches an empty node during the wait"),
+        (782, "nodes without roles stop within a round trip"),
+        (801, "the nodes of an empty start restart before the snapshot arrives"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, None);

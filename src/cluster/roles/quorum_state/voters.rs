@@ -38,8 +38,8 @@ pub(crate) struct Census {
     /// All members, this node included.
     pub(crate) members: BTreeMap<NodeId, MemberStatus>,
     pub(crate) policy: MinorityPolicy,
-    /// Whether a slot lacks its primary, or this node has not confirmed its snapshot. An absent
-    /// voter may then have the only current copy.
+    /// Whether a slot lacks its primary, or this node has not confirmed its snapshot or its empty
+    /// start. An absent voter may then have the only current copy.
     pub(crate) is_recovering: bool,
     pub(crate) is_fenced: bool,
     pub(crate) wall: WallMillis,

@@ -242,7 +242,7 @@ impl Roles {
             && (has_resumed
                 || evidence.is_needed
                     && evidence.decide() != Decision::Wait(WaitReason::AbsentMembers));
-        let is_noted = snapshot.facts.resumed_at >= hlc::reading_at(self.stats.started);
+        let is_noted = snapshot.facts.resumed_at > snapshot.ran_until;
         if is_resuming && !is_noted && !evidence.may_have_run_on(snapshot) {
             snapshot.facts.resumed_at = evidence.now;
         }

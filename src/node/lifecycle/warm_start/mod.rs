@@ -190,19 +190,21 @@ impl NodeState {
         let mut rounds = self.cluster_state.completed_rounds();
         loop {
             let is_used = self.cluster_state.is_snapshot_used();
-            if is_in_place && (is_used || self.cluster_state.has_served()) {
-                let _one_at_a_time = disk.snapshot_lock.acquire().await;
-                if self.shutdown.has_begun() {
-                    // The stop may have written a new file under the same name.
-                } else if is_used && !self.snapshots.are_kept() {
-                    // No user has accepted that a crash brings deleted keys back.
-                    disk.discard().await;
-                } else {
+            let retires = is_in_place && (is_used || self.cluster_state.has_served());
+            let one_at_a_time = disk.snapshot_lock.acquire().await;
+            // The stop may have written a new file under the same name.
+            if !self.shutdown.has_begun() {
+                if retires {
                     disk.set_lag(SnapshotLag::Behind).await;
                 }
+                // A second outage must find the resumption on disk.
+                self.update_node_file().await;
+                if retires && is_used && !self.snapshots.are_kept() {
+                    // No user has accepted that a crash brings deleted keys back.
+                    disk.discard().await;
+                }
             }
-            // A second outage must find the resumption on disk.
-            self.update_node_file().await;
+            drop(one_at_a_time);
             if is_used || rounds.changed().await.is_err() {
                 return;
             }

@@ -197,6 +197,11 @@ impl Hosts {
             Event::Crashed(hosts) => {
                 self.record_successors(hosts);
                 for host in hosts {
+                    // The node file follows an empty node's first write within a second.
+                    if self.since(self.era_began) < CONTACT_TIME && !self.all[*host].has_snapshot()
+                    {
+                        self.all[*host].eras.remove(&self.era);
+                    }
                     self.switch_off(*host, true);
                 }
             }
