@@ -455,6 +455,12 @@ impl ClusterState {
         true
     }
 
+    /// Returns the clock from which this node has lacked a majority, if it does.
+    #[doc(hidden)]
+    pub fn isolated_since(&self) -> Option<u64> {
+        self.roles.isolated_since()
+    }
+
     /// Returns what is known about the snapshot, while it is under review.
     #[doc(hidden)]
     pub fn snapshot_under_review(&self) -> Option<SnapshotFacts> {

@@ -213,6 +213,8 @@ fn looks_for_cluster(input: &HealthInput, observations: Observations) -> Option<
     let advice = if waits.contains("another cluster secret") {
         "Check `cluster.name`, and give it the cluster's secret: the file that the running nodes \
          use now, which may have changed while it was down. Then restart it, with its data folder."
+    } else if waits.contains("; waiting for ") && !waits.starts_with("not admitted") {
+        "Start the members that it waits for, or continue without them: `chickadee form`."
     } else {
         "Start one of its seeds, or give it the cluster's secret. If it is the first node of a new \
          cluster: `chickadee form`."

@@ -199,6 +199,54 @@ fn a_stall_beside_an_orderly_restart_is_reported_as_no_loss() {
     });
 }
 
+/// The cuts leave the node fenced, serving provisionally, and alone on its ring.
+#[test]
+fn the_newest_snapshot_undoes_no_write_if_its_node_was_cut_off() {
+    check(|seed| {
+        for seconds in [1, 15, 50] {
+            let mut stage = Stage::start(seed, 3, defaults);
+            stage.expect(0, "SET session# old && SET page# old", "OK");
+            stage.cut_off(&[0]);
+            stage.await_takeover(&[1, 2]);
+            stage.run_for(Duration::from_secs(seconds));
+            stage.expect(1, "DEL session# && SET page# new", "OK");
+            stage.stop_together(&[1, 2]);
+            stage.stop(0);
+            stage.heal();
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET session#", "nil");
+            stage.expect(0, "GET page#", "new");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
+#[test]
+fn the_writes_of_a_run_with_clocks_behind_outrank_an_earlier_snapshot() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET session# old && SET page# old", "OK");
+        stage.stop(0);
+        stage.stop_together(&[1, 2]);
+        for node in 1..3 {
+            stage.set_skew(node, -WEEKEND_MILLIS);
+            stage.restart(node);
+        }
+        stage.run_until("n1 and n2 serve", |stage| stage.serves_all(&[1, 2]));
+        stage.run_for(BOOT_GAP);
+        stage.expect(1, "DEL session# && SET page# new", "OK");
+        stage.stop_together(&[1, 2]);
+        for node in 0..3 {
+            stage.set_skew(node, 0);
+            stage.restart(node);
+        }
+        stage.settle();
+        stage.expect(0, "GET session#", "nil");
+        stage.expect(0, "GET page#", "new");
+    });
+}
+
 #[test]
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {

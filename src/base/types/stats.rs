@@ -204,6 +204,9 @@ impl StatId {
     /// A clock that the node had reached after the snapshot with which it recovers from a crash.
     #[doc(hidden)]
     pub const RAN_UNTIL: Self = Self(99);
+    /// 1 while the node recovers with a snapshot that it has taken without a majority.
+    #[doc(hidden)]
+    pub const SNAPSHOT_ISOLATED: Self = Self(100);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

@@ -70,6 +70,12 @@ impl Roles {
         (quorum_state.tally().clone(), quorum_state.age(self.context.clock.now()))
     }
 
+    /// Returns the clock from which this node has lacked a majority, if it does.
+    pub(crate) fn isolated_since(&self) -> Option<u64> {
+        let (tally, age) = self.tally();
+        (tally.quorum != Quorum::Majority).then(|| self.clock_before(age))
+    }
+
     /// Returns the other voters, and the revision of the set.
     pub(crate) fn voters(&self) -> (BTreeSet<NodeId>, u64) {
         let quorum_state = lock(&self.quorum_state.machine);

@@ -139,16 +139,22 @@ impl Bootstrap {
 
     /// Returns what the node file says about the last stop, for a snapshot with this lag.
     pub(crate) fn last_stop(&self, lag: SnapshotLag) -> SnapshotFacts {
-        let StoredRing { stopped_earlier, outlived_by, resumed_at, .. } = self.stored_ring();
+        let StoredRing { stopped_earlier, snapshot, .. } = self.stored_ring();
+        let mut history = snapshot.0.clone().unwrap_or_default();
         // The file of an older release names only those that have stopped earlier.
-        let outlived_by = outlived_by.0.unwrap_or_else(|| match lag {
-            SnapshotLag::Outlived => {
-                &self.placed_members() - &stopped_earlier.clone().unwrap_or_default()
-            }
-            SnapshotLag::Complete | SnapshotLag::Behind => BTreeSet::new(),
-        });
-        let resumed_at = resumed_at.0.unwrap_or(0);
-        SnapshotFacts { resumed_at, lag, stopped_earlier, outlived_by, ..SnapshotFacts::default() }
+        if snapshot.0.is_none() && lag == SnapshotLag::Outlived {
+            history.outlived_by =
+                &self.placed_members() - &stopped_earlier.clone().unwrap_or_default();
+        }
+        SnapshotFacts {
+            resumed_at: history.resumed_at,
+            // A snapshot that is behind may be of a later run than that stop.
+            isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
+            lag,
+            stopped_earlier,
+            outlived_by: history.outlived_by,
+            ..SnapshotFacts::default()
+        }
     }
 
     fn placeholders(&self, addresses: &Addresses) -> Vec<MemberRecord> {

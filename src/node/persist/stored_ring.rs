@@ -23,12 +23,21 @@ pub(crate) struct StoredRing {
     pub stopped_earlier: Option<BTreeSet<NodeId>>,
     /// The members without whose copies slots have started.
     pub late_members: BTreeMap<NodeId, Resumption>,
-    /// The members that have served after the snapshot. Releases without level 7 omit them.
-    pub outlived_by: Trailer<BTreeSet<NodeId>>,
-    /// The clock at which the cluster has last restarted with the snapshot, or 0.
-    pub resumed_at: Trailer<u64>,
+    /// Releases without level 7 omit this and the next.
+    pub snapshot: Trailer<SnapshotHistory>,
     /// When the process that wrote this started, if it has handed all its roles over.
     pub handed_over_since: Trailer<u64>,
+}
+
+/// What the node knows about the cluster at and after its last stop.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SnapshotHistory {
+    /// The members that have served after the snapshot.
+    pub outlived_by: BTreeSet<NodeId>,
+    /// The clock at which the cluster has last restarted with the snapshot, or 0.
+    pub resumed_at: u64,
+    /// The clock from which the node lacked a majority until the stop.
+    pub isolated_since: Option<u64>,
 }
 
 /// Returns the record that stands for a member until it appears.

@@ -119,6 +119,7 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (641, "SAVE reaches an empty node during the wait"),
         (782, "nodes without roles stop within a round trip"),
         (801, "the nodes of an empty start restart before the snapshot arrives"),
+        (1022, "a node that is alone on its ring forms the cluster beside a starter"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, None);

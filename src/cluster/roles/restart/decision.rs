@@ -17,6 +17,9 @@
 //! cluster has last restarted with it. That matters only if it may lack writes, which the node file
 //! and the members' reports tell.
 //!
+//! The newest copy of a slot is that with the highest clock, unless the stored facts contradict
+//! the clocks: see [`Evidence::outranked_slots`].
+//!
 //! # Decision: all slots resume together
 //!
 //! A part of the cache is of little use, and its writes would make the other snapshots late. The
@@ -55,6 +58,8 @@ pub struct SnapshotFacts {
     pub clock: u64,
     /// The clock at which the cluster has last restarted with it; 0 if it never has.
     pub resumed_at: u64,
+    /// The clock from which its node lacked a majority until the stop.
+    pub isolated_since: Option<u64>,
     /// The writes that it may lack.
     pub lag: SnapshotLag,
     /// The members that had ceased to serve at the stop; `None` if the node file does not tell.
@@ -104,6 +109,10 @@ pub(crate) struct Witness {
     pub(crate) is_current: bool,
     /// Whether its snapshot lists every slot that it has held, including the empty ones.
     pub(crate) lists_empty_slots: bool,
+    /// Whether it lacked a majority when it stopped.
+    pub(super) was_isolated: bool,
+    /// Its record that slots have started without this node.
+    pub(super) resumption: Option<Resumption>,
     /// Whether it has only started slots empty, and has accepted no write.
     pub(super) is_blank: bool,
 }
@@ -139,6 +148,8 @@ pub(crate) struct Evidence {
     pub(super) tombstone_grace: Duration,
     pub(super) restart_wait: Duration,
     pub(super) has_majority: bool,
+    /// The time for which this node has had its majority, or has lacked it.
+    pub(super) quorum_age: Duration,
     pub(super) own: Witness,
     /// The other members that have reported in this round.
     pub(super) peers: BTreeMap<NodeId, Witness>,
@@ -218,7 +229,10 @@ impl Evidence {
                 Decision::Wait(WaitReason::Loading)
             };
         }
-        if self.waited.is_some_and(|waited| !self.may_resume(waited))
+        // Voters without a place on the stored ring get no wait, but may be about to join.
+        let is_gathering =
+            self.snapshot.is_some() && !self.absent.is_empty() && self.quorum_age < JOIN_DELAY;
+        if self.waited.map_or(is_gathering, |waited| !self.may_resume(waited))
             && !Rule::AbsentIsAwaited.is_broken()
         {
             return Decision::Wait(WaitReason::AbsentMembers);
@@ -252,6 +266,36 @@ impl Evidence {
         } else {
             Decision::UseAndReport
         }
+    }
+
+    /// Returns the slots of which a peer has a better copy than the snapshot, whatever their clocks.
+    /// That peer had a majority while this node was cut off, or has resumed from equal data under a
+    /// clock that was set back.
+    pub(super) fn outranked_slots(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        let Some(OwnSnapshot { facts, .. }) = &self.snapshot else { return slots };
+        let had_majority = |peer: &Witness| {
+            peer.lag.is_some()
+                && !peer.was_isolated
+                && facts.isolated_since.is_some_and(|since| peer.clock > since)
+        };
+        // A peer that was only outlived may have handed its slots to this node.
+        let was_cut_off = self
+            .peers
+            .values()
+            .any(|peer| had_majority(peer) && peer.lag != Some(SnapshotLag::Outlived));
+        let is_backdated = |record: Resumption| {
+            let earliest = record.at.saturating_add(clock_span(2 * RESIGN_WAIT));
+            (earliest..=record.complete_until).contains(&facts.clock)
+        };
+        for peer in self.peers.values() {
+            if was_cut_off && had_majority(peer)
+                || !peer.has_crashed() && peer.resumption.is_some_and(is_backdated)
+            {
+                slots.union_with(&peer.kept_slots);
+            }
+        }
+        slots
     }
 
     /// Returns the clock of the newest write that was certainly accepted without the snapshot.
@@ -334,8 +378,9 @@ impl Evidence {
     fn may_lack_writes(&self, snapshot: &OwnSnapshot) -> bool {
         let facts = &snapshot.facts;
         let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
-        let has_crashed_later =
-            |peer: &Witness| peer.crashed_after().max(peer.ran_until) > facts.clock;
+        let has_crashed_later = |peer: &Witness| {
+            peer.has_crashed() && peer.crashed_after().max(peer.ran_until) > facts.clock
+        };
         // Any member may have taken part in a resumption.
         let mut members = self.ring.iter().chain(self.peers.keys());
         facts.lag == SnapshotLag::Behind

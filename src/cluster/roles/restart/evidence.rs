@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chickadee_base::hlc;
 use chickadee_base::types::{MemberState, NodeId, NodeStats, Phase, Quorum, SlotSet, StatId};
 use chickadee_peer::wire::message::SlotReport;
+use chickadee_peer::wire::split::Resumption;
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{Decision, Evidence, SnapshotLag, WaitReason, Witness};
@@ -13,7 +14,7 @@ use crate::roles::Roles;
 use crate::view::View;
 
 impl Witness {
-    fn new(report: SlotReport, stats: &NodeStats) -> Self {
+    fn new(report: SlotReport, stats: &NodeStats, resumption: Option<Resumption>) -> Self {
         let has = |id| stats.get(id).is_some();
         let lag = if has(StatId::SNAPSHOT_BEHIND) {
             SnapshotLag::Behind
@@ -30,6 +31,8 @@ impl Witness {
             lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
             is_current: has(StatId::SNAPSHOT_CURRENT),
             lists_empty_slots: has(StatId::SNAPSHOT_LISTS_EMPTY),
+            was_isolated: has(StatId::SNAPSHOT_ISOLATED),
+            resumption,
             is_blank: has(StatId::IS_BLANK),
         }
     }
@@ -38,14 +41,20 @@ impl Witness {
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
-    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 8] {
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 9] {
         let lag = self.warm_restart.lag();
         let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
         let state = lock(&self.warm_restart.state);
         let (load_stall, is_provisional) = (state.load_stall(), state.is_provisional());
         let has_ring = state.snapshot.as_ref().is_some_and(|it| it.facts.stopped_earlier.is_some());
-        let behind = state.snapshot.as_ref().filter(|_| lag == Some(SnapshotLag::Behind));
+        let behind =
+            state.snapshot.as_ref().filter(|snapshot| snapshot.facts.lag == SnapshotLag::Behind);
         let ran_until = behind.map_or(0, |snapshot| snapshot.ran_until);
+        let was_isolated = is_provisional
+            || state
+                .snapshot
+                .as_ref()
+                .is_some_and(|snapshot| snapshot.facts.isolated_since.is_some());
         drop(state);
         let lists_empty = has_ring && !is_provisional && !self.context.options.former.is_empty();
         [
@@ -54,6 +63,7 @@ impl Roles {
             (StatId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
             (StatId::SNAPSHOT_CURRENT, is_current.into()),
             (StatId::SNAPSHOT_LISTS_EMPTY, (lag.is_some() && lists_empty).into()),
+            (StatId::SNAPSHOT_ISOLATED, (lag.is_some() && was_isolated).into()),
             (StatId::RAN_UNTIL, ran_until),
             (StatId::IS_BLANK, self.is_blank().into()),
             (StatId::LOAD_STATE, load_stall.map_or(0, |stall| 1 + u64::from(!stall.is_zero()))),
@@ -67,14 +77,15 @@ impl Roles {
         let had_slots = dead.filter(|member| member.identity.phase != Phase::Joining);
         absent.extend(had_slots.map(|member| member.identity.node));
         let RestartOptions { wait: restart_wait, ring, .. } = self.restart_options();
-        let quorum = self.quorum();
+        let (tally, quorum_age) = self.tally();
         let state = lock(&self.warm_restart.state);
         Evidence {
             now: hlc::reading_at(self.context.wall()),
             ring_grace: view.table.facts.ring_grace,
             tombstone_grace: view.table.facts.tombstone_grace,
             restart_wait,
-            has_majority: quorum == Quorum::Majority,
+            has_majority: tally.quorum == Quorum::Majority,
+            quorum_age,
             ring,
             absent,
             snapshot: state.snapshot.clone().filter(|_| state.is_under_review),
@@ -89,10 +100,12 @@ impl Roles {
         for (id, value) in self.restart_stats(view).into_iter().filter(|(_, value)| *value > 0) {
             own_stats.set(id, value);
         }
-        let own = (view.me, Witness::new(self.own_report(), &own_stats));
+        let own = (view.me, Witness::new(self.own_report(), &own_stats, None));
         let fresh = self.reports.peers().into_iter().filter(|(_, peer)| peer.fresh);
         let peers = fresh.filter_map(|(node, peer)| {
-            Some((node, Witness::new(peer.report, &lock(&self.stats.by_node).get(&node)?.stats)))
+            let resumption = self.resumption_of(node);
+            let by_node = lock(&self.stats.by_node);
+            Some((node, Witness::new(peer.report, &by_node.get(&node)?.stats, resumption)))
         });
         peers.chain([own])
     }
@@ -135,8 +148,8 @@ impl Roles {
             && self.witnesses(view).all(|(_, node)| node.in_sync.is_empty())
     }
 
-    /// Returns the slots that this node does not hold, and of which a holder has restored a copy
-    /// from the same stop. A former replica may have missed writes before it was dismissed.
+    /// Returns the outranked slots, and those that this node does not hold if a holder has restored
+    /// them from the same stop. A former replica may have missed writes before it was dismissed.
     pub(crate) fn surplus_copies(&self, view: &View) -> SlotSet {
         let clock = self.own_report().kept;
         let mut surplus = SlotSet::new();
@@ -144,6 +157,7 @@ impl Roles {
             surplus.union_with(&peer.kept_slots.intersection(view.placement.slots_of(node)));
         }
         surplus.subtract(view.placement.slots_of(view.me));
+        surplus.union_with(&self.restart_evidence(view, true).outranked_slots());
         surplus
     }
 
@@ -207,6 +221,9 @@ impl Roles {
             self.confirm_empty_start();
         }
         let Some(clock) = evidence.snapshot.as_ref().map(|it| it.facts.clock) else { return };
+        if !evidence.outranked_slots().is_empty() {
+            self.withdraw_resumptions();
+        }
         let is_served = self.reports.cover_all(&SlotSet::new());
         // A node that has been down may have stored a record from before this snapshot.
         let record = self.own_resumption(if is_served { 0 } else { clock });

@@ -110,6 +110,11 @@ impl Roles {
         view.peers().filter_map(|node| own.get(&node)).map(|it| it.at).min()
     }
 
+    /// Returns the record in which a peer names this node.
+    pub(super) fn resumption_of(&self, peer: NodeId) -> Option<Resumption> {
+        lock(&self.late).own.get(&peer).copied()
+    }
+
     /// Returns the record that names this node and lacks most, among those later than `clock`.
     pub(super) fn own_resumption(&self, clock: u64) -> Option<Resumption> {
         let own = &lock(&self.late).own;
@@ -150,6 +155,12 @@ impl Roles {
         if is_back {
             state.members.remove(&node);
         }
+    }
+
+    /// Forgets the records of the members that are back, because their history has prevailed.
+    pub(super) fn withdraw_resumptions(&self) {
+        let present = self.reports.peers();
+        lock(&self.late).members.retain(|node, _| !present.contains_key(node));
     }
 
     /// Forgets the records of a cluster that this node has abandoned, and rejects its snapshot.

@@ -59,6 +59,7 @@ impl Evidence {
             tombstone_grace: Duration::from_hours(1),
             restart_wait: Duration::from_mins(10),
             has_majority: true,
+            quorum_age: Duration::from_secs(2),
             ring: [FIRST, SECOND].into(),
             own: restored(0, Complete, 0),
             peers: [(FIRST, restored(1, Complete, -1)), (SECOND, restored(2, Complete, -1))].into(),
@@ -253,6 +254,11 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
             older_has_all.with_peer(FIRST, newer).waiting(599),
             Wait(AbsentMembers),
         ),
+        (
+            "a voter is off the ring",
+            Evidence { quorum_age: Duration::ZERO, ..two() },
+            Wait(AbsentMembers),
+        ),
         ("an older node file", no_ring.waiting(599), Wait(AbsentMembers)),
         ("a power cut, at first", saved().waiting(29), Wait(AbsentMembers)),
         ("and then", saved().waiting(30), UseAndReport),
@@ -296,4 +302,36 @@ fn only_the_last_snapshots_of_the_same_stop_replace_a_newer_surplus_copy() {
     assert!(!restored(1, Complete, -60).is_complete_at(at(0)));
     assert!(!restored(1, Outlived, -1).is_complete_at(at(0)));
     assert!(!restored(1, Behind, -1).is_complete_at(at(0)));
+}
+
+#[test]
+fn stored_facts_outrank_the_clock_of_a_snapshot() {
+    let isolated = |seconds| {
+        Evidence::orderly().with_snapshot(|it| it.facts.isolated_since = Some(at(seconds)))
+    };
+    let companion = Witness { was_isolated: true, ..restored(1, Complete, -1) };
+    let resumed = |seconds, complete_until| {
+        let record = Resumption {
+            at: at(seconds),
+            complete_until: at(complete_until),
+            is_provisional: false,
+        };
+        let peer = Witness { resumption: Some(record), ..restored(1, Complete, seconds + 60) };
+        Evidence::orderly().with_peer(FIRST, peer)
+    };
+    for (story, evidence, expected) in [
+        ("all stop together", Evidence::orderly(), SlotSet::new()),
+        ("the node was cut off", isolated(-9), SlotSet::full()),
+        ("with the others", isolated(-9).with_peers(&companion), SlotSet::new()),
+        (
+            "it has outlived them",
+            isolated(-9).with_peers(&restored(1, Outlived, -1)),
+            SlotSet::new(),
+        ),
+        ("or resumed alone", isolated(-9).with_peers(&restored(1, Complete, -60)), SlotSet::new()),
+        ("a peer has resumed a day behind", resumed(-DAY, 5), slots_of(1)),
+        ("or a day ago", resumed(-DAY, -DAY), SlotSet::new()),
+    ] {
+        assert!(evidence.outranked_slots() == expected, "{story}");
+    }
 }

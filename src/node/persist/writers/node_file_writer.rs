@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Phase, Trailer};
 use chickadee_base::{hlc, log};
-use chickadee_cluster::ClusterState;
 use chickadee_cluster::limits::CLOCK_RESERVE;
+use chickadee_cluster::{ClusterState, SnapshotFacts};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable, Members};
 use chickadee_system::runtime::tasks::{Latch, lock};
 
 use crate::persist::node_file::History;
-use crate::persist::stored_ring::{StoredRing, placeholder};
+use crate::persist::stored_ring::{SnapshotHistory, StoredRing, placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 
 /// A handle that persists the state that must survive a restart.
@@ -127,9 +127,9 @@ impl NodeFileWriter {
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.late_members = late_members;
-        if let Some(facts) = snapshot {
-            ring.outlived_by = Trailer(Some(facts.outlived_by));
-            ring.resumed_at = Trailer(Some(facts.resumed_at));
+        if let Some(SnapshotFacts { outlived_by, resumed_at, isolated_since, .. }) = snapshot {
+            ring.snapshot =
+                Trailer(Some(SnapshotHistory { outlived_by, resumed_at, isolated_since }));
         }
     }
 
@@ -137,13 +137,16 @@ impl NodeFileWriter {
     /// the next [`Self::note`].
     pub(crate) fn remember_stop(&self, cluster_state: &ClusterState) {
         let stopped_earlier = cluster_state.stopped_members();
-        let outlived_by = cluster_state.outliving_members();
+        let history = SnapshotHistory {
+            outlived_by: cluster_state.outliving_members(),
+            resumed_at: 0,
+            isolated_since: cluster_state.isolated_since(),
+        };
         let handed_over_since = cluster_state.handed_over_since();
         let ring = &mut lock(&self.state).ring;
         ring.handed_over_since = Trailer(Some(handed_over_since));
         ring.stopped_earlier = Some(stopped_earlier);
-        ring.outlived_by = Trailer(Some(outlived_by));
-        ring.resumed_at = Trailer(Some(0));
+        ring.snapshot = Trailer(Some(history));
     }
 
     /// Writes the file if it is out of date. `served` is the clock up to which the node has served.

@@ -275,11 +275,16 @@ impl Snapshots {
             self.disk.record_request().await?;
         }
         let files = &self.disk.files;
-        let was_provisional = self.cluster_state.has_provisional_data();
+        // A node that has only waited saves its copies as it has loaded them.
+        let has_provisional_data = || {
+            self.cluster_state.has_provisional_data()
+                && (self.disk.was_provisional || self.cluster_state.own_held() > 0)
+        };
+        let was_provisional = has_provisional_data();
         let is_kept = self.are_kept();
         let writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
         let (writer, keys) = self.write_slots(writer, &SlotSet::full(), is_kept).await?;
-        let is_provisional = was_provisional || self.cluster_state.has_provisional_data();
+        let is_provisional = was_provisional || has_provisional_data();
         let commit = files.run(move |storage| {
             if is_provisional {
                 storage.write(PROVISIONAL_NAME, &[])?;

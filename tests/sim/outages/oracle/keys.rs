@@ -54,7 +54,7 @@ pub(super) struct KeyRecord {
     /// The time at which the cluster was entitled to continue without the holders.
     given_up_at: Option<Duration>,
     /// Whether the value belongs to one of two histories, and may lose when they meet.
-    is_contested: bool,
+    pub(super) is_contested: bool,
     suspicion: Option<Suspicion>,
     /// The suspicion that a read is to confirm, and the time of that read.
     probe: Option<(Suspicion, Duration)>,

@@ -82,7 +82,8 @@ impl ReportChecker {
             *self.wrong_for.entry(key.index).or_default() += hosts.step;
             self.may_be_certain = true;
         }
-        self.may_be_certain |= key.last_in_sync.iter().all(|host| hosts.all[*host].has_crashed);
+        self.may_be_certain |=
+            key.is_contested || key.last_in_sync.iter().all(|host| hosts.all[*host].has_crashed);
         // Nodes that end right after a loss have had no time to show it.
         let is_cut_short = !hosts.any(|it| it.power == Power::Running)
             && self.wrong_for.get(&key.index).is_some_and(|span| *span < MERGE_TIME);
