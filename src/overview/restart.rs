@@ -20,7 +20,14 @@ pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
         "The cluster has restarted, and waits for {missing}: {} left.",
         about(input.wait_left)
     );
-    let advice = format!("Start {missing}, or end the wait with `chickadee form`.");
+    let mut advice = format!("Start {missing}, or end the wait with `chickadee form`.");
+    let is_id =
+        |name: &String| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if input.awaited.iter().any(is_id) {
+        advice.push_str(
+            " The other hosts know the names of members that have joined since this one stopped.",
+        );
+    }
     Some(if input.slots.unserved == 0 {
         let cost = "All data is served. The missing copies are made after the wait.".to_owned();
         Verdict { level: Level::Care, said, cost, advice: format!("{advice} {NOT_NOW}") }

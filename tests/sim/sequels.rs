@@ -248,6 +248,21 @@ fn the_writes_of_a_run_with_clocks_behind_outrank_an_earlier_snapshot() {
 }
 
 #[test]
+fn the_wait_names_a_host_that_the_first_node_has_never_met() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, defaults);
+        stage.expect(0, "SET idle# old", "OK");
+        stage.stop(0);
+        stage.add_node();
+        stage.run_for(BOOT_GAP);
+        stage.stop(1);
+        stage.stop(2);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_until("n1 names n2", |stage| stage.verdicts().concat().contains("waits for n2"));
+    });
+}
+
+#[test]
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
     let missed = in_parallel(&Rule::OF_RESTARTS, |rule| {

@@ -198,11 +198,19 @@ impl NodeState {
             unused: self.snapshots.disk.unused(),
             is_blocked: self.snapshots.disk.is_blocked(),
         };
+        let mut input = self.cluster_state.health_input();
+        // The member table lacks those that were unknown to the node that has formed the cluster.
+        for awaited in &mut input.awaited {
+            let stored = self.node_file.former_members();
+            if let Some(meta) = stored.iter().find(|meta| meta.node.to_string() == *awaited) {
+                *awaited = meta.name.to_string();
+            }
+        }
         HealthInput {
             snapshots,
             minority: self.minority.minority(),
             not_ready: self.reasons(),
-            ..self.cluster_state.health_input()
+            ..input
         }
     }
 

@@ -8,8 +8,8 @@ const SET_ASIDE: &str = "set aside";
 /// The impact of a file that was set aside. It reports only the keys of that file.
 const SET_ASIDE_COST: &str = "Keys that no other node had may be missing.";
 const WELL: &str = "All well";
-/// The cause that a node names while another one, which knows more, is to form the cluster.
-const DEFERS: &str = "waiting for node";
+/// The words by which a node refers to another one, which knows more of the cause.
+const DEFERS: [&str; 2] = ["waiting for node", "The other hosts know the names"];
 /// Words of which an advice must have one to count as a remedy.
 const REMEDIES: [&str; 9] = [
     "`chickadee ",
@@ -58,7 +58,7 @@ impl VerdictText {
     pub(super) fn explains_wait_for(&self, hosts: &[usize]) -> bool {
         let text = self.to_string();
         !self.is_well()
-            && (text.contains(DEFERS) || hosts.iter().any(|it| text.contains(&format!("n{it}"))))
+            && (has_any(&text, &DEFERS) || hosts.iter().any(|it| text.contains(&format!("n{it}"))))
             && has_any(&self.advice.replace("restart ", "").to_lowercase(), &REMEDIES)
     }
 }

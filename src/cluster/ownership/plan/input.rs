@@ -65,14 +65,14 @@ impl Ownership {
     /// Reviews the restart, and removes from a plan what the decision does not allow yet.
     pub(crate) fn apply_restart_decision(&self, view: &View, plan: &mut Plan) {
         let is_kept = |slot: Slot| self.context.store.lock(slot).header(slot).copy.as_of() != 0;
+        let mut surplus: SlotSet = plan.promotes.iter().filter(|slot| is_kept(*slot)).collect();
+        if !surplus.is_empty() {
+            surplus.intersect_with(&self.roles.surplus_copies(view));
+            plan.promotes.subtract(&surplus);
+        }
         let is_needed = plan.promotes.iter().any(is_kept);
         match self.roles.review_restart(view, is_needed) {
-            Decision::Use | Decision::UseAndReport if is_needed => {
-                let surplus = self.roles.surplus_copies(view).intersection(&plan.promotes);
-                plan.promotes.subtract(&surplus);
-                plan.drops.union_with(&surplus);
-            }
-            Decision::Use | Decision::UseAndReport => {}
+            Decision::Use | Decision::UseAndReport => plan.drops.union_with(&surplus),
             Decision::Wait(WaitReason::AbsentMembers) => plan.promotes = SlotSet::new(),
             Decision::Wait(WaitReason::Loading | WaitReason::EmptyStart)
             | Decision::SetAside(_) => {

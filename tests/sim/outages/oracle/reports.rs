@@ -29,7 +29,7 @@ impl ReportChecker {
         match event {
             Event::Crashed(crashed) => self.casualties.extend(crashed),
             Event::Wiped(host) | Event::Ended(host, Exit::Unsaved) => {
-                self.casualties.extend([host])
+                self.casualties.extend([host]);
             }
             Event::Retired(_) => self.has_mishap = true,
             _ => {}
