@@ -201,17 +201,19 @@ fn a_stall_beside_an_orderly_restart_is_reported_as_no_loss() {
 
 /// The cuts leave the node fenced, serving provisionally, and alone on its ring.
 #[test]
-fn the_newest_snapshot_undoes_no_write_if_its_node_was_cut_off() {
+fn the_snapshot_of_a_node_that_was_cut_off_undoes_no_write() {
     check(|seed| {
-        for seconds in [1, 15, 50] {
+        for (seconds, stops_last) in [(1, true), (15, true), (50, true), (50, false)] {
             let mut stage = Stage::start(seed, 3, defaults);
             stage.expect(0, "SET session# old && SET page# old", "OK");
             stage.cut_off(&[0]);
             stage.await_takeover(&[1, 2]);
             stage.run_for(Duration::from_secs(seconds));
             stage.expect(1, "DEL session# && SET page# new", "OK");
-            stage.stop_together(&[1, 2]);
-            stage.stop(0);
+            let sides: [&[usize]; 2] = if stops_last { [&[1, 2], &[0]] } else { [&[0], &[1, 2]] };
+            for side in sides {
+                stage.stop_together(side);
+            }
             stage.heal();
             (0..3).for_each(|node| stage.restart(node));
             stage.settle();

@@ -120,6 +120,10 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (782, "nodes without roles stop within a round trip"),
         (801, "the nodes of an empty start restart before the snapshot arrives"),
         (1022, "a node that is alone on its ring forms the cluster beside a starter"),
+        (1224, "all stop between two promotions of a node"),
+        (1239, "a node returns with the record of an earlier resumption"),
+        (1244, "a node is stopped as it forms the cluster"),
+        (1268, "two joining nodes stop after their source has crashed"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, None);

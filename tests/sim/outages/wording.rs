@@ -9,7 +9,7 @@ const SET_ASIDE: &str = "set aside";
 const SET_ASIDE_COST: &str = "Keys that no other node had may be missing.";
 const WELL: &str = "All well";
 /// The words by which a node refers to another one, which knows more of the cause.
-const DEFERS: [&str; 2] = ["waiting for node", "The other hosts know the names"];
+const DEFERS: [&str; 3] = ["waiting for node", "not admitted by", "The other hosts know the names"];
 /// Words of which an advice must have one to count as a remedy.
 const REMEDIES: [&str; 9] = [
     "`chickadee ",

@@ -268,7 +268,7 @@ impl Evidence {
         }
     }
 
-    /// Returns the slots of which a peer has a better copy than the snapshot, whatever their clocks.
+    /// Returns the slots of which a peer has a better copy than the snapshot, despite its clock.
     /// That peer had a majority while this node was cut off, or has resumed from equal data under a
     /// clock that was set back.
     pub(super) fn outranked_slots(&self) -> SlotSet {

@@ -8,7 +8,7 @@ use chickadee_peer::wire::message::SlotReport;
 use chickadee_peer::wire::split::Resumption;
 use chickadee_system::runtime::tasks::lock;
 
-use super::decision::{Decision, Evidence, SnapshotLag, WaitReason, Witness};
+use super::decision::{Decision, Evidence, OwnSnapshot, SnapshotLag, WaitReason, Witness};
 use super::wait::RestartOptions;
 use crate::roles::Roles;
 use crate::view::View;
@@ -94,6 +94,15 @@ impl Roles {
         }
     }
 
+    /// Returns whether a peer still has the copies of its last report, in memory or in a snapshot.
+    fn keeps_copies(&self, view: &View, node: NodeId) -> bool {
+        match view.phase_of(node) {
+            Some(Phase::Paused) => true,
+            Some(Phase::Active | Phase::Returning) => self.links.is_answering(view, node),
+            Some(Phase::Joining | Phase::Leaving) | None => false,
+        }
+    }
+
     /// Iterates over this node and the peers that have reported in this round.
     pub(crate) fn witnesses(&self, view: &View) -> impl Iterator<Item = (NodeId, Witness)> {
         let mut own_stats = NodeStats::default();
@@ -101,8 +110,12 @@ impl Roles {
             own_stats.set(id, value);
         }
         let own = (view.me, Witness::new(self.own_report(), &own_stats, None));
-        let fresh = self.reports.peers().into_iter().filter(|(_, peer)| peer.fresh);
-        let peers = fresh.filter_map(|(node, peer)| {
+        let mut reports = self.reports.peers();
+        // The final snapshot does not wait for the end of a round.
+        reports.retain(|node, peer| {
+            peer.fresh || self.fence.has_resigned() && self.keeps_copies(view, *node)
+        });
+        let peers = reports.into_iter().filter_map(|(node, peer)| {
             let resumption = self.resumption_of(node);
             let by_node = lock(&self.stats.by_node);
             Some((node, Witness::new(peer.report, &by_node.get(&node)?.stats, resumption)))
@@ -151,13 +164,17 @@ impl Roles {
     /// Returns the outranked slots, and those that this node does not hold if a holder has restored
     /// them from the same stop. A former replica may have missed writes before it was dismissed.
     pub(crate) fn surplus_copies(&self, view: &View) -> SlotSet {
-        let clock = self.own_report().kept;
+        let evidence = self.restart_evidence(view, true);
+        let is_of_same_stop = |peer: &Witness| {
+            peer.is_complete_at(evidence.own.clock)
+                && (evidence.own.was_isolated || !peer.was_isolated)
+        };
         let mut surplus = SlotSet::new();
-        for (node, peer) in self.witnesses(view).filter(|(_, it)| it.is_complete_at(clock)) {
-            surplus.union_with(&peer.kept_slots.intersection(view.placement.slots_of(node)));
+        for (node, peer) in evidence.peers.iter().filter(|(_, peer)| is_of_same_stop(peer)) {
+            surplus.union_with(&peer.kept_slots.intersection(view.placement.slots_of(*node)));
         }
         surplus.subtract(view.placement.slots_of(view.me));
-        surplus.union_with(&self.restart_evidence(view, true).outranked_slots());
+        surplus.union_with(&evidence.outranked_slots());
         surplus
     }
 
@@ -168,7 +185,9 @@ impl Roles {
             if self.warm_restart.is_loading() { SlotSet::full() } else { own.kept_slots };
         let mut elsewhere = SlotSet::new();
         for (node, peer) in self.reports.peers() {
-            elsewhere.union_with(&peer.report.in_sync);
+            if self.keeps_copies(&self.context.view(), node) {
+                elsewhere.union_with(&peer.report.in_sync);
+            }
             if (peer.report.kept, node) > (own.kept, self.context.options.me) {
                 kept.subtract(&peer.report.kept_slots);
             }
@@ -220,9 +239,13 @@ impl Roles {
         if with_copies().any(will_not_yield) {
             self.confirm_empty_start();
         }
-        let Some(clock) = evidence.snapshot.as_ref().map(|it| it.facts.clock) else { return };
-        if !evidence.outranked_slots().is_empty() {
-            self.withdraw_resumptions();
+        let Some(OwnSnapshot { facts, .. }) = &evidence.snapshot else { return };
+        let clock = facts.clock;
+        let is_back = |node| evidence.peers.get(node).is_some_and(|peer| !peer.has_crashed());
+        let has_successor =
+            facts.lag == SnapshotLag::Outlived && facts.outlived_by.iter().any(is_back);
+        if has_successor || !evidence.outranked_slots().is_empty() {
+            self.withdraw_resumptions(clock);
         }
         let is_served = self.reports.cover_all(&SlotSet::new());
         // A node that has been down may have stored a record from before this snapshot.

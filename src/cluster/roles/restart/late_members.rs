@@ -157,10 +157,9 @@ impl Roles {
         }
     }
 
-    /// Forgets the records of the members that are back, because their history has prevailed.
-    pub(super) fn withdraw_resumptions(&self) {
-        let present = self.reports.peers();
-        lock(&self.late).members.retain(|node, _| !present.contains_key(node));
+    /// Forgets the records up to `clock`, because a member with a later history is back.
+    pub(super) fn withdraw_resumptions(&self, clock: u64) {
+        lock(&self.late).members.retain(|_, record| record.at > clock);
     }
 
     /// Forgets the records of a cluster that this node has abandoned, and rejects its snapshot.

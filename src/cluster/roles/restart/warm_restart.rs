@@ -296,9 +296,9 @@ impl Roles {
     /// Prepares the snapshot of a stop, and returns whether to write one.
     ///
     /// A file has one clock. A node that has served needs a new one for its writes, so it omits the
-    /// kept copies that others have, and promotes the rest. If it may not, the file keeps its clock.
-    /// A crashed or joining node without data writes no file, which would suggest that its slots
-    /// were empty.
+    /// kept copies that others have, and promotes the rest. If it may not, the file keeps its
+    /// clock. A crashed or joining node without data writes no file, which would suggest that its
+    /// slots were empty.
     pub(crate) fn prepare_final_snapshot(&self) -> bool {
         let own = self.own_report();
         let last = self.last_copies().intersection(&own.kept_slots);

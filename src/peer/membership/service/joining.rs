@@ -375,7 +375,9 @@ impl MembershipTask {
         self.core.set_ring_grace(now, self.facts.ring_grace);
         self.core.set_replicas(self.facts.replicas);
         // Become active at once, because there is no node to sync from.
-        self.core.set_phase(now, Phase::Active);
+        if !self.is_stopping() {
+            self.core.set_phase(now, Phase::Active);
+        }
         self.resume_ring(now);
         log::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
     }
