@@ -96,6 +96,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     reach::ports,
     reach::seeds,
     reach::mtu,
+    reach::offload,
     cluster::node,
     cluster::answers,
     cluster::majority,

@@ -126,6 +126,22 @@ pub(super) fn mtu(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
+/// Checks that the network device takes the node's batches of datagrams.
+pub(super) fn offload(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "offload";
+    let paused = facts.node.as_ref().and_then(|node| node.stats.get("udp_offload_paused"));
+    let Some(paused) = paused else { return Vec::new() };
+    vec![if *paused > 0.0 {
+        Finding::warn(
+            CHECK,
+            "the network device refuses batches of datagrams, so large values take more CPU time",
+            "turn on its checksum offload (`ethtool -K DEVICE tx on`), or set peer.disable_gso",
+        )
+    } else {
+        Finding::ok(CHECK, "no batch of datagrams was refused recently")
+    }]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,6 +150,16 @@ mod tests {
 
     fn port(key: &'static str, number: u16, state: PortState) -> Port {
         Port { key, address: ([127, 0, 0, 1], number).into(), state }
+    }
+
+    #[test]
+    fn a_paused_offload_is_a_warning() {
+        let mut facts = good();
+        assert!(offload(&facts).is_empty());
+        for (paused, level) in [(0.0, Ok), (1.0, Warn)] {
+            facts.node.insert(good_node()).stats.insert("udp_offload_paused".to_owned(), paused);
+            assert_eq!(offload(&facts)[0].level, level);
+        }
     }
 
     #[test]

@@ -45,6 +45,7 @@ use chickadee_system::metrics::TransportMetrics;
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::net::Net;
+use chickadee_system::runtime::quic_socket::is_offload_paused;
 use chickadee_system::runtime::tasks::{Latch, TaskGroup, lock};
 use chickadee_system::tls::{
     self, ConfigError, Credentials, IdentityError, Possession, Proof, Secret,
@@ -469,6 +470,7 @@ impl Transport {
         metrics.relayed.set(as_gauge(self.relayed_peers().len()));
         metrics.in_flight.set(as_gauge(in_flight));
         metrics.queued_bytes.set(as_gauge(queued));
+        metrics.offload_paused.set(u8::from(is_offload_paused()));
         let is_busy = |node| {
             self.context.was_busy(node, 2 * OBSERVE_EVERY)
                 || self.context.vitals.shard_delay() >= OBSERVE_EVERY

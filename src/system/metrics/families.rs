@@ -801,6 +801,10 @@ family! {
             "Bytes queued in lanes."
             queued_bytes;
         }
+        Gauge "chickadee_udp_offload_paused" {
+            "1 while datagrams are sent one by one, because the network device has refused a batch."
+            offload_paused;
+        }
         Gauge "chickadee_udp_receive_buffer_bytes" {
             "Size of the peer socket's receive buffer."
             receive_buffer;
