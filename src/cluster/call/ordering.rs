@@ -634,6 +634,11 @@ impl OrderGuard {
         .await
     }
 
+    /// Returns whether all earlier commands on the slot have finished.
+    pub(crate) fn is_first(&self) -> bool {
+        lock(&self.order.entries).at(self.index).is_first
+    }
+
     /// Stops new commands from being pipelined behind this one. Returns whether it was itself
     /// queued behind another.
     pub(crate) fn hold_followers(&self) -> bool {

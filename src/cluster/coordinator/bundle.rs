@@ -33,7 +33,7 @@ use crate::call::bundle::{
     Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
     INITIAL_CAPACITY, ReplySink, RunTimeSink, SentBundle, may_be_bundled,
 };
-use crate::call::ordering::{CommandOutcome, Route};
+use crate::call::ordering::{CommandOutcome, OrderGuard, Route};
 use crate::call::outcome::not_sent;
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, REFERENCED_VALUE_MIN};
 use crate::roles::route::Target;
@@ -51,12 +51,14 @@ const _: () = assert!(BUNDLE_PART_MAX + OVERHEAD_MAX <= LANE_PAYLOAD_MAX);
 
 impl Coordinator {
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
+    /// Otherwise it takes `reserved`, or a new position in the command order.
     pub(super) fn add_to_bundle(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot_op: &SlotOperation<'_>,
         route: Option<Route>,
+        reserved: &mut Option<OrderGuard>,
     ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
@@ -64,7 +66,8 @@ impl Coordinator {
         if !may_be_bundled(call.row) || length > BUNDLE_PART_MAX {
             return None;
         }
-        let turn = call.order.join_as(slot_op.slot, Some(route), call.row.is_write());
+        let join = || call.order.join_as(slot_op.slot, Some(route), call.row.is_write());
+        let turn = reserved.take().unwrap_or_else(join);
         let mut gathered = lock(&bundles.0);
         let BundleList { all, next, .. } = &mut *gathered;
         let mut open = all.iter_mut().rfind(|it| it.to == route.node && it.sent.is_none());

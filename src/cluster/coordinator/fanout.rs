@@ -1,39 +1,39 @@
 //! Runs a command over many slots: splits it into parts, and merges their replies. A *part* is the
 //! command with only keys of one slot.
+//!
+//! The parts start in *steps*. A step runs this node's parts at once, and sends those of each other
+//! node in bundles. Only a part that is refused, or must wait for an earlier command, gets a call
+//! of its own.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::types::Instant;
 use chickadee_command::{CommandSpec, Merge, OwnedCommand, Property};
-use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
-use chickadee_store::{Access, KeyPlace};
-use smallvec::SmallVec;
+use chickadee_peer::wire::operation::{OperationContext, ReplyDetails};
+use chickadee_store::Access;
 
 use super::Coordinator;
 use super::merge::ReplyMerger;
 use super::pending_parts::PendingParts;
-use super::split::{CommandPart, CommandSplitter, OwnedArgs};
-use crate::call::bundle::{Bundles, INITIAL_CAPACITY};
-use crate::call::operation::ReplyTo;
-use crate::call::ordering::OrderGuard;
+use super::split::{CommandPart, CommandSplitter, OwnedArgs, Positions};
+use crate::call::bundle::Bundles;
+use crate::call::operation::{Operation, ReplyTo};
+use crate::call::ordering::{CommandOutcome, OrderGuard, Predecessors};
 use crate::call::outcome::unknown_outcome;
 use crate::call::program::Program;
-use crate::call::{CommandCall, StartResult, args_len};
+use crate::call::{CommandCall, StartResult, args_len, operation_of};
 use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::link::quorum::{PendingWrite, acknowledgements};
 use crate::locks::snapshot_read::may_be_torn;
 
-/// The parts that start next, each with the store location of its first key.
-type NextParts<'a> = SmallVec<[(CommandPart<'a>, Option<KeyPlace>); READ_AHEAD_MAX]>;
-
 /// A split command whose first parts have been started.
 struct FanOut {
-    /// The parts that have not started yet. `guards` holds their positions in the connection's
-    /// command order.
+    /// The parts that have not started yet. After the first step, `guards` holds their positions in
+    /// the connection's command order.
     parts: CommandSplitter,
-    guards: Vec<OrderGuard>,
+    guards: VecDeque<OrderGuard>,
     merged: ReplyMerger,
     in_flight: PendingParts,
     /// Local writes that await acknowledgements.
@@ -43,28 +43,6 @@ struct FanOut {
     /// The start time, if the command is a read that must see either all of a transaction's writes
     /// or none.
     began: Option<Instant>,
-}
-
-/// The buffers for the replies of the parts that run on this node.
-#[derive(Default)]
-struct LocalReplies {
-    current: Vec<u8>,
-    /// The rest of an allocation that short replies share.
-    shared: BytesMut,
-}
-
-impl LocalReplies {
-    /// Takes the current reply. A long one is not copied.
-    fn take(&mut self) -> Bytes {
-        if self.current.len() > INITIAL_CAPACITY / 4 {
-            return std::mem::take(&mut self.current).into();
-        }
-        if self.shared.capacity() < self.current.len() {
-            self.shared = BytesMut::with_capacity(INITIAL_CAPACITY);
-        }
-        self.shared.extend_from_slice(&self.current);
-        self.shared.split().freeze()
-    }
 }
 
 impl Coordinator {
@@ -92,15 +70,18 @@ impl Coordinator {
         let wants_ledger_age = call.row.id.has(Property::SnapshotRead) && total > 1;
         let mut fan_out = FanOut {
             parts,
-            guards: Vec::new(),
+            guards: VecDeque::new(),
             merged: ReplyMerger::new(merge, total, call.proto, call.reply_limit),
             in_flight: PendingParts::default(),
             written: Vec::new(),
             context: OperationContext { wants_ledger_age, ..context.clone() },
             began: wants_ledger_age.then(|| self.context.clock.now()),
         };
+        if !context.wants_lookup {
+            fan_out.merged.omit_lookups();
+        }
         let bundles = Bundles::default();
-        self.start_parts(&CommandCall { bundles: Some(&bundles), ..*call }, &mut fan_out);
+        self.start_step(&CommandCall { bundles: Some(&bundles), ..*call }, &mut fan_out);
         let FanOut { parts, guards, merged, in_flight, written, began, .. } = &mut fan_out;
         // Later commands of the connection may follow these parts.
         self.send_open(&bundles);
@@ -115,59 +96,103 @@ impl Coordinator {
             fan_out.merged.encode(out);
             return StartResult::Done;
         }
-        self.end_fan_out(call, fan_out)
+        self.end_fan_out(call, fan_out, bundles)
     }
 
-    /// Starts the parts that may be in flight together.
-    fn start_parts(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: &mut FanOut) {
-        let FanOut { parts, merged, in_flight, written, context, .. } = fan_out;
-        let mut next = NextParts::new();
-        let mut local = LocalReplies::default();
-        while !can_skip_rest(call.row, merged) {
-            self.prepare_parts(call, parts, FAN_OUT_MAX - in_flight.len(), &mut next);
+    /// Starts as many parts as may be in flight, up to [`FAN_OUT_STEP`] keys. The first keys of
+    /// several parts are prefetched together.
+    fn start_step(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: &mut FanOut) {
+        let end = fan_out.parts.consumed() + FAN_OUT_STEP;
+        let mut next = Vec::with_capacity(READ_AHEAD_MAX);
+        let mut args = Vec::new();
+        let mut reply = Vec::new();
+        while !can_skip_rest(call.row, &fan_out.merged) {
+            let count = READ_AHEAD_MAX.min(FAN_OUT_MAX - fan_out.in_flight.len());
+            next.clear();
+            while next.len() < count
+                && fan_out.parts.consumed() < end
+                && let Some(part) = fan_out.parts.next_part()
+            {
+                let name = fan_out.parts.first_key(&part, call.args);
+                next.push((self.context.store.place_in(part.slot, call.db, name), part));
+            }
             if next.is_empty() {
                 break;
             }
-            for (CommandPart { slot, args, positions }, place) in next.drain(..) {
-                let reply_limit = merged.reply_limit();
-                let call = CommandCall { args: &args, place: place.as_ref(), reply_limit, ..*call };
-                local.current.clear();
-                let mut details = ReplyDetails::default();
-                let to = ReplyTo::detailed(&mut local.current, &mut details);
-                match self.route_operation(&call, context, slot, to) {
-                    StartResult::Done => merged
-                        .add_detailed(&positions, OperationReply { bytes: local.take(), details }),
-                    StartResult::Written(awaited) => {
-                        merged.add(&positions, local.take());
-                        written.push(awaited);
-                    }
-                    StartResult::Waiting(reply) => in_flight.push(positions, reply),
-                    StartResult::Bundled(place) => in_flight.push_bundled(positions, place),
+            self.warm(next.iter().map(|(place, _)| place), Access::of(call.row.is_write()));
+            for (place, part) in &next {
+                fan_out.parts.select(part, call.args, &mut args);
+                let reply_limit = fan_out.merged.reply_limit();
+                let call = CommandCall { args: &args, place: Some(place), reply_limit, ..*call };
+                if !self.read_own_key(&call, part, fan_out) {
+                    self.start_part(&call, part, fan_out, &mut reply);
                 }
             }
         }
     }
 
-    /// Moves up to `count` parts to `next`, and prefetches their first keys together. Takes none
-    /// once [`FAN_OUT_STEP`] keys have started.
-    fn prepare_parts<'a>(
+    /// Runs a part that reads one key of this node, without a reply in between. Returns `false` for
+    /// any other part.
+    #[inline]
+    fn read_own_key(
         &self,
-        call: &CommandCall<'a>,
-        parts: &mut CommandSplitter,
-        count: usize,
-        next: &mut NextParts<'a>,
-    ) {
-        let arg = |at| call.args.get(at).copied().unwrap_or_default();
-        while next.len() < count.min(READ_AHEAD_MAX)
-            && parts.consumed() < FAN_OUT_STEP
-            && let Some(part) = parts.next(arg)
+        call: &CommandCall<'_>,
+        part: &CommandPart,
+        fan_out: &mut FanOut,
+    ) -> bool {
+        let FanOut { parts, guards, merged, context, .. } = fan_out;
+        let CommandCall { row: spec, args: &[_, name], now, place, .. } = *call else {
+            return false;
+        };
+        let is_unordered = || call.order.predecessors(part.slot) == Predecessors::Nothing;
+        if !context.wants_ledger_age
+            || !self.roles.hints().is_own(part.slot)
+            || !guards.front().map_or_else(is_unordered, OrderGuard::is_first)
         {
-            let place = |name: &&[u8]| self.context.store.place_in(part.slot, call.db, name);
-            let place = part.args.get(1).map(place);
-            next.push((part, place));
+            return false;
         }
-        let places = next.iter().filter_map(|(_, place)| place.as_ref());
-        self.warm(places, Access::of(call.row.is_write()));
+        let slot_op = &operation_of(call, part.slot);
+        let operation = Operation { spec, slot_op, context, now, place };
+        let has_read = self.executor.primary.read_key(operation, name, |entry, ledger_age| {
+            merged.add_ledger_age(ledger_age);
+            merged.add_entry(parts.positions(part)[0], entry);
+        });
+        if has_read && let Some(mut turn) = guards.pop_front() {
+            turn.set_outcome(CommandOutcome::Read);
+        }
+        has_read
+    }
+
+    /// Starts a part, whose arguments `call` has. `reply` is a buffer for reuse.
+    #[inline]
+    fn start_part(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        part: &CommandPart,
+        fan_out: &mut FanOut,
+        reply: &mut Vec<u8>,
+    ) {
+        let FanOut { parts, guards, merged, in_flight, written, context, .. } = fan_out;
+        let positions = parts.positions(part);
+        reply.clear();
+        let mut details = ReplyDetails::default();
+        let to = ReplyTo::detailed(reply, &mut details);
+        let started = match guards.pop_front() {
+            None => self.route_operation(call, context, part.slot, to),
+            Some(turn) => self.start_in_turn(call, context, part.slot, turn, to),
+        };
+        match started {
+            StartResult::Done => {}
+            StartResult::Written(awaited) => written.push(awaited),
+            StartResult::Waiting(reply) => {
+                return in_flight.push(Positions::from_slice(positions), reply);
+            }
+            StartResult::Bundled(place) => {
+                return in_flight.push_bundled(Positions::from_slice(positions), place);
+            }
+        }
+        merged.add_ledger_age(details.ledger_age);
+        merged.add_local(positions, reply);
     }
 
     /// Returns whether the parts of a read may have seen only some of a transaction's writes.
@@ -179,36 +204,40 @@ impl Coordinator {
 
     /// Starts the remaining parts as earlier ones finish, and waits for all. If the command is a
     /// read that may have seen only some of a transaction's writes, runs it again as a transaction.
-    fn end_fan_out(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: FanOut) -> StartResult {
-        let FanOut { mut parts, guards, mut merged, mut in_flight, written, context, began } =
-            fan_out;
+    fn end_fan_out(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        mut fan_out: FanOut,
+        bundles: Bundles,
+    ) -> StartResult {
         let (coordinator, CommandCall { row: spec, db, proto, port, reply_limit: room, .. }) =
             (Arc::clone(self), *call);
-        let later = (!guards.is_empty() || began.is_some()).then(|| OwnedArgs::of(call.args));
+        let has_steps = !fan_out.guards.is_empty();
+        let later = (has_steps || fan_out.began.is_some()).then(|| OwnedArgs::of(call.args));
         let connection = Arc::clone(call.order);
-        // Each part's arguments stay charged to the transient memory until the part starts.
         let mut permit =
             later.as_ref().and_then(|_| self.context.transient_memory.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {
-            let mut guards = guards.into_iter();
+            let args =
+                later.as_ref().filter(|_| has_steps).map_or_else(Vec::new, OwnedArgs::borrowed);
             let mut looked_at = 0;
-            while !can_skip_rest(spec, &merged) {
-                if in_flight.len() < FAN_OUT_MAX
-                    && let Some((guard, args)) = guards.next().zip(later.as_ref())
-                    && let Some(part) = parts.next(|at| args.get(at))
-                {
-                    if let Some(held) = &mut permit {
-                        held.release(part.args.iter().map(|arg| arg.len()).sum());
-                    }
-                    let args = &*part.args;
-                    let room = merged.reply_limit();
+            while !can_skip_rest(spec, &fan_out.merged) {
+                // A step for only a few parts would not fill its bundles.
+                if !fan_out.guards.is_empty() && fan_out.in_flight.len() <= FAN_OUT_MAX / 2 {
+                    tokio::task::yield_now().await;
+                    let from = fan_out.parts.consumed();
                     let now = coordinator.context.clock.wall();
-                    let guards = &Arc::default();
-                    let alone = CommandCall::standalone(spec, args, guards, now);
-                    let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
-                    let reply = coordinator.run_in_turn(&call, &context, part.slot, guard);
-                    in_flight.push(part.positions, reply);
-                } else if let Some(keys) = in_flight.merge_next(&mut merged).await {
+                    let alone = CommandCall::standalone(spec, &args, &connection, now);
+                    let call = CommandCall { db, proto, port, bundles: Some(&bundles), ..alone };
+                    coordinator.start_step(&call, &mut fan_out);
+                    for sent in coordinator.send_bundles_as(&bundles) {
+                        fan_out.in_flight.add_bundle(sent);
+                    }
+                    // A part's arguments stay charged to the transient memory until it starts.
+                    if let Some(held) = &mut permit {
+                        held.release(fan_out.parts.bytes_since(from, &args));
+                    }
+                } else if let Some(keys) = fan_out.in_flight.merge_next(&mut fan_out.merged).await {
                     looked_at += keys;
                     if looked_at >= FAN_OUT_STEP {
                         looked_at = 0;
@@ -218,6 +247,7 @@ impl Coordinator {
                     break;
                 }
             }
+            let FanOut { mut merged, written, context, began, .. } = fan_out;
             if let Some(args) = later.filter(|_| coordinator.is_torn(began, &merged)) {
                 drop((merged, permit));
                 let command = OwnedCommand { spec, db, args: args.into_args() };

@@ -2,15 +2,16 @@
 //! only the keys of one slot.
 //!
 //! Values are never decoded. Each stays a slice of its part's reply, and is copied once, into the
-//! client's reply.
+//! client's reply. Short values of this node are collected in one buffer instead.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use chickadee_base::limits::REPLY_LIMIT_MIN;
 use chickadee_base::resp::{Encoder, Proto, Reply, elements, errors};
-use chickadee_command::Merge;
 use chickadee_command::lookups::{Lookups, TRAILER_MAX};
+use chickadee_command::{EntryView, Merge};
 use chickadee_peer::wire::operation::OperationReply;
 
 use crate::call::error_reply;
@@ -19,11 +20,15 @@ use crate::call::error_reply;
 const NOT_UNDERSTOOD: &str = "ERR BUG: a part's reply was not understood";
 /// The head of the reply to a part with one key, as most parts are.
 const ONE_ELEMENT: &[u8] = b"*1\r\n";
+/// The longest value of this node that is cheaper to copy than to give a buffer of its own.
+const SHORT_VALUE_MAX: usize = 512;
 
 /// The replies of the parts, merged so far.
 pub(super) struct ReplyMerger {
     proto: Proto,
     answer: MergeState,
+    /// The encoded short values.
+    short: Vec<u8>,
     /// The bytes still available for the replies of further parts.
     reply_limit: usize,
     /// The lowest age of an intent table that a part has reported: the milliseconds since a
@@ -35,9 +40,25 @@ pub(super) struct ReplyMerger {
 
 enum MergeState {
     Sum(i64),
-    Values(Vec<Bytes>),
+    Values(Vec<EncodedValue>),
     Ok,
     Failed(Bytes),
+}
+
+enum EncodedValue {
+    /// A range of [`ReplyMerger::short`].
+    Short(Range<usize>),
+    Shared(Bytes),
+}
+
+impl EncodedValue {
+    #[inline]
+    fn bytes<'a>(&'a self, short: &'a [u8]) -> &'a [u8] {
+        match self {
+            Self::Short(range) => &short[range.clone()],
+            Self::Shared(bytes) => bytes,
+        }
+    }
 }
 
 impl ReplyMerger {
@@ -45,12 +66,15 @@ impl ReplyMerger {
     pub(super) fn new(merge: Merge, total: usize, proto: Proto, reply_limit: usize) -> Self {
         let answer = match merge {
             Merge::Sum => MergeState::Sum(0),
-            Merge::Array => MergeState::Values(vec![Bytes::new(); total]),
+            Merge::Array => {
+                MergeState::Values((0..total).map(|_| EncodedValue::Short(0..0)).collect())
+            }
             Merge::Ok => MergeState::Ok,
         };
         Self {
             proto,
             answer,
+            short: Vec::new(),
             reply_limit: reply_limit.max(REPLY_LIMIT_MIN),
             ledger_age: None,
             lookups: Some(Lookups::default()),
@@ -75,50 +99,123 @@ impl ReplyMerger {
 
     /// Adds the reply of a part whose values belong at `positions`.
     pub(super) fn add(&mut self, positions: &[usize], mut reply: Bytes) {
-        if self.has_failed() {
-            return;
-        }
-        let mut lookups = self.lookups.unwrap_or_default();
-        let length = lookups.add_trailer(&reply);
-        self.lookups = (self.lookups.is_some() && length < reply.len()).then_some(lookups);
-        reply.truncate(length);
-        if reply.starts_with(b"-") {
-            self.answer = MergeState::Failed(reply);
-        } else if let Err(text) = self.merge(positions, reply) {
-            self.answer = MergeState::Failed(error_reply(self.proto, text));
+        if let Some(length) = self.add_unless_values(&reply) {
+            reply.truncate(length);
+            self.add_values(positions, reply);
         }
     }
 
     /// Like [`Self::add`], for a reply that may report the age of its slot's intent table.
     pub(super) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
-        self.ledger_age = self.ledger_age.into_iter().chain(reply.details.ledger_age).min();
+        self.add_ledger_age(reply.details.ledger_age);
         self.add(positions, reply.bytes);
     }
 
-    /// Merges a successful reply, or returns the error to send to the client instead.
-    fn merge(&mut self, positions: &[usize], mut reply: Bytes) -> Result<(), &'static str> {
-        match &mut self.answer {
-            MergeState::Sum(sum) => match Reply::decode(&reply) {
-                Ok(Some((Reply::Integer(count), _))) => *sum = sum.saturating_add(count),
-                _ => return Err(NOT_UNDERSTOOD),
-            },
-            MergeState::Values(values) => {
-                let left =
-                    self.reply_limit.checked_sub(reply.len()).ok_or(errors::REPLY_TOO_LONG)?;
-                if let ([place], true) = (positions, reply.starts_with(ONE_ELEMENT)) {
-                    reply.advance(ONE_ELEMENT.len());
-                    values[*place] = reply;
-                } else {
-                    let found = elements(&reply).filter(|found| found.len() == positions.len());
-                    for (place, value) in positions.iter().zip(found.ok_or(NOT_UNDERSTOOD)?) {
-                        values[*place] = value;
-                    }
-                }
-                self.reply_limit = left;
-            }
-            MergeState::Ok | MergeState::Failed(_) => {}
+    /// Like [`Self::add`], for a reply in a buffer that the caller reuses, unless this takes it.
+    pub(super) fn add_local(&mut self, positions: &[usize], reply: &mut Vec<u8>) {
+        let Some(length) = self.add_unless_values(reply) else { return };
+        reply.truncate(length);
+        if length > SHORT_VALUE_MAX {
+            self.add_values(positions, std::mem::take(reply).into());
+        } else if let ([position], Some(value)) = (positions, reply.strip_prefix(ONE_ELEMENT)) {
+            let start = self.short.len();
+            self.short.extend_from_slice(value);
+            self.put(*position, EncodedValue::Short(start..self.short.len()));
+        } else {
+            self.add_values(positions, Bytes::copy_from_slice(reply));
         }
-        Ok(())
+    }
+
+    /// Adds the entry that a read of one key has found: its string, or its existence.
+    #[inline]
+    pub(super) fn add_entry(&mut self, position: usize, entry: Option<EntryView<'_>>) {
+        if let Some(lookups) = &mut self.lookups {
+            lookups.add_one(entry.is_some());
+        }
+        if let MergeState::Sum(sum) = &mut self.answer {
+            *sum = sum.saturating_add(i64::from(entry.is_some()));
+            return;
+        }
+        // A value of another type counts as missing.
+        match entry.and_then(|entry| entry.string().ok()).map(|string| string.value) {
+            Some(value) if value.len() > self.reply_limit => self.fail(errors::REPLY_TOO_LONG),
+            Some(value) if value.len() > SHORT_VALUE_MAX => {
+                let mut own = Vec::new();
+                Encoder::new(&mut own, self.proto).bulk(value);
+                self.put(position, EncodedValue::Shared(own.into()));
+            }
+            value => {
+                let start = self.short.len();
+                Encoder::new(&mut self.short, self.proto).optional(value);
+                self.put(position, EncodedValue::Short(start..self.short.len()));
+            }
+        }
+    }
+
+    /// Leaves the hits and misses out of the reply.
+    pub(super) const fn omit_lookups(&mut self) {
+        self.lookups = None;
+    }
+
+    /// Adds the age of the intent table of a part's slot.
+    #[inline]
+    pub(super) fn add_ledger_age(&mut self, age: Option<u64>) {
+        if let Some(age) = age {
+            self.ledger_age = Some(self.ledger_age.map_or(age, |other| other.min(age)));
+        }
+    }
+
+    /// Merges a reply, except its values. If it has some, returns its length without the trailer.
+    #[inline]
+    fn add_unless_values(&mut self, reply: &[u8]) -> Option<usize> {
+        let mut lookups = self.lookups.unwrap_or_default();
+        let length = lookups.add_trailer(reply);
+        if !self.has_failed() {
+            self.lookups = (self.lookups.is_some() && length < reply.len()).then_some(lookups);
+        }
+        match (&mut self.answer, &reply[..length]) {
+            (MergeState::Sum(_) | MergeState::Values(_) | MergeState::Ok, error @ [b'-', ..]) => {
+                self.answer = MergeState::Failed(Bytes::copy_from_slice(error));
+            }
+            (MergeState::Values(_), _) => return Some(length),
+            (MergeState::Sum(sum), [b':', digit @ b'0'..=b'9', b'\r', b'\n']) => {
+                *sum = sum.saturating_add(i64::from(digit - b'0'));
+            }
+            (MergeState::Sum(sum), reply) => match Reply::decode(reply) {
+                Ok(Some((Reply::Integer(count), _))) => *sum = sum.saturating_add(count),
+                _ => self.fail(NOT_UNDERSTOOD),
+            },
+            (MergeState::Ok | MergeState::Failed(_), _) => {}
+        }
+        None
+    }
+
+    fn add_values(&mut self, positions: &[usize], mut reply: Bytes) {
+        if let ([position], true) = (positions, reply.starts_with(ONE_ELEMENT)) {
+            reply.advance(ONE_ELEMENT.len());
+            self.put(*position, EncodedValue::Shared(reply));
+        } else if let Some(found) = elements(&reply).filter(|it| it.len() == positions.len()) {
+            for (position, value) in positions.iter().zip(found) {
+                self.put(*position, EncodedValue::Shared(value));
+            }
+        } else {
+            self.fail(NOT_UNDERSTOOD);
+        }
+    }
+
+    #[inline]
+    fn put(&mut self, position: usize, value: EncodedValue) {
+        let MergeState::Values(values) = &mut self.answer else { return };
+        let Some(left) = self.reply_limit.checked_sub(value.bytes(&self.short).len()) else {
+            return self.fail(errors::REPLY_TOO_LONG);
+        };
+        self.reply_limit = left;
+        values[position] = value;
+    }
+
+    #[cold]
+    fn fail(&mut self, text: &str) {
+        self.answer = MergeState::Failed(error_reply(self.proto, text));
     }
 
     /// Appends the reply for the client.
@@ -129,11 +226,12 @@ impl ReplyMerger {
             MergeState::Sum(sum) => reply.integer(sum),
             MergeState::Ok => reply.ok(),
             MergeState::Values(values) => {
-                reply.reserve(values.iter().map(Bytes::len).sum::<usize>() + TRAILER_MAX);
+                let lengths = values.iter().map(|value| value.bytes(&self.short).len());
+                reply.reserve(lengths.sum::<usize>() + TRAILER_MAX);
                 reply.array(values.len());
                 // Iterate by value, so that a part's reply is freed with its last value.
                 for value in values {
-                    reply.encoded(&value);
+                    reply.encoded(value.bytes(&self.short));
                 }
             }
         }
@@ -159,7 +257,7 @@ mod tests {
     fn values_are_merged_in_key_order() {
         let mut values = merged(Merge::Array, 4);
         values.add(&[3, 0], Bytes::from_static(b"*2\r\n$1\r\na\r\n$-1\r\n"));
-        assert_eq!(values.reply_limit(), 10_000 - 16);
+        assert_eq!(values.reply_limit(), 10_000 - 12);
         values.add(&[1, 2], Bytes::from_static(b"*2\r\n$2\r\n\r\n\r\n$1\r\nb\r\n"));
         let reply = "*4\r\n$-1\r\n$2\r\n\r\n\r\n$1\r\nb\r\n$1\r\na\r\n";
         assert_eq!(encoded(values), reply);

@@ -13,16 +13,16 @@ use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
 use chickadee_store::{Access, KeyPlace};
-use chickadee_system::runtime::tasks::BoxFuture;
 use futures_util::FutureExt;
 
 use super::Coordinator;
 use super::retry::identify;
 use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::call::ordering::{OrderGuard, Predecessors, Route};
+use crate::call::ordering::{CommandOutcome, OrderGuard, Predecessors, Route};
 use crate::call::standalone::run_standalone;
 use crate::call::{CommandCall, ReplyOptions, StartResult, args_len, operation_of};
 use crate::fault_injection::Rule;
+use crate::primary::execute::Disposition;
 use crate::roles::route::Target;
 use crate::transient_memory::MEMORY_BUSY;
 
@@ -149,7 +149,8 @@ impl Coordinator {
         let mut slot_op = operation_of(call, slot);
         let spec = call.row;
         (slot_op.failover, slot_op.term) = (target.failover, target.term);
-        if let Some(place) = self.add_to_bundle(call, context, &slot_op, target.route()) {
+        if let Some(place) = self.add_to_bundle(call, context, &slot_op, target.route(), &mut None)
+        {
             return StartResult::Bundled(place);
         }
         if let Some(bundles) = call.bundles {
@@ -188,16 +189,43 @@ impl Coordinator {
         StartResult::Waiting(Box::pin(command.run(target, answers, sent)))
     }
 
-    /// Runs a command whose position in the command order was reserved earlier.
-    pub(super) fn run_in_turn(
+    /// Starts an operation whose position in the command order was reserved earlier. No later
+    /// command on its slot starts before it has finished.
+    pub(super) fn start_in_turn(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot: Slot,
-        turn: OrderGuard,
-    ) -> BoxFuture<'static, OperationReply> {
-        let envelope = Envelope::new(call.row, operation_of(call, slot), context);
-        Box::pin(self.proxied_command(&envelope, |_| turn).retry(None))
+        mut turn: OrderGuard,
+        reply: ReplyTo<'_>,
+    ) -> StartResult<OperationReply> {
+        let CommandCall { row: spec, now, place, .. } = *call;
+        let mut slot_op = operation_of(call, slot);
+        let target = if turn.is_first() { self.roles.route(slot) } else { Target::default() };
+        if target.node == Some(self.context.options.me) {
+            let operation = Operation { spec, slot_op: &slot_op, context, now, place };
+            if let Disposition::Reply(awaited) =
+                self.executor.execute_locally(operation, reply).into()
+            {
+                turn.set_outcome(if spec.is_write() {
+                    CommandOutcome::Served
+                } else {
+                    CommandOutcome::Read
+                });
+                return awaited.map_or(StartResult::Done, StartResult::Written);
+            }
+        } else {
+            slot_op.term = target.term;
+            let mut reserved = Some(turn);
+            if let Some(place) =
+                self.add_to_bundle(call, context, &slot_op, target.route(), &mut reserved)
+            {
+                return StartResult::Bundled(place);
+            }
+            turn = reserved.expect("only a bundle takes the turn");
+        }
+        let envelope = Envelope::new(spec, operation_of(call, slot), context);
+        StartResult::Waiting(Box::pin(self.proxied_command(&envelope, |_| turn).retry(None)))
     }
 
     /// Runs an operation at the primary of `slot`. `db` does not apply to the commands inside an

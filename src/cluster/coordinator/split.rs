@@ -1,5 +1,7 @@
 //! Splits a multi-key command into parts. Each has a bounded number of keys, all of one slot.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::Slot;
@@ -7,17 +9,17 @@ use chickadee_command::CommandSpec;
 use chickadee_command::table::parse::keys;
 use smallvec::SmallVec;
 
+use crate::call::args_len;
 use crate::limits::FAN_OUT_STEP;
 
 /// The positions of a part's values in the reply. Most parts have one key.
 pub(super) type Positions = SmallVec<[usize; 2]>;
 
 /// A part of a command.
-pub(super) struct CommandPart<'a> {
+pub(super) struct CommandPart {
     pub(super) slot: Slot,
-    /// The command's name and the part's arguments.
-    pub(super) args: SmallVec<[&'a [u8]; 3]>,
-    pub(super) positions: Positions,
+    /// Its range in the splitter's list of keys.
+    keys: Range<usize>,
 }
 
 /// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
@@ -25,8 +27,10 @@ pub(super) struct CommandPart<'a> {
 #[derive(Clone)]
 pub(super) struct CommandSplitter {
     spec: &'static CommandSpec,
-    /// The slot of each key, and its position among the keys.
-    keys: Vec<(Slot, usize)>,
+    /// The slot of each key, in ascending order.
+    slots: Vec<Slot>,
+    /// The position of each of those keys in the command.
+    positions: Vec<usize>,
     /// The number of keys in the parts yielded so far.
     consumed: usize,
 }
@@ -40,20 +44,24 @@ pub(crate) struct OwnedArgs {
 impl CommandSplitter {
     pub(super) fn of(spec: &'static CommandSpec, args: &[&[u8]]) -> Self {
         let mut all = Vec::with_capacity(args.len() / usize::from(spec.keys.step).max(1));
-        keys(spec, args).for_each(|name| all.push((slot_of(name), all.len())));
+        // One number sorts faster than a pair.
+        keys(spec, args)
+            .for_each(|name| all.push((u64::from(slot_of(name).get()) << 48) | all.len() as u64));
         all.sort_unstable();
-        Self { spec, keys: all, consumed: 0 }
+        let slots = all.iter().map(|key| Slot::from_hash((key >> 48) as u16)).collect();
+        let positions = all.into_iter().map(|key| (key & 0xffff_ffff) as usize).collect();
+        Self { spec, slots, positions, consumed: 0 }
     }
 
     /// Returns the number of keys in all parts.
     pub(super) const fn total(&self) -> usize {
-        self.keys.len()
+        self.slots.len()
     }
 
     /// Returns the slot of a command that makes only one part.
     pub(super) fn only_slot(&self) -> Option<Slot> {
-        let slot = self.keys.first()?.0;
-        (self.keys.last()?.0 == slot && self.keys.len() <= FAN_OUT_STEP).then_some(slot)
+        let slot = *self.slots.first()?;
+        (*self.slots.last()? == slot && self.total() <= FAN_OUT_STEP).then_some(slot)
     }
 
     /// Returns the number of keys in the parts yielded so far.
@@ -63,29 +71,60 @@ impl CommandSplitter {
 
     /// Returns the slot of each remaining part.
     pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
-        let rest = self.keys.get(self.consumed..).unwrap_or_default();
-        let of_slots = rest.chunk_by(|(slot, _), (other, _)| slot == other);
-        of_slots.flat_map(|keys| keys.chunks(FAN_OUT_STEP)).filter_map(|part| Some(part.first()?.0))
+        let of_slots = self.slots[self.consumed..].chunk_by(Slot::eq);
+        of_slots.flat_map(|keys| keys.iter().step_by(FAN_OUT_STEP)).copied()
     }
 
-    /// Returns the next part. `arg` looks up an argument of the command by its index.
-    pub(super) fn next<'a>(&mut self, arg: impl Fn(usize) -> &'a [u8]) -> Option<CommandPart<'a>> {
-        let rest = self.keys.get(self.consumed..)?;
-        let slot = rest.first()?.0;
-        let keys = rest.iter().take(FAN_OUT_STEP).take_while(|(other, _)| *other == slot);
-        let first = usize::from(self.spec.keys.first);
-        let step = usize::from(self.spec.keys.step);
-        let mut positions = Positions::new();
-        let mut args = SmallVec::new();
-        args.push(arg(0));
-        for &(_, place) in keys {
-            positions.push(place);
-            for offset in 0..step {
-                args.push(arg(first + place * step + offset));
+    /// Returns the next part.
+    #[inline]
+    pub(super) fn next_part(&mut self) -> Option<CommandPart> {
+        let start = self.consumed;
+        let slot = *self.slots.get(start)?;
+        self.consumed += 1;
+        while self.slots.get(self.consumed) == Some(&slot) && self.consumed - start < FAN_OUT_STEP {
+            self.consumed += 1;
+        }
+        Some(CommandPart { slot, keys: start..self.consumed })
+    }
+
+    /// Returns the positions of a part's values in the reply.
+    #[inline]
+    pub(super) fn positions(&self, part: &CommandPart) -> &[usize] {
+        &self.positions[part.keys.clone()]
+    }
+
+    /// Returns a part's first key, given the arguments of the command.
+    #[inline]
+    pub(super) fn first_key<'a>(&self, part: &CommandPart, args: &[&'a [u8]]) -> &'a [u8] {
+        args[self.index_of(self.positions[part.keys.start])]
+    }
+
+    /// Replaces the contents of `own` with the command's name and a part's share of `args`.
+    #[inline]
+    pub(super) fn select<'a>(
+        &self,
+        part: &CommandPart,
+        args: &[&'a [u8]],
+        own: &mut Vec<&'a [u8]>,
+    ) {
+        own.clear();
+        own.push(args[0]);
+        for position in self.positions(part) {
+            for index in self.index_of(*position)..self.index_of(position + 1) {
+                own.push(args.get(index).copied().unwrap_or_default());
             }
         }
-        self.consumed += positions.len();
-        Some(CommandPart { slot, args, positions })
+    }
+
+    /// Returns the size of the arguments that were yielded since [`Self::consumed`] was `from`.
+    pub(super) fn bytes_since(&self, from: usize, args: &[&[u8]]) -> usize {
+        let of_key = |at: &usize| args.get(self.index_of(*at)..self.index_of(at + 1));
+        self.positions[from..self.consumed].iter().filter_map(of_key).map(args_len).sum()
+    }
+
+    #[inline]
+    fn index_of(&self, position: usize) -> usize {
+        usize::from(self.spec.keys.first) + position * usize::from(self.spec.keys.step)
     }
 }
 
@@ -107,12 +146,10 @@ impl OwnedArgs {
         self.ends.iter().map(|end| bytes.slice(std::mem::replace(&mut start, *end)..*end)).collect()
     }
 
-    /// Returns an argument, or an empty slice if the index is out of range.
-    pub(super) fn get(&self, at: usize) -> &[u8] {
-        let start =
-            at.checked_sub(1).and_then(|before| self.ends.get(before)).copied().unwrap_or(0);
-        let end = self.ends.get(at).copied().unwrap_or(start);
-        self.bytes.get(start..end).unwrap_or_default()
+    /// Borrows all arguments.
+    pub(super) fn borrowed(&self) -> Vec<&[u8]> {
+        let mut start = 0;
+        self.ends.iter().map(|end| &self.bytes[std::mem::replace(&mut start, *end)..*end]).collect()
     }
 }
 
@@ -121,6 +158,11 @@ mod tests {
     use chickadee_command::table::lookup;
 
     use super::*;
+
+    struct SelectedPart<'a> {
+        positions: Vec<usize>,
+        args: Vec<&'a [u8]>,
+    }
 
     #[test]
     fn a_command_is_split_by_slot_and_by_many_keys() {
@@ -132,9 +174,11 @@ mod tests {
         assert_eq!(parts.only_slot(), None);
         let slots: Vec<Slot> = parts.slots().collect();
         let mut all = Vec::new();
-        while let Some(part) = parts.next(|at| copied.get(at)) {
+        while let Some(part) = parts.next_part() {
             assert_eq!(part.slot, slots[all.len()]);
-            all.push(part);
+            let mut args = Vec::new();
+            parts.select(&part, &copied.borrowed(), &mut args);
+            all.push(SelectedPart { positions: parts.positions(&part).to_vec(), args });
         }
         assert_eq!((all.len(), parts.consumed()), (slots.len(), FAN_OUT_STEP + 2));
         all.sort_by_key(|part| part.positions[0]);

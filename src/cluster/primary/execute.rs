@@ -6,7 +6,10 @@ use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::resp::errors;
 use chickadee_base::types::{Key, Receipt};
 use chickadee_command::table::parse;
-use chickadee_command::{CommandSpec, Flags, Keyspace as _, blocking, transaction};
+use chickadee_command::{
+    CommandSpec, EntryView, Flags, Keyspace as _, Merge, Runs, blocking, transaction,
+};
+use chickadee_peer::quarantine::thread::{Stage, begin_stage};
 use chickadee_peer::wire::message::{Response, SlotOperation};
 use chickadee_store::{Shard, SlotHeader};
 
@@ -14,7 +17,7 @@ use super::Primary;
 use super::eviction::{memory_needed, needs_memory, reserve_memory};
 use super::keyspace::{MemoryShortage, SlotKeyspace};
 use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::call::{error_reply, proto_of};
+use crate::call::{error_reply, hazard, proto_of};
 use crate::fault_injection::Rule;
 use crate::limits::RESERVE_ATTEMPTS_MAX;
 use crate::link::ToDrive;
@@ -95,6 +98,36 @@ impl Primary {
         }
         self.usage.observe_operation(&mut shard, operation, reply.out.len() - start);
         self.end_without_writes(&mut shard, operation, &reply.out[start..], to_drive)
+    }
+
+    /// Executes a part of `MGET` or `EXISTS` that has one key, for a client of this node. Instead
+    /// of encoding a reply, it passes the entry and the age of the slot's intent table to `found`.
+    /// Returns `false` if the part must take the path of any other operation.
+    #[inline]
+    pub(crate) fn read_key(
+        &self,
+        operation: Operation<'_, '_>,
+        name: &[u8],
+        found: impl FnOnce(Option<EntryView<'_>>, Option<u64>),
+    ) -> bool {
+        let Operation { spec, slot_op, .. } = operation;
+        let Some(_running) = hazard::enter_operation(spec, slot_op) else { return false };
+        let mut shard = self.context.store.lock(slot_op.slot);
+        if self.obstacle(&mut shard, operation).is_some() {
+            return false;
+        }
+        begin_stage(Stage::Locked);
+        let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
+        let age = keyspace.ledger_age();
+        let wants_value = matches!(spec.runs, Runs::FanOut(Merge::Array));
+        let entry = if wants_value { keyspace.get(name) } else { keyspace.peek(name) };
+        let bytes = match entry.map(EntryView::string) {
+            Some(Ok(string)) if wants_value => string.value.len(),
+            _ => 0,
+        };
+        found(entry, age);
+        self.usage.observe_operation(&mut shard, operation, bytes);
+        true
     }
 
     /// Ends an operation that wrote nothing. Only a chained one gets a receipt.

@@ -6,10 +6,10 @@
 //! `watchers` compares its effect on `WATCH`.
 //!
 //! This file has the harness, and the tests of strings, keys and the protocol. The other tests are
-//! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts` and `slots`
-//! (several commands or keys), `channels`, `notifications`, `clients`, `sessions`, `users` and
-//! `exporter` (the server), `newer` (what only Redis 8 or Valkey has), and `wording` (the texts
-//! that must differ).
+//! in the modules `types`, `bits` and `streams` (values), `transactions`, `scripts`, `slots` and
+//! `many_keys` (several commands or keys), `channels`, `notifications`, `clients`, `sessions`,
+//! `users` and `exporter` (the server), `newer` (what only Redis 8 or Valkey has), and `wording`
+//! (the texts that must differ).
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test ends where something is amiss")]
 
@@ -32,6 +32,7 @@ mod channels;
 mod clients;
 mod embedded;
 mod exporter;
+mod many_keys;
 mod missing;
 mod modes;
 mod newer;
