@@ -60,6 +60,8 @@ const SCAN_SLOTS_AT_FIRST: usize = 64;
 const SCAN_SLOTS_IF_SPARSE: usize = 512;
 /// The maximum number of rounds in a `SCAN` call.
 const SCAN_ROUNDS_MAX: usize = 3;
+/// The number of keys up to which a `SCAN` call looks beyond its `COUNT`, if few of them match.
+const SCAN_VISITS_IF_RARE: usize = 4096;
 /// The number of pattern-matching steps between yields: a tenth of a millisecond.
 pub(crate) const MATCH_STEP: usize = 64 * 1024;
 
@@ -274,7 +276,8 @@ impl KeyspaceCommands {
     ///
     /// The first round asks only the node that has the next slots. Later rounds cover as many
     /// further slots as should hold the keys still needed to reach `COUNT`, estimated from the
-    /// number of keys per slot so far.
+    /// number of keys per slot so far. Each round costs a round trip, so they aim at `COUNT` keys
+    /// that match.
     async fn advance(
         self: &Arc<Self>,
         db: Db,
@@ -282,7 +285,9 @@ impl KeyspaceCommands {
         port: Port,
         listing: Listing,
     ) -> Result<ScanResult, String> {
-        let wanted = usize::try_from(options.count).unwrap_or(usize::MAX);
+        let count = usize::try_from(options.count).unwrap_or(usize::MAX);
+        let mut wanted = count;
+        let mut matched = 0;
         let has_records = listing == Listing::Records;
         let pattern = options.pattern.unwrap_or(b"*");
         let mut looked_at = 0;
@@ -323,7 +328,12 @@ impl KeyspaceCommands {
             };
             for page in pages {
                 looked_at += usize::try_from(page.count).unwrap_or(usize::MAX);
+                matched += page.names.len();
                 names.extend(page.names.into_iter().filter(is_before));
+            }
+            if !has_records {
+                let needed = count.saturating_mul(looked_at) / matched.max(1);
+                wanted = needed.min(SCAN_VISITS_IF_RARE).max(count);
             }
             // Values are too costly to drop, which is likely in a round for a small remainder, or
             // with an estimate from only the end of a slot.

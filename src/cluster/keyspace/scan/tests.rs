@@ -143,6 +143,26 @@ async fn every_key_is_found_once_at_every_node() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_scan_for_rare_keys_takes_few_calls_and_one_for_common_keys_has_short_pages() {
+    let world = World::new((0..5_000).map(|number| format!("key:{number}")));
+    let keyspace = &world.handles[0].services.keyspace;
+    for (pattern, keys, expected_calls) in [("key:*00", 49, 1..50), ("key:*", 5_000, 250..1_000)] {
+        let mut options =
+            Scan { cursor: 0, count: 10, pattern: Some(pattern.as_bytes()), kind: None };
+        let mut pages = Vec::new();
+        while pages.is_empty() || options.cursor != 0 {
+            let found = keyspace.scan(Db::default(), &options, Port::Client).await.unwrap();
+            options.cursor = found.cursor;
+            pages.push(found.names);
+        }
+        assert!(expected_calls.contains(&pages.len()), "{pattern}: {} calls", pages.len());
+        let mut names = pages.concat();
+        names.sort_unstable();
+        assert!(names.len() == keys && names.is_sorted_by(|one, next| one < next));
+    }
+}
+
 /// `KEYS` on an empty cluster must not need a long series of calls.
 #[tokio::test(start_paused = true)]
 async fn an_empty_cluster_is_walked_in_one_step() {
