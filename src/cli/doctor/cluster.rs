@@ -217,8 +217,8 @@ pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     };
     let wrong = far(CLOCK_OFFSET_FAIL);
     let off = far(CLOCK_OFFSET_WARN);
-    let fix = "`chronyc tracking` or `timedatectl` on the hosts, `chronyc makestep` on a wrong one; \
-               the nodes follow a step of most hosts within five minutes";
+    let fix = "`chronyc tracking` or `timedatectl` on the hosts, `chronyc makestep` on a wrong \
+               one; the nodes follow a step of most hosts within five minutes";
     let worst = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
     vec![if !wrong.is_empty() {
         Finding::fail(CHECK, wrong, fix)

@@ -244,12 +244,19 @@ impl Roles {
         let is_back = |node| evidence.peers.get(node).is_some_and(|peer| !peer.has_crashed());
         let has_successor =
             facts.lag == SnapshotLag::Outlived && facts.outlived_by.iter().any(is_back);
-        if has_successor || !evidence.outranked_slots().is_empty() {
+        let is_overruled = facts.is_provisional
+            && evidence.own.in_sync.is_empty()
+            && self.late_members().into_keys().any(|node| self.reports.has_copies(node));
+        if has_successor || is_overruled || !evidence.outranked_slots().is_empty() {
             self.withdraw_resumptions(clock);
         }
         let is_served = self.reports.cover_all(&SlotSet::new());
         // A node that has been down may have stored a record from before this snapshot.
-        let record = self.own_resumption(if is_served { 0 } else { clock });
+        let records = evidence.peers.values().filter_map(|peer| {
+            peer.resumption
+                .filter(|record| record.at > clock || is_served && !peer.in_sync.is_empty())
+        });
+        let record = records.min_by_key(|record| record.complete_until);
         let has_resumed = with_copies()
             .any(|(node, peer)| !peer.is_blank && !self.reports.last_primary(*node).is_empty());
         let may_serve = |(node, peer): &(&NodeId, &Witness)| {
@@ -272,7 +279,10 @@ impl Roles {
         snapshot.facts.outlived_by.extend(outlived_by);
         // Once this node has a copy in sync, the rules for splits apply instead.
         if evidence.own.in_sync.is_empty() {
-            snapshot.resumption = record.or(snapshot.resumption);
+            snapshot.resumption = record
+                .into_iter()
+                .chain(snapshot.resumption)
+                .min_by_key(|record| record.complete_until);
         }
         // No slot starts during a load. One that starts later has the snapshot to choose from.
         if evidence.load_stall.is_some() || snapshot.resumption.is_some() || !has_resumed {

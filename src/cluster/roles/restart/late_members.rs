@@ -115,12 +115,6 @@ impl Roles {
         lock(&self.late).own.get(&peer).copied()
     }
 
-    /// Returns the record that names this node and lacks most, among those later than `clock`.
-    pub(super) fn own_resumption(&self, clock: u64) -> Option<Resumption> {
-        let own = &lock(&self.late).own;
-        own.values().filter(|it| it.at > clock).min_by_key(|it| it.complete_until).copied()
-    }
-
     pub(crate) fn quorum_report(&self, voters: VoterReport) -> QuorumReport {
         let late_members = Trailer(Some(self.late_members()).filter(|it| !it.is_empty()));
         QuorumReport {

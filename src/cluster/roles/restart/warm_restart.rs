@@ -302,7 +302,8 @@ impl Roles {
     pub(crate) fn prepare_final_snapshot(&self) -> bool {
         let own = self.own_report();
         let last = self.last_copies().intersection(&own.kept_slots);
-        if self.warm_restart.has_served()
+        let has_synced_all = own.kept_slots.is_empty() && !own.in_sync.is_empty();
+        if (self.warm_restart.has_served() || has_synced_all)
             && (last.is_empty() || self.is_snapshot_undisputed(&self.context.view()))
         {
             for slot in last.iter() {
