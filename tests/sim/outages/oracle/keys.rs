@@ -230,7 +230,10 @@ impl KeyRecord {
     pub(super) fn observe(&mut self, hosts: &Hosts, findings: &mut Findings) {
         let in_sync: Vec<_> =
             (0..hosts.all.len()).filter(|host| self.is_in_sync_at(hosts.view(*host))).collect();
-        if in_sync.is_empty() {
+        // A replica may keep an excused value until the repair that follows its sync.
+        let is_remnant =
+            !self.is_in_sync && self.holders.is_empty() && self.wrong_primary(hosts).is_some();
+        if in_sync.is_empty() || is_remnant {
             self.is_in_sync = false;
             if let Some(reason) = self.review_absence(hosts) {
                 self.give_up(reason, hosts, findings);
