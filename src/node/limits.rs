@@ -88,12 +88,6 @@ pub(crate) const WAVES_PER_GROUP_COMMIT: usize = 4;
 /// to the size of the replies once some have arrived.
 pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 
-/// The size that is assumed for a reply if nothing is known about it: that of a large page.
-pub(crate) const UNKNOWN_REPLY_BYTES: usize = 1024 * 1024;
-
-/// A client that reads nothing for this long is assumed to send its whole pipeline before it reads.
-pub(crate) const READER_PAUSE_MAX: Duration = Duration::from_secs(1);
-
 /// The read-aheads of `READ_AHEAD_MAX` requests that all pipelines of a node together may have in
 /// flight to other nodes. Each connection may also have one read-ahead that does not count.
 pub(crate) const PIPELINE_WINDOW_READ_AHEADS: usize = 256;

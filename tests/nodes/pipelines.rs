@@ -1,6 +1,6 @@
 //! Pipelines over several nodes: their order, and clients that do not wait for the replies.
 
-use crate::support::resp::{Reply, bulk, ok};
+use crate::support::resp::Reply;
 use crate::support::{Cluster, wait_for};
 
 /// Returns `count` copies of commands that end in `;`, with the copy's number in place of `#`.
@@ -102,66 +102,4 @@ fn with_ordered_writes_no_client_sees_a_write_before_an_earlier_one() {
         }
     });
     assert!(cluster.nodes[0].metric("chickadee_transactions_grouped_total", "") > 0.0);
-}
-
-/// A budget for 160 pages, and reads that only primaries answer.
-const SMALL_BUDGET: [&str; 3] =
-    ["client.max_value_size=1MiB", "client.buffers_limit=16MiB", "client.reads=primary"];
-const PAGE_BYTES: usize = 100_000;
-
-#[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn clients_get_more_pages_than_the_budget_holds_also_after_small_replies() {
-    let cluster = Cluster::started(2, &SMALL_BUDGET);
-    let page = "p".repeat(PAGE_BYTES);
-    assert_eq!(cluster.client(0).run(&["set", "{f}page", &page]), ok());
-    let download = |node, small_reads, reads, rounds| {
-        let mut client = cluster.client(node);
-        let id = client.run(&["client", "id"]).int().unwrap();
-        let counter = format!("{{f}}{node}:{id}");
-        client.pipeline(&vec![vec!["get", &counter]; small_reads]);
-        let unit = "get {f}page;".repeat(reads) + &format!("get {counter};incr {counter};");
-        client.send_raw(repeated(&unit, rounds).as_bytes()).unwrap();
-        for round in (0..).take(rounds) {
-            assert!((0..reads).all(|_| client.receive().unwrap() == bulk(&page)));
-            assert_eq!(client.receive().unwrap().text(), (round > 0).then(|| round.to_string()));
-            assert_eq!(client.receive().unwrap(), Reply::Int(round + 1));
-        }
-    };
-    for node in 0..2 {
-        download(node, 3_000, 400, 1);
-        download(node, 3_000, 2, 150);
-        std::thread::scope(|scope| {
-            for small_reads in [0, 500].repeat(5) {
-                scope.spawn(move || download(node, small_reads, 40, 1));
-            }
-        });
-    }
-}
-
-#[test]
-fn a_pipeline_that_exceeds_the_read_ahead_ends_whenever_its_client_reads() {
-    let cluster = Cluster::started(1, &SMALL_BUDGET);
-    let [mut client, mut other] = [0, 0].map(|node| cluster.client(node));
-    let page = "p".repeat(PAGE_BYTES);
-    assert_eq!(client.run(&["set", "page", &page]), ok());
-    let padding = repeated(&format!("exists {};", "k".repeat(10_000)), 30);
-    for (pages, reads_late) in [(600, false), (120, true)] {
-        let pipeline = repeated("get page;", pages) + &format!("set done {pages}\r\n") + &padding;
-        // A blocked connection reads ahead, so all pages run with that much input.
-        client.send_raw(format!("blpop start 0\r\n{pipeline}").as_bytes()).unwrap();
-        wait_for("the node has read ahead", || {
-            let held = cluster.nodes[0].metric("chickadee_client_buffer_bytes", "");
-            (held >= 256.0 * 1024.0).then_some(())
-        });
-        other.run(&["rpush", "start", "now"]);
-        if reads_late {
-            wait_for("the requests run although no reply is read", || {
-                (other.run(&["get", "done"]) == bulk(&pages.to_string())).then_some(())
-            });
-        }
-        assert!(!client.receive().unwrap().is_error());
-        assert!((0..pages).all(|_| client.receive().unwrap() == bulk(&page)));
-        assert!((0..=30).all(|_| !client.receive().unwrap().is_error()));
-    }
 }

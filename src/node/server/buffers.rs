@@ -4,9 +4,6 @@
 //! A connection charges the budget before it allocates. If the total exceeds the budget, the
 //! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
 //! other connections wait until the closed ones have released their memory.
-//!
-//! Replies that are awaited from other nodes have a reservation. It closes nobody, but makes other
-//! connections fetch less.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -28,8 +25,6 @@ pub(super) const STEP: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Buffers {
     held: AtomicUsize,
-    /// The expected size of the awaited replies.
-    reserved: AtomicUsize,
     closing: Mutex<()>,
     input_peak: RecentPeak,
     output_peak: RecentPeak,
@@ -105,40 +100,7 @@ impl Drop for BufferCharge<'_> {
     }
 }
 
-/// The expected size of the replies that one connection awaits. It is released when dropped.
-pub(super) struct ReplyReservation<'a> {
-    buffers: &'a Buffers,
-    bytes: usize,
-}
-
-impl<'a> ReplyReservation<'a> {
-    pub(super) fn new(server: &'a Server, bytes: usize) -> Self {
-        server.buffers.reserved.fetch_add(bytes, Ordering::Relaxed);
-        Self { buffers: &server.buffers, bytes }
-    }
-}
-
-impl Drop for ReplyReservation<'_> {
-    fn drop(&mut self) {
-        self.buffers.reserved.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
 impl Server {
-    /// Returns the bytes for which a connection may still request replies. It plans with half of
-    /// each limit, and leaves the rest for requests and for wrong estimates.
-    pub(super) fn free_for_replies(&self) -> usize {
-        let used = self.buffered() + self.buffers.reserved.load(Ordering::Relaxed);
-        let free = (self.limits.buffers() / 2).saturating_sub(used as u64);
-        usize::try_from(free.min(self.limits.output() / 2)).unwrap_or(usize::MAX)
-    }
-
-    /// Returns whether `client` can hold `bytes` in all, without coming close to a limit.
-    pub(super) fn can_hold(&self, client: &Client, bytes: usize) -> bool {
-        let all = self.buffered().saturating_sub(client.buffered()) + bytes;
-        all as u64 <= self.limits.buffers() / 8 * 5 && bytes as u64 <= self.limits.output()
-    }
-
     /// Returns the total size of the buffers of all connections, in bytes.
     pub fn buffered(&self) -> usize {
         self.buffers.held.load(Ordering::Relaxed)

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use chickadee_base::log;
 use chickadee_cluster::{OperationOutcome, outcome_of};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,11 +30,9 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
 
     /// Waits for all replies. If they exceed the output buffer limit, discards them all and fails.
     pub(super) async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
-        let _reserved = self.window.reserve(self.replies.deferred_count(), self.server);
         loop {
             let mut timer = ReplyTimer::default();
             poll_fn(|context| self.poll_wave(&mut timer, context)).await?;
-            self.window.clear_checkpoint();
             if self.replies.awaits_acks() {
                 let backend = self.backend;
                 let stats = &self.server.stats;
@@ -71,26 +70,13 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         timer: &mut ReplyTimer,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), OutputLimitExceeded>> {
-        let Self { replies, io, session, backend, bundles, server, client, order, window, .. } =
-            self;
+        let Self { replies, io, session, backend, bundles, server, client, order, .. } = self;
         // Each poll may receive large replies.
         ready!(server.poll_buffer_capacity(context));
-        let waker = context.waker();
         let polled = replies.poll_arrivals(
             context,
             server.limits.output(),
-            |replies, mut bytes| {
-                if bytes > limits::BATCH_REPLY_BYTES
-                    && !server.can_hold(client, io.outbox.len() + bytes)
-                    && window.postpone(replies)
-                {
-                    bytes = replies.len();
-                    // The dropped replies may be the only ones that were pending.
-                    waker.wake_by_ref();
-                }
-                io.set_other_bytes(bytes + session.queued_bytes());
-                bytes
-            },
+            |bytes| io.set_other_bytes(bytes + session.queued_bytes()),
             |context, sink| backend.poll_bundles(bundles, context, sink),
             |stopwatch, is_ready| timer.note_poll(stopwatch, is_ready, order, server, client),
         );
@@ -116,7 +102,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         if self.replies.are_all_immediate() {
             return;
         }
-        self.window.end_batch(&self.replies);
+        self.adapt_in_flight_max();
         self.server.log_lock_waits(&self.order, &self.client);
         for (spec, author, failure) in self.replies.failures() {
             self.server.stats.count_error_from(author, failure);
@@ -127,5 +113,16 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
                 tracking.renew_tag();
             }
         }
+    }
+
+    /// Adapts the limit of replies in flight to the size of the awaited replies, which is not known
+    /// before they arrive. The limit grows only with its use: a few small replies say nothing about
+    /// a long pipeline.
+    fn adapt_in_flight_max(&mut self) {
+        let Some(largest) = self.replies.arrived().map(Bytes::len).max() else { return };
+        let limit = self.server.limits.output() / 4;
+        let fit = usize::try_from(limit).unwrap_or(usize::MAX) / largest.max(1);
+        let grown = self.in_flight_max.max(self.replies.deferred_count() * 4);
+        self.in_flight_max = grown.min(fit).clamp(1, limits::BATCH_REQUESTS_MAX);
     }
 }

@@ -56,8 +56,6 @@ pub(super) struct ConnectionIo<'a, S> {
     is_half_closed: bool,
     /// Whether a write has failed. All further replies are discarded.
     is_broken: bool,
-    /// The bytes that had been written when the client last read nothing for `READER_PAUSE_MAX`.
-    paused_at: Option<u64>,
     /// The idle timeout of the current wait; zero for none.
     idle_timeout: Duration,
     timeout: Option<SocketTimeout>,
@@ -81,7 +79,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             read_size: limits::READ_SIZE_MIN,
             is_half_closed: false,
             is_broken: false,
-            paused_at: None,
             idle_timeout: Duration::ZERO,
             timeout: None,
             alarm: Alarm::default(),
@@ -94,19 +91,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     /// threshold is `BATCH_REPLY_BYTES`. Once the unprocessed input has reached `INPUT_AHEAD`, the
     /// replies must also reach half the output buffer limit. With that much input, the socket is
     /// not read until more requests have run. So under the normal threshold, a client that starts
-    /// reading only after it has sent everything would wait forever. A client that does read gets
-    /// no more than the budget has free.
+    /// reading only after it has sent everything would wait forever.
     pub(super) fn is_backlogged(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
             && (self.input.len() < limits::INPUT_AHEAD
-                || waiting as u64 >= self.server.limits.output() / 2
-                || self.may_be_reading() && waiting >= self.server.free_for_replies())
-    }
-
-    /// Returns whether the client has much input waiting, and has not been seen to stop reading.
-    fn may_be_reading(&self) -> bool {
-        self.input.len() >= limits::INPUT_AHEAD && self.paused_at != Some(self.outbox.sent())
+                || waiting as u64 >= self.server.limits.output() / 2)
     }
 
     /// Sets `other_bytes`, and updates the charge against the budget for client buffers.
@@ -154,22 +144,19 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         match self.poll_exchange(waiting, context) {
             Poll::Pending if self.client.is_closing() => Poll::Ready(Err(CloseReason::ByNode)),
             Poll::Pending if !self.outbox.is_empty() || !self.idle_timeout.is_zero() => {
-                self.poll_deadline(context)
+                self.poll_deadline(context).map(Err)
             }
             polled => polled,
         }
     }
 
-    /// Fails once the client has been idle, or has read nothing, for too long. Succeeds if it seems
-    /// to send its whole pipeline first.
+    /// Is ready once the client has been idle, or has read nothing, for too long.
     #[inline(never)]
-    fn poll_deadline(&mut self, context: &Context<'_>) -> Poll<Result<(), CloseReason>> {
-        let may_be_reading = self.may_be_reading();
+    fn poll_deadline(&mut self, context: &Context<'_>) -> Poll<CloseReason> {
         loop {
             let timeout = *self.timeout.get_or_insert_with(|| {
                 let sent = (!self.outbox.is_empty()).then(|| self.outbox.sent());
                 let span = match self.idle_timeout {
-                    _ if may_be_reading && sent.is_some() => limits::READER_PAUSE_MAX,
                     Duration::ZERO => limits::OUTPUT_STALL,
                     idle if sent.is_some() => idle.min(limits::OUTPUT_STALL),
                     idle => idle,
@@ -178,13 +165,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             });
             ready!(self.alarm.poll_until(context, timeout.deadline));
             match timeout.sent {
-                None => return Poll::Ready(Err(self.report_idle())),
-                Some(sent) if sent != self.outbox.sent() => self.timeout = None,
-                Some(sent) if may_be_reading => {
-                    self.paused_at = Some(sent);
-                    return Poll::Ready(Ok(()));
+                None => return Poll::Ready(self.report_idle()),
+                Some(sent) if sent == self.outbox.sent() => {
+                    return Poll::Ready(self.report_unread());
                 }
-                Some(_) => return Poll::Ready(Err(self.report_unread())),
+                Some(_) => self.timeout = None,
             }
         }
     }

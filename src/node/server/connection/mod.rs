@@ -27,7 +27,7 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
-//! - `arrival` waits for the replies in flight, and `fetch_window` limits them.
+//! - `arrival` waits for the replies in flight.
 //! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
@@ -37,7 +37,6 @@ mod barrier;
 pub(super) mod close_reason;
 mod context;
 mod dispatch;
-mod fetch_window;
 mod held;
 mod io;
 pub(super) mod linger;
@@ -82,7 +81,6 @@ use crate::server::connection::barrier::{Admission, Barrier, suits_backlog};
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
 use crate::server::connection::dispatch::ends_batch;
-use crate::server::connection::fetch_window::FetchWindow;
 use crate::server::connection::held::HeldCommands;
 use crate::server::connection::io::ConnectionIo;
 use crate::server::connection::redirects::Redirects;
@@ -155,7 +153,9 @@ pub(super) struct Connection<'a, B, S> {
     bundles: Bundles,
     barrier: Barrier,
     held: HeldCommands,
-    window: FetchWindow,
+    /// The limit of replies in flight: at most as many as fit in a quarter of the client's output
+    /// buffer, if each is as large as the largest reply that the last batch awaited.
+    in_flight_max: usize,
     /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
     /// The number of reloads that the rights and the request limits reflect.
@@ -194,7 +194,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             has_used_lists: false,
             barrier: Barrier::default(),
             held: HeldCommands::default(),
-            window: FetchWindow::new(),
+            in_flight_max: limits::IN_FLIGHT_INITIAL,
             stalls: stops,
             reloads: 0,
             readings: Readings::default(),
@@ -452,51 +452,21 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 break;
             }
         }
-        let keeps_input =
-            !self.replies.are_all_immediate() && self.window.needs_input_before(consumed);
-        if !keeps_input {
-            self.consume_input(consumed);
-        }
-        if !self.try_settle() && self.await_replies().await.is_err() {
-            return NextStep::End(CloseReason::Output);
-        }
-        if keeps_input {
-            next = self.consume_or_rewind(consumed, next);
-        }
-        self.record_batch(last);
-        next
-    }
-
-    #[inline]
-    fn consume_input(&mut self, consumed: usize) {
         self.io.consume_input(consumed);
         if self.io.input.is_empty() {
             self.redirects.end_pipeline();
         }
-    }
-
-    /// Removes the requests of a batch from the input, except postponed reads.
-    fn consume_or_rewind(&mut self, consumed: usize, next: NextStep) -> NextStep {
-        let postponed = self.window.take_postponed();
-        self.consume_input(postponed.unwrap_or(consumed));
-        if postponed.is_none() {
-            return next;
+        if !self.try_settle() && self.await_replies().await.is_err() {
+            return NextStep::End(CloseReason::Output);
         }
-        self.requests.start_over();
-        NextStep::Run
-    }
-
-    /// Updates the statistics after a batch whose last command was `last`.
-    #[inline]
-    fn record_batch(&mut self, last: Option<&'static CommandSpec>) {
         self.note_arrived();
-        let began = self.batch_start;
         if let Some(spec) = last {
             let span = self.server.clock.now().saturating_since(began);
             self.server.stats.add(&mut self.counts, span);
             self.client.record_command(began, spec.id.wire());
             self.session.publish(&self.client);
         }
+        next
     }
 
     /// Adds a share of the pipeline window to `shares`. Returns `false` if the window is full.
@@ -510,14 +480,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     /// Returns whether the batch has reached its limit of replies.
-    #[inline]
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
-            || !self.replies.are_all_immediate() && self.awaits_too_much()
-    }
-
-    fn awaits_too_much(&self) -> bool {
-        self.window.is_full(self.replies.deferred_count(), self.server)
+            || self.replies.deferred_count() >= self.in_flight_max
             || self.order.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX
     }
 
@@ -547,7 +512,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let room = self.prerequisite(request);
             let pauses = self.is_paused(request);
             let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
-            if !is_first && (room.is_some() || pauses || self.must_begin_batch(request)) {
+            if (room.is_some() || pauses || self.may_block(request)) && !is_first {
                 // Earlier requests may hold the memory that this one needs. And their replies must
                 // not be delayed for as long as this one blocks.
                 ran = ReadAheadProgress::WriteFirst(request.range.start);
@@ -564,9 +529,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 position = position.in_first_wave();
                 if let Err(ended) = self.wait_to_start(request, pauses, room).await {
                     return ReadAheadProgress::End(ended);
-                }
-                if self.window.has_postponed() {
-                    return ReadAheadProgress::WriteFirst(request.range.start);
                 }
                 has_stalled = self.has_stalled(self.server.clock.now());
             }
@@ -585,9 +547,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             // An authenticated client may send larger requests, so if this request changed the
             // authentication, the rest of the read-ahead is parsed again. The same holds after a
             // pause, during which more input may have been read.
+            let other_limits = self.session.authenticated != authenticated;
             if after == AfterCommand::Close {
                 ran = ReadAheadProgress::End(CloseReason::Quit);
-            } else if self.session.authenticated != authenticated
+            } else if other_limits
                 || pauses
                 || self.blocked.is_some()
                 || self.is_full()
@@ -722,23 +685,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         request.spec.filter(|spec| self.backend.is_busy() && !self.session.is_queueing(spec))?;
         self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
-    }
-
-    /// Returns whether the request runs only as the first of a batch.
-    #[inline]
-    fn must_begin_batch(&self, request: &ParsedRequest) -> bool {
-        self.may_block(request)
-            || self.window.admits_only_reads(self.server) && !self.is_repeatable(request.spec)
-    }
-
-    /// Returns whether a command is a read that can be dropped while in flight, and run again.
-    #[inline]
-    fn is_repeatable(&self, spec: Option<&CommandSpec>) -> bool {
-        spec.is_some_and(|spec| {
-            spec.flags.has(Flags::READONLY) && matches!(spec.runs, Runs::Slot | Runs::FanOut(_))
-        }) && self.session.queue.is_none()
-            && self.held.is_empty()
-            && !self.order.has_backlog()
     }
 
     /// Returns whether the request is a blocking command that runs now, rather than being queued.
@@ -900,18 +846,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let is_message = admitted.is_some_and(|spec| spec.flags.has(Flags::MESSAGES));
         if !wanted && !is_message || after == AfterCommand::Silent {
             self.replies.hide(from);
-        }
-        if !self.replies.are_all_immediate() {
-            self.update_window(request, admitted);
-        }
-    }
-
-    #[inline(never)]
-    fn update_window(&mut self, request: &ParsedRequest, admitted: Option<&CommandSpec>) {
-        if self.is_repeatable(admitted) {
-            self.window.record_read(request.range.end, &self.replies);
-        } else {
-            self.window.clear_checkpoint();
         }
     }
 }

@@ -54,14 +54,6 @@ pub(super) struct Replies {
     ack_alarm: Alarm,
 }
 
-/// The lengths of the lists of [`Replies`] between two requests.
-#[derive(Clone, Copy)]
-pub(super) struct ReplyMark {
-    ready: usize,
-    waiting: usize,
-    writes: usize,
-}
-
 /// A reply that was not available immediately.
 struct DeferredReply {
     /// The offset in `ready` at which this reply is inserted when the replies are sent.
@@ -313,14 +305,14 @@ impl Replies {
     }
 
     /// Is ready once every reply has arrived. Fails as soon as the received replies together exceed
-    /// `max` bytes. Before that, `holds` gets their total size, and returns the size that it keeps.
+    /// `max` bytes. Meanwhile it calls `holds` with the total size of the replies received so far.
     /// After each poll of a future, `note_poll` gets its stopwatch, and whether it is ready.
     #[inline]
     pub(super) fn poll_arrivals(
         &mut self,
         context: &mut Context<'_>,
         max: u64,
-        mut holds: impl FnMut(&mut Self, usize) -> usize,
+        mut holds: impl FnMut(usize),
         mut poll_bundles: impl FnMut(&mut Context<'_>, ReplySink<'_>) -> Poll<()>,
         mut note_poll: impl FnMut(&mut Option<Stopwatch>, bool),
     ) -> Poll<Result<(), OutputLimitExceeded>> {
@@ -337,7 +329,7 @@ impl Replies {
             }
         }
         let length = self.len();
-        let length = holds(self, length);
+        holds(length);
         if length as u64 > max {
             Poll::Ready(Err(OutputLimitExceeded))
         } else if is_pending {
@@ -494,33 +486,6 @@ impl Replies {
         buffer_pool::put(joined);
     }
 
-    /// Returns the current end of the replies.
-    pub(super) const fn mark(&self) -> ReplyMark {
-        ReplyMark {
-            ready: self.ready.len(),
-            waiting: self.waiting.len(),
-            writes: self.writes.len(),
-        }
-    }
-
-    /// Discards the replies after `mark`, if some are deferred and none awaits an acknowledgement.
-    /// Returns whether it did.
-    pub(super) fn truncate(&mut self, mark: ReplyMark) -> bool {
-        if self.waiting.len() == mark.waiting || self.writes.len() != mark.writes {
-            return false;
-        }
-        self.ready.truncate(mark.ready);
-        self.waiting.truncate(mark.waiting);
-        self.stopwatches.truncate(mark.waiting);
-        for waiting in &mut self.waiting {
-            // It would pin the buffer that it shares with the discarded ones.
-            if let ReplyState::Done(reply) = &mut waiting.state {
-                *reply = Bytes::copy_from_slice(reply);
-            }
-        }
-        true
-    }
-
     /// Discards all replies. Commands in flight are no longer awaited, but may still take effect.
     pub(super) fn clear(&mut self) {
         self.ready.clear();
@@ -565,7 +530,7 @@ mod tests {
             first.send("1").unwrap();
         };
         let all = poll_fn(|context| {
-            replies.poll_arrivals(context, 5, |_, bytes| bytes, |_, _| Poll::Ready(()), |_, _| {})
+            replies.poll_arrivals(context, 5, |_| {}, |_, _| Poll::Ready(()), |_, _| {})
         });
         let (within, ()) = tokio::join!(all, late);
         assert_eq!(within, Ok(()));
@@ -610,10 +575,7 @@ mod tests {
             replies.poll_arrivals(
                 context,
                 5,
-                |_, bytes| {
-                    held = bytes;
-                    bytes
-                },
+                |bytes| held = bytes,
                 |_, _| Poll::Ready(()),
                 |_, _| {},
             )
