@@ -177,7 +177,7 @@ fn the_log_of_a_healthy_start_and_stop_names_the_node_and_has_no_warning() {
         for own in 0..count {
             cluster.add_with_seeds(&ports, own);
         }
-        cluster.wait_agreed(&[0], count as u64);
+        cluster.wait_agreed(&[0, 1][..count], count as u64);
         for node in &cluster.nodes {
             node.wait_logged("node is ready");
             let version = env!("CARGO_PKG_VERSION");
