@@ -8,7 +8,9 @@ use chickadee_peer::wire::message::SlotReport;
 use chickadee_peer::wire::split::Resumption;
 use chickadee_system::runtime::tasks::lock;
 
-use super::decision::{Decision, Evidence, OwnSnapshot, SnapshotLag, WaitReason, Witness};
+use super::decision::{
+    Decision, Evidence, OwnSnapshot, SnapshotFacts, SnapshotLag, WaitReason, Witness,
+};
 use super::wait::RestartOptions;
 use crate::roles::Roles;
 use crate::view::View;
@@ -229,6 +231,19 @@ impl Roles {
         decision
     }
 
+    /// Withdraws this node's records of late members, if a peer has a later history.
+    fn review_own_records(&self, evidence: &Evidence, facts: &SnapshotFacts) {
+        let is_back = |node| evidence.peers.get(node).is_some_and(|peer| !peer.has_crashed());
+        let has_successor =
+            facts.lag == SnapshotLag::Outlived && facts.outlived_by.iter().any(is_back);
+        let is_overruled = facts.is_provisional
+            && evidence.own.in_sync.is_empty()
+            && self.late_members().into_keys().any(|node| self.reports.has_copies(node));
+        if has_successor || is_overruled || !evidence.outranked_slots().is_empty() {
+            self.withdraw_resumptions(facts.clock);
+        }
+    }
+
     /// Keeps the facts that later reports will no longer show.
     fn observe_peers(&self, view: &View, evidence: &Evidence) {
         let with_copies = || evidence.peers.iter().filter(|(_, peer)| !peer.in_sync.is_empty());
@@ -241,15 +256,7 @@ impl Roles {
         }
         let Some(OwnSnapshot { facts, .. }) = &evidence.snapshot else { return };
         let clock = facts.clock;
-        let is_back = |node| evidence.peers.get(node).is_some_and(|peer| !peer.has_crashed());
-        let has_successor =
-            facts.lag == SnapshotLag::Outlived && facts.outlived_by.iter().any(is_back);
-        let is_overruled = facts.is_provisional
-            && evidence.own.in_sync.is_empty()
-            && self.late_members().into_keys().any(|node| self.reports.has_copies(node));
-        if has_successor || is_overruled || !evidence.outranked_slots().is_empty() {
-            self.withdraw_resumptions(clock);
-        }
+        self.review_own_records(evidence, facts);
         let is_served = self.reports.cover_all(&SlotSet::new());
         // A node that has been down may have stored a record from before this snapshot.
         let records = evidence.peers.values().filter_map(|peer| {
