@@ -34,7 +34,8 @@ impl Ownership {
     /// under a hollow term are exempt.
     ///
     /// A node keeps the term of a copy that it has dropped or not finished, and rejects lower ones.
-    /// So the answer to a claim also has the highest such term.
+    /// The entries that it has loaded from a snapshot would beat any write under a lower term. So
+    /// the answer to a claim also has the highest of these terms.
     pub(crate) fn describe_copies(
         &self,
         requester: NodeId,
@@ -70,8 +71,9 @@ impl Ownership {
             let is_hidden = is_defeated || is_behind && header.copy.is_doubtful();
             let has_copy = is_stale || header.copy.is_in_sync();
             held.push((!is_hidden && has_copy).then_some(copy));
-            if claims.is_some() && !is_hidden && !has_copy && !term.is_hollow() {
-                remembered = remembered.max(Some(term));
+            let newest = term.max(Term { counter: header.newest_term(), node: 0 });
+            if claims.is_some() && !is_hidden && !has_copy && !newest.is_hollow() {
+                remembered = remembered.max(Some(newest));
             }
         }
         Terms { held, taken, remembered: Trailer(remembered) }
