@@ -343,6 +343,10 @@ impl NodeState {
         }
         log::warn!(slots = held, "slots were not handed over in time: this node stays");
         let advice = match timeout.or_else(|| self.total_timeout()) {
+            _ if self.cluster_state.awaited_members() > 0 => {
+                "The cluster waits for the absent members that `chickadee status` names: start \
+                 them, or end the wait with `chickadee form`"
+            }
             Some(_) => "Try a longer --timeout",
             None => "The handover has stalled: see `chickadee status`",
         };

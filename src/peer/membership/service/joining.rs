@@ -238,7 +238,9 @@ impl MembershipTask {
             }
             MemberAnswer::Refused(refusal) => {
                 self.parts.metrics.joins_failed.increment(1);
-                if self.throttles.refused.try_log(now).is_some() {
+                // A request that meets a stop is part of any rolling restart.
+                if refusal != JoinRefusal::Leaving && self.throttles.refused.try_log(now).is_some()
+                {
                     log::warn!(seed = %node, %refusal, "seed refused this node");
                 }
                 if refusal.is_version_mismatch() {
