@@ -225,6 +225,53 @@ fn the_snapshot_of_a_node_that_was_cut_off_undoes_no_write() {
 }
 
 #[test]
+fn a_node_that_was_cut_off_waits_for_the_majority_if_it_boots_first() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET session# old && SET page# old", "OK");
+        stage.cut_off(&[0]);
+        stage.await_takeover(&[1, 2]);
+        stage.await_takeover(&[0]);
+        stage.expect(1, "DEL session# && SET page# new", "OK");
+        stage.stop_together(&[0, 1, 2]);
+        stage.heal();
+        stage.restart(0);
+        stage.await_verdict("waits for n1 and n2");
+        stage.run_for(BOOT_GAP * 2);
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET session#", "nil");
+        stage.expect(0, "GET page#", "new");
+        stage.expect_verdict("All well");
+    });
+}
+
+/// The newest snapshot has no entry in these slots, and so no trace of their terms.
+#[test]
+fn the_first_writes_after_a_restart_beat_the_entries_of_older_snapshots() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, defaults);
+        for node in 0..2 {
+            stage.stop(node);
+            stage.restart(node);
+            stage.settle();
+        }
+        stage.expect(0, "SET page# old && SET session# old && DEL session#", "1");
+        stage.stop(1);
+        stage.expect(0, "SET page# brief PX 100 && SET session# brief PX 100", "OK");
+        stage.stop(0);
+        stage.delay(1, Duration::from_millis(50));
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_until("n0 serves", |stage| stage.serves_all(&[0]));
+        stage.expect(0, "SET page# new && SET session# new", "OK");
+        stage.settle();
+        stage.stop(0);
+        stage.expect(1, "GET page#", "new");
+        stage.expect(1, "GET session#", "new");
+    });
+}
+
+#[test]
 fn the_writes_of_a_run_with_clocks_behind_outrank_an_earlier_snapshot() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, defaults);

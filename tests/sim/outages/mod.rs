@@ -124,6 +124,7 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (1239, "a node returns with the record of an earlier resumption"),
         (1244, "a node is stopped as it forms the cluster"),
         (1268, "two joining nodes stop after their source has crashed"),
+        (1562, "the only node that knows of the snapshots restarts in the wait"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, None);

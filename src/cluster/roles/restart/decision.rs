@@ -404,15 +404,17 @@ impl Evidence {
         })
     }
 
-    /// Returns whether this node's snapshot need not wait for the absent members. Over a long time,
-    /// a majority of them may have served without it.
+    /// Returns whether this node's snapshot need not wait for the absent members. A majority of
+    /// them may have served without it, over a long time or while this node was cut off.
     pub(super) fn is_snapshot_current(&self) -> bool {
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let facts = &snapshot.facts;
+            let is_outnumbered =
+                facts.is_provisional && self.absent.len() * 2 > self.ring.len() + 1;
             facts.lag != SnapshotLag::Behind
                 && facts.stopped_earlier.is_some()
                 && !self.may_be_outlived_by_absent(snapshot)
-                && (self.has_majority || !self.is_outdated(facts.clock))
+                && (self.has_majority || !is_outnumbered && !self.is_outdated(facts.clock))
         })
     }
 

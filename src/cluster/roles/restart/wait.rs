@@ -177,6 +177,8 @@ impl Roles {
         let is_suspended = self.quorum() == Quorum::Lost || view.phase == Phase::Paused;
         let mut state = lock(&self.wait.state);
         state.missing = wait.as_ref().map(|wait| wait.missing.clone()).unwrap_or_default();
+        // The peer that knows of the snapshots may stop.
+        state.options.expects_snapshots |= wait.as_ref().is_some_and(|wait| wait.is_for_snapshots);
         state.began = (wait.is_some() && !is_suspended)
             .then(|| state.began.unwrap_or_else(|| self.context.clock.now()));
         drop(state);

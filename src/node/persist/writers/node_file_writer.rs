@@ -49,9 +49,26 @@ struct State {
     /// The voters, which stay in the file even if they are dead or the member table lacks them.
     remembered: BTreeSet<NodeId>,
     voters_revision: u64,
+    lacks_majority: bool,
     ring: StoredRing,
     /// Failed writes since the file was last up to date.
     failures: u64,
+}
+
+impl State {
+    /// Returns the voters that have vanished while they served, if they are a majority. This node
+    /// may be the one that is cut off, so its next start must wait for them.
+    fn vanished_majority(&self, table: &MemberTable) -> BTreeSet<NodeId> {
+        let has_vanished = |member: &MemberInfo| {
+            member.state == MemberState::Dead
+                && member.identity.phase == Phase::Active
+                && !member.identity.is_placeholder()
+        };
+        let mut vanished = self.remembered.clone();
+        vanished.retain(|node| table.get(*node).is_some_and(has_vanished));
+        let is_majority = self.lacks_majority && vanished.len() * 2 > self.remembered.len() + 1;
+        if is_majority { vanished } else { BTreeSet::new() }
+    }
 }
 
 /// Returns the clock's *high-water mark* after the node has issued the timestamp `newest`. The mark
@@ -86,6 +103,7 @@ impl NodeFileWriter {
             wanted,
             remembered: BTreeSet::new(),
             voters_revision: 0,
+            lacks_majority: false,
             ring,
             failures: 0,
         };
@@ -113,9 +131,12 @@ impl NodeFileWriter {
     }
 
     /// Sets the voters and their revision, for the next [`Self::note`].
-    fn remember(&self, members: BTreeSet<NodeId>, revision: u64) {
+    fn remember_voters(&self, cluster_state: &ClusterState) {
+        let (voters, revision) = cluster_state.voters();
+        let lacks_majority = cluster_state.isolated_since().is_some();
         let mut state = lock(&self.state);
-        state.remembered = members;
+        state.remembered = voters;
+        state.lacks_majority = lacks_majority;
         state.voters_revision = revision;
     }
 
@@ -157,8 +178,7 @@ impl NodeFileWriter {
         name: &NodeName,
         served: u64,
     ) {
-        let (voters, revision) = cluster_state.voters();
-        self.remember(voters, revision);
+        self.remember_voters(cluster_state);
         self.remember_past(cluster_state);
         let table = members.table();
         let ids = members.ids();
@@ -173,6 +193,7 @@ impl NodeFileWriter {
             let state = lock(&self.state);
             (state.remembered.clone(), state.voters_revision, state.ring.clone())
         };
+        let majority = lock(&self.state).vanished_majority(table);
         let stays = |node: NodeId| {
             let is_voter = voters.contains(&node);
             table.get(node).map_or(is_voter, |member| is_expected(member, is_voter))
@@ -193,7 +214,8 @@ impl NodeFileWriter {
             && others().any(|member| member.identity.phase == Phase::Active && !member.is_gone());
         ring.members.extend(others().map(|member| {
             // A member that is still leaving has its data, and so its place.
-            let is_placed = !member.removed && member.identity.phase != Phase::Joining;
+            let is_placed = !member.removed && member.identity.phase != Phase::Joining
+                || majority.contains(&member.identity.node);
             let mut record =
                 placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
             if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
