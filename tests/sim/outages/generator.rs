@@ -144,6 +144,23 @@ fn with_cancellations(steps: Vec<Step>, seed: u64) -> Vec<Step> {
     steps.into_iter().flat_map(expand).collect()
 }
 
+/// Lets most hosts of a story boot with wrong clocks. Usually they have the same error, as hardware
+/// clocks in local time do.
+pub(super) fn with_wrong_clocks(story: Story) -> Story {
+    const HOURS: [i64; 4] = [2, -2, 72, -72];
+    let mut rng = StdRng::seed_from_u64(story.seed.reverse_bits());
+    let usual = pick(&mut rng, &HOURS);
+    let expand = |step| match step {
+        Step::Boot(host) if rng.random_bool(0.8) => {
+            let hours = if rng.random_bool(0.85) { usual } else { pick(&mut rng, &HOURS) };
+            let delay = Duration::from_millis(rng.random_range(200..10_000));
+            vec![Step::WrongClock(host, hours, delay), step]
+        }
+        _ => vec![step],
+    };
+    Story { steps: story.steps.into_iter().flat_map(expand).collect(), ..story }
+}
+
 fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
     choices[rng.random_range(0..choices.len())]
 }

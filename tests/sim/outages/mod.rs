@@ -6,7 +6,8 @@
 //!
 //! Each story runs in its own process, and gives one line. The lines of two builds are comparable:
 //! ```text
-//! CHICKADEE_SEEDS=0..500 SIM_OUTCOMES=outcomes.txt cargo test --all-features --test sim outages::
+//! export CHICKADEE_SEEDS=0..500 SIM_OUTCOMES=outcomes.txt
+//! cargo test --all-features --test sim stories_of_outages
 //! ```
 //! With `CHICKADEE_SEED`, the run also prints each step, verdict, file and violation.
 
@@ -30,11 +31,20 @@ use super::{entropy, in_parallel, seeds_or};
 
 /// The default number of seeds.
 const SAMPLE: u64 = 16;
+const SAMPLE_WITH_WRONG_CLOCKS: u64 = 8;
+
+/// The state of the hosts' system clocks when they boot.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum BootClocks {
+    Right,
+    Wrong,
+}
 
 /// The inputs of a child process.
 #[derive(Serialize, Deserialize)]
 struct StorySpec {
     seed: u64,
+    clocks: BootClocks,
     /// The name of the protocol rule to disable.
     broken: Option<String>,
     is_traced: bool,
@@ -69,9 +79,9 @@ impl fmt::Display for StoryOutcome {
 }
 
 /// Runs the story of a seed, with the rule `broken` disabled.
-pub(crate) fn outcome_of(seed: u64, broken: Option<Rule>) -> StoryOutcome {
+fn outcome_of(seed: u64, clocks: BootClocks, broken: Option<Rule>) -> StoryOutcome {
     let is_traced = std::env::var_os("CHICKADEE_SEED").is_some();
-    let spec = StorySpec { seed, broken: broken.map(name_of), is_traced };
+    let spec = StorySpec { seed, clocks, broken: broken.map(name_of), is_traced };
     run_child("outages::one_story_for_a_parent", &spec, broken.is_none() || is_traced)
         .unwrap_or_else(|| StoryOutcome {
             seed,
@@ -82,9 +92,18 @@ pub(crate) fn outcome_of(seed: u64, broken: Option<Rule>) -> StoryOutcome {
 
 #[test]
 fn stories_of_outages_keep_the_invariants() {
+    check_stories(&seeds_or(SAMPLE), BootClocks::Right);
+}
+
+#[test]
+fn stories_with_wrong_clocks_keep_the_invariants() {
+    check_stories(&seeds_or(SAMPLE_WITH_WRONG_CLOCKS), BootClocks::Wrong);
+}
+
+fn check_stories(seeds: &[u64], clocks: BootClocks) {
     let broken = std::env::var("SIM_BROKEN_RULE").ok().map(|name| rule_named(&name));
-    let mut outcomes = in_parallel(&seeds_or(SAMPLE), |seed| {
-        let outcome = outcome_of(*seed, broken);
+    let mut outcomes = in_parallel(seeds, |seed| {
+        let outcome = outcome_of(*seed, clocks, broken);
         println!("{outcome}");
         outcome
     });
@@ -127,7 +146,7 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (1562, "the only node that knows of the snapshots restarts in the wait"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
-        let outcome = outcome_of(*seed, None);
+        let outcome = outcome_of(*seed, BootClocks::Right, None);
         (!outcome.holds()).then(|| format!("{overlap}: {outcome}"))
     });
     assert_eq!(failures.into_iter().flatten().collect::<Vec<_>>(), [""; 0]);
@@ -139,7 +158,11 @@ fn one_story_for_a_parent() {
     let run = |spec: StorySpec| {
         entropy::seed(spec.seed);
         break_rule(spec.broken.as_deref().map(rule_named));
-        runner::run(&generator::draw(spec.seed), spec.is_traced)
+        let story = match spec.clocks {
+            BootClocks::Right => generator::draw(spec.seed),
+            BootClocks::Wrong => generator::with_wrong_clocks(generator::draw(spec.seed)),
+        };
+        runner::run(&story, spec.is_traced)
     };
     serve_parent(|spec: &StorySpec| spec.seed, run);
 }

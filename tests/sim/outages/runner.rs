@@ -14,6 +14,7 @@ use super::story::{
 use super::workload::{KEYS, Write, WriteId, key_name, write_at};
 use crate::ballast;
 use crate::stage::{Exit, PendingReplies, Stage};
+use crate::world::EPOCH;
 
 /// The simulator's step. A longer one saves little, because most work is per slot.
 const TICK: Duration = Duration::from_millis(5);
@@ -25,7 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(100);
 const AFTERMATH: Duration = Duration::from_secs(3);
 /// The time that the verdicts get to report a loss.
 const REPORT_DELAY: Duration = Duration::from_secs(8);
-const TWO_DAYS_MILLIS: i64 = 2 * 86_400_000;
+const HOUR_MILLIS: i64 = 3_600_000;
+/// The largest error of a node's clock in the end.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(2);
 
 struct Runner {
     stage: Stage,
@@ -37,6 +40,8 @@ struct Runner {
     /// The number of hosts that were ever booted.
     hosts: usize,
     skew_millis: i64,
+    /// The time at which each wrong system clock is corrected.
+    corrections: BTreeMap<usize, Duration>,
     /// The reads in flight that confirm what the oracle suspects, with their keys.
     probe: Option<(Vec<usize>, PendingReplies)>,
     /// The last printed state of each host; `None` if the run prints nothing.
@@ -55,6 +60,7 @@ pub(super) fn run(story: &Story, is_traced: bool) -> StoryOutcome {
         seen: Observation::default(),
         hosts: 0,
         skew_millis: 0,
+        corrections: BTreeMap::new(),
         probe: None,
         trace: is_traced.then(BTreeMap::new),
     };
@@ -96,6 +102,7 @@ impl Runner {
             }
             Step::Crash(ref hosts) => self.crash(&self.hosts_where(hosts, Power::is_on)),
             Step::Boot(host) => self.boot(host),
+            Step::WrongClock(host, hours, delay) => self.falsify_clock(host, hours, delay),
             Step::Leave(host) if self.oracle.power(host) == Power::Running => {
                 self.stage.begin_leave(host);
                 self.note(Event::LeaveBegins(host));
@@ -120,7 +127,7 @@ impl Runner {
             Step::Write(round) => self.write(round),
             Step::TwoDays => {
                 (0..self.hosts).for_each(|host| self.await_stop(host));
-                self.skew_millis += TWO_DAYS_MILLIS;
+                self.skew_millis += 48 * HOUR_MILLIS;
                 (0..HOSTS_MAX).for_each(|host| self.stage.set_skew(host, self.skew_millis));
                 self.note(Event::TwoDays);
             }
@@ -140,6 +147,9 @@ impl Runner {
             self.note(Event::NeverSettled);
         }
         self.run_until(REPORT_DELAY, |runner| !runner.oracle.awaits_report());
+        if !self.run_until(REPORT_DELAY * 2, Self::has_true_time) {
+            self.note(Event::WrongTime);
+        }
         let keys: Vec<_> = (0..KEYS).collect();
         let nodes: Vec<_> =
             self.seen.nodes().filter(|(_, it)| it.is_active).map(|it| it.0).collect();
@@ -174,6 +184,30 @@ impl Runner {
         }
         self.stage.disk(host).set_latency(self.latencies[host].disk);
         self.note(Event::Booted(host));
+    }
+
+    fn falsify_clock(&mut self, host: usize, hours: i64, delay: Duration) {
+        if host < self.hosts && self.oracle.power(host) == Power::Stopping {
+            self.await_stop(host);
+        }
+        self.stage.set_skew(host, self.skew_millis + hours * HOUR_MILLIS);
+        self.corrections.insert(host, self.stage.elapsed() + delay);
+    }
+
+    fn correct_clocks(&mut self) {
+        let now = self.stage.elapsed();
+        let due: Vec<_> = self.corrections.extract_if(.., |_, at| *at <= now).collect();
+        for (host, _) in due {
+            self.stage.set_skew(host, self.skew_millis);
+            self.print(&format_args!("n{host}'s clock is corrected"));
+        }
+    }
+
+    fn has_true_time(&self) -> bool {
+        let start = Duration::from_millis(EPOCH.0.saturating_add_signed(self.skew_millis));
+        let now = start + self.stage.elapsed();
+        let mut nodes = (0..self.hosts).filter_map(|host| self.stage.running_node(host));
+        nodes.all(|(node, _)| Duration::from_millis(node.wall().0).abs_diff(now) < CLOCK_TOLERANCE)
     }
 
     fn crash(&mut self, hosts: &[usize]) {
@@ -284,6 +318,7 @@ impl Runner {
                 return false;
             }
             self.stage.run_for(left.min(INTERVAL));
+            self.correct_clocks();
             self.switch_off_ended();
             self.observe();
             self.probe_suspects();

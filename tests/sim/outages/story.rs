@@ -62,6 +62,8 @@ pub(super) enum Step {
     Crash(Vec<usize>),
     /// A boot, after the end of a stop that is in progress. A host's first boot is a join.
     Boot(usize),
+    /// A system clock that is off by some hours, until the time service corrects it after a delay.
+    WrongClock(usize, i64, Duration),
     /// The start of `chickadee leave`.
     Leave(usize),
     /// `chickadee leave --cancel`, which may come too late.
@@ -109,6 +111,9 @@ impl fmt::Display for Step {
             Self::Stop(hosts) => write!(f, "stop {}", host_names(hosts)),
             Self::Crash(hosts) => write!(f, "crash {}", host_names(hosts)),
             Self::Boot(host) => write!(f, "boot n{host}"),
+            Self::WrongClock(host, hours, delay) => {
+                write!(f, "n{host}'s clock is {hours:+} hours off for {delay:?}")
+            }
             Self::Leave(host) => write!(f, "n{host} leaves"),
             Self::CancelLeave(host) => write!(f, "n{host} cancels its leave"),
             Self::Wipe(host) => write!(f, "n{host} gets an empty disk"),

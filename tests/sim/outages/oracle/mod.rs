@@ -61,6 +61,8 @@ pub(super) enum Check {
     SlowStop,
     /// The hosts have not ended as one cluster that answers all reads.
     Unsettled,
+    /// A node has kept a wrong time after all system clocks were corrected.
+    WrongTime,
     /// The process of the story has failed.
     Panic,
 }
@@ -92,6 +94,7 @@ pub(super) enum Event<'a> {
     /// The values that reads of suspect keys have found.
     Read(&'a [(usize, Option<WriteId>)]),
     NeverSettled,
+    WrongTime,
     /// For each key, the values that the nodes have returned in the end.
     FinalRead(&'a [Vec<Option<WriteId>>]),
 }
@@ -171,6 +174,7 @@ impl Oracle {
         match event {
             Event::StoryBegins => self.has_begun = true,
             Event::NeverSettled => self.findings.violate(Check::Unsettled, "all hosts run"),
+            Event::WrongTime => self.findings.violate(Check::WrongTime, "in the end"),
             Event::FinalRead(values) => self.count_final(values),
             _ => {}
         }
