@@ -132,6 +132,28 @@ fn a_host_that_stays_down_does_not_delay_the_correction() {
 }
 
 #[test]
+fn a_crash_before_the_correction_does_not_delay_it() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, small_cache);
+        stage.stop_together(&[0, 1, 2]);
+        for host in 0..3 {
+            stage.set_skew(host, 2 * HOUR);
+            stage.restart(host);
+        }
+        stage.settle();
+        stage.crash(2);
+        (0..3).for_each(|host| stage.set_skew(host, 0));
+        stage.run_for(REACTION * 3);
+        stage.expect_true_time(2);
+        stage.expect(0, "SET session# new EX 1800", "OK");
+        stage.restart(2);
+        stage.settle();
+        stage.expect_true_time(3);
+        stage.expect(2, "GET session#", "new");
+    });
+}
+
+#[test]
 fn a_young_cluster_ignores_the_step_of_one_host_even_if_that_is_cut_off() {
     check(|seed| {
         let mut stage = Stage::start(seed, 2, defaults);

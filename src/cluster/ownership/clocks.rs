@@ -7,8 +7,9 @@
 //! adjusts its own clock:
 //!
 //! - In a *young* cluster, where no member has run for [`STEP_DELAY`], a node follows its system
-//!   clock at once if those of all members agree with it. The hosts have then booted with a wrong
-//!   time. A node that has not joined yet has no rounds, and always follows its system clock.
+//!   clock at once if those of all live members agree with it, and they are a majority. The hosts
+//!   have then booted with a wrong time. A node that has not joined yet has no rounds, and always
+//!   follows its system clock.
 //! - Otherwise, a node that is not serving adopts the time of the serving nodes.
 //! - A serving node follows the median of all members' system clocks, so all nodes have one time
 //!   even if their hosts do not (module `alignment`). It follows a step of a second or more only
@@ -307,20 +308,23 @@ impl Ownership {
         self.clocks.set.opened().await;
     }
 
-    /// Returns whether the system clock is right without waiting: those of all members agree with
-    /// it, and the cluster is young or a `serving` peer has that time already. A dead member never
-    /// agrees, because this node may be the one that is cut off.
+    /// Returns whether the system clock is right without waiting: those of all live members agree
+    /// with it, and the cluster is young or a `serving` peer has that time already. Those members
+    /// must be a majority, because this node may be the one that is cut off.
     fn trusts_system_clock(&self, view: &View, serving: &[NodeId]) -> bool {
         let members = (view.table.members.iter())
             .filter(|it| it.state != MemberState::Left && it.identity.phase != Phase::Joining)
-            .filter(|it| !it.identity.is_placeholder())
-            .map(|it| it.identity.node);
+            .filter(|it| !it.identity.is_placeholder());
+        let live = (members.clone())
+            .filter(|member| member.state != MemberState::Dead)
+            .map(|member| member.identity.node);
         let uptime = |node| self.roles.stats.stat(node, StatId::UPTIME_SECONDS);
-        let is_young = members.clone().filter_map(uptime).all(|it| it < STEP_DELAY.as_secs());
+        let is_young = live.clone().filter_map(uptime).all(|it| it < STEP_DELAY.as_secs());
         let has_followed = |node: &NodeId| self.clocks.confirms_system(*node, |it| it.own);
-        let mut peers = members.filter(|node| *node != view.me);
+        let mut peers = live.clone().filter(|node| *node != view.me);
         // Nodes of a lower level would keep the old time meanwhile.
         view.table.level.current >= LEVEL_SEVEN
+            && live.count() * 2 > members.count()
             && peers.all(|node| self.clocks.confirms_system(node, |it| it.system))
             && (is_young || serving.iter().any(has_followed))
     }
