@@ -467,11 +467,17 @@ impl ClusterState {
         self.roles.warm_restart().facts()
     }
 
+    /// Returns the slots whose roles this node has dropped, rather than handed over.
+    #[doc(hidden)]
+    pub fn dropped_roles(&self) -> SlotSet {
+        // A fence and the resignation both leave doubtful copies.
+        self.roles.own_report().doubtful
+    }
+
     /// Returns when this process started, if it has resigned without any role left; otherwise 0.
     #[doc(hidden)]
     pub fn handed_over_since(&self) -> u64 {
-        // A role that is dropped, by a fence or by the resignation, leaves a doubtful copy.
-        if self.roles.own_report().doubtful.is_empty() { self.roles.stats.started.0 } else { 0 }
+        if self.dropped_roles().is_empty() { self.roles.stats.started.0 } else { 0 }
     }
 
     /// Returns the other members that serve, or have copies with which they may do so.

@@ -271,6 +271,28 @@ fn the_first_writes_after_a_restart_beat_the_entries_of_older_snapshots() {
     });
 }
 
+/// The slots of n0 pass through n1 to n2, which sends its writes to neither.
+#[test]
+fn with_one_copy_the_last_primary_beats_a_node_that_saves_later() {
+    check(|seed| {
+        for stall in [3, 12].map(Duration::from_secs) {
+            let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 1);
+            stage.expect(0, "SET page# old", "OK");
+            stage.disk(0).stall_at(Trigger::AnyAccess, stall);
+            stage.begin_stop(0);
+            stage.run_until("n1 and n2 serve", |stage| stage.serves_all(&[1, 2]));
+            stage.stop(1);
+            stage.expect(2, "SET page# new", "OK");
+            stage.stop(2);
+            stage.await_stop(0);
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET page#", "new");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
 #[test]
 fn the_writes_of_a_run_with_clocks_behind_outrank_an_earlier_snapshot() {
     check(|seed| {

@@ -150,6 +150,7 @@ impl Bootstrap {
             resumed_at: history.resumed_at,
             // A snapshot that is behind may be of a later run than that stop.
             isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
+            last_primary: history.last_primary.filter(|_| lag != SnapshotLag::Behind),
             lag,
             stopped_earlier,
             outlived_by: history.outlived_by,

@@ -235,9 +235,11 @@ impl NodeState {
             return Ok(());
         }
         let saved = async {
+            // The snapshot comes first, so that a slow disk does not make its clock later.
+            let saved = self.snapshots.save().await;
             // The next start needs the ring even without a snapshot.
             self.update_node_file().await;
-            self.snapshots.save().await
+            saved
         };
         let cause = match self.wait_for_disk(left, saved).await {
             Some(

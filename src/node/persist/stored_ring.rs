@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use chickadee_base::types::{
-    Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase, Trailer,
+    Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase, SlotSet, Trailer,
 };
 use chickadee_peer::wire::member::Ancestry;
 use chickadee_peer::wire::split::Resumption;
@@ -38,6 +38,8 @@ pub(crate) struct SnapshotHistory {
     pub resumed_at: u64,
     /// The clock from which the node lacked a majority until the stop.
     pub isolated_since: Option<u64>,
+    /// The slots of which the node was the last primary. Only a cluster with one copy needs them.
+    pub last_primary: Option<SlotSet>,
 }
 
 /// Returns the record that stands for a member until it appears.

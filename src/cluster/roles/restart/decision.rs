@@ -18,7 +18,7 @@
 //! and the members' reports tell.
 //!
 //! The newest copy of a slot is that with the highest clock, unless the stored facts contradict
-//! the clocks: see [`Evidence::outranked_slots`].
+//! the clocks: see [`Evidence::outranked_slots`] and [`Evidence::former_slots`].
 //!
 //! # Decision: all slots resume together
 //!
@@ -66,6 +66,8 @@ pub struct SnapshotFacts {
     pub stopped_earlier: Option<BTreeSet<NodeId>>,
     /// The members that are known to have served after it.
     pub outlived_by: BTreeSet<NodeId>,
+    /// The slots of which its node was the last primary; `None` if the node file does not tell.
+    pub last_primary: Option<SlotSet>,
     /// Whether a user has asked for snapshots, and so accepts that a crash brings old values back.
     pub is_kept: bool,
     /// Whether it was taken without a majority.
@@ -124,7 +126,7 @@ impl Witness {
     }
 
     /// Returns whether its snapshot has all writes of a stop in which another began at `clock`.
-    pub(super) fn is_complete_at(&self, clock: u64) -> bool {
+    fn is_complete_at(&self, clock: u64) -> bool {
         self.lag == Some(SnapshotLag::Complete)
             && clock <= self.clock.saturating_add(clock_span(RESIGN_WAIT))
     }
@@ -296,6 +298,29 @@ impl Evidence {
             }
         }
         slots
+    }
+
+    /// Returns the slots for which a copy from the same stop is preferred, whatever the clocks say.
+    /// A former replica can miss writes before it is dismissed. `replica_slots` returns the slots
+    /// of a member's replica sets, or `None` if a stopping member is in none, as with one copy.
+    /// Only the last primary then has all writes.
+    pub(super) fn former_slots<'a>(
+        &self,
+        me: NodeId,
+        replica_slots: impl Fn(NodeId) -> Option<&'a SlotSet>,
+    ) -> SlotSet {
+        let mut former = SlotSet::new();
+        let last_primary = self.snapshot.as_ref().and_then(|it| it.facts.last_primary.as_ref());
+        let Some(current) = replica_slots(me).or(last_primary) else { return former };
+        let is_of_same_stop = |peer: &Witness| {
+            peer.is_complete_at(self.own.clock) && (self.own.was_isolated || !peer.was_isolated)
+        };
+        for (node, peer) in self.peers.iter().filter(|(_, peer)| is_of_same_stop(peer)) {
+            let held = replica_slots(*node).unwrap_or(&peer.kept_slots);
+            former.union_with(&peer.kept_slots.intersection(held));
+        }
+        former.subtract(current);
+        former
     }
 
     /// Returns the clock of the newest write that was certainly accepted without the snapshot.

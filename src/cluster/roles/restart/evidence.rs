@@ -163,19 +163,12 @@ impl Roles {
             && self.witnesses(view).all(|(_, node)| node.in_sync.is_empty())
     }
 
-    /// Returns the outranked slots, and those that this node does not hold if a holder has restored
-    /// them from the same stop. A former replica may have missed writes before it was dismissed.
+    /// Returns the slots of which a peer has a better copy, although this node's may be newer.
     pub(crate) fn surplus_copies(&self, view: &View) -> SlotSet {
         let evidence = self.restart_evidence(view, true);
-        let is_of_same_stop = |peer: &Witness| {
-            peer.is_complete_at(evidence.own.clock)
-                && (evidence.own.was_isolated || !peer.was_isolated)
-        };
-        let mut surplus = SlotSet::new();
-        for (node, peer) in evidence.peers.iter().filter(|(_, peer)| is_of_same_stop(peer)) {
-            surplus.union_with(&peer.kept_slots.intersection(view.placement.slots_of(*node)));
-        }
-        surplus.subtract(view.placement.slots_of(view.me));
+        let has_replicas = view.table.facts.replicas > 1;
+        let replica_slots = |node| has_replicas.then(|| view.placement.slots_of(node));
+        let mut surplus = evidence.former_slots(view.me, replica_slots);
         surplus.union_with(&evidence.outranked_slots());
         surplus
     }

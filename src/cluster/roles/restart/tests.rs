@@ -335,3 +335,28 @@ fn stored_facts_outrank_the_clock_of_a_snapshot() {
         assert!(evidence.outranked_slots() == expected, "{story}");
     }
 }
+
+#[test]
+fn a_former_replica_yields_to_a_copy_from_the_same_stop() {
+    let me = NodeId(0);
+    let held = [0, 1, 2].map(slots_of);
+    let of_ring = |node: NodeId| held.get(usize::try_from(node.0).unwrap());
+    let mut foreign = SlotSet::full();
+    foreign.subtract(&held[0]);
+    assert!(Evidence::orderly().former_slots(me, of_ring) == foreign);
+
+    let with_roles = |slots| Evidence::orderly().with_snapshot(|it| it.facts.last_primary = slots);
+    let earlier_stop = restored(1, Complete, -60);
+    for (story, evidence, expected) in [
+        ("it has handed all slots over", with_roles(Some(SlotSet::new())), SlotSet::full()),
+        ("it has kept some", with_roles(Some(slots_of(0))), foreign),
+        ("the node file does not tell", with_roles(None), SlotSet::new()),
+        (
+            "the other files are older",
+            with_roles(Some(SlotSet::new())).with_peers(&earlier_stop),
+            SlotSet::new(),
+        ),
+    ] {
+        assert!(evidence.former_slots(me, |_| None) == expected, "with one copy, {story}");
+    }
+}

@@ -71,6 +71,34 @@ impl State {
     }
 }
 
+/// Replaces the members of a stored ring by those of `table` that `stays` selects. The members of a
+/// vanished `majority` keep their places.
+fn record_members(
+    ring: &mut StoredRing,
+    table: &MemberTable,
+    stays: impl Fn(NodeId) -> bool,
+    majority: &BTreeSet<NodeId>,
+) {
+    let others = || {
+        table.members.iter().filter(|it| it.identity.node != table.me && stays(it.identity.node))
+    };
+    ring.members.retain(|it| table.get(it.identity.node).is_none() && stays(it.identity.node));
+    let is_outlived = table.get(table.me).is_some_and(|own| own.identity.phase != Phase::Active)
+        && others().any(|member| member.identity.phase == Phase::Active && !member.is_gone());
+    ring.members.extend(others().map(|member| {
+        // A member that is still leaving has its data, and so its place.
+        let is_placed = !member.removed && member.identity.phase != Phase::Joining
+            || majority.contains(&member.identity.node);
+        let mut record = placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
+        if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
+            record.identity.phase = Phase::Joining;
+        }
+        record
+    }));
+    ring.has_paused_member &= others().any(|it| it.is_placed() && it.identity.is_placeholder());
+    ring.has_paused_member |= others().any(|it| it.identity.phase == Phase::Paused);
+}
+
 /// Returns the clock's *high-water mark* after the node has issued the timestamp `newest`. The mark
 /// is an upper bound of the node's timestamps, and those of the next run start at it. It advances
 /// when half of its lead is used, so a slow disk has several seconds to store the new one.
@@ -148,9 +176,10 @@ impl NodeFileWriter {
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.late_members = late_members;
-        if let Some(SnapshotFacts { outlived_by, resumed_at, isolated_since, .. }) = snapshot {
-            ring.snapshot =
-                Trailer(Some(SnapshotHistory { outlived_by, resumed_at, isolated_since }));
+        if let Some(facts) = snapshot {
+            let SnapshotFacts { outlived_by, resumed_at, isolated_since, last_primary, .. } = facts;
+            let history = SnapshotHistory { outlived_by, resumed_at, isolated_since, last_primary };
+            ring.snapshot = Trailer(Some(history));
         }
     }
 
@@ -158,10 +187,12 @@ impl NodeFileWriter {
     /// the next [`Self::note`].
     pub(crate) fn remember_stop(&self, cluster_state: &ClusterState) {
         let stopped_earlier = cluster_state.stopped_members();
+        let has_one_copy = cluster_state.view().table.facts.replicas == 1;
         let history = SnapshotHistory {
             outlived_by: cluster_state.outliving_members(),
             resumed_at: 0,
             isolated_since: cluster_state.isolated_since(),
+            last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
         };
         let handed_over_since = cluster_state.handed_over_since();
         let ring = &mut lock(&self.state).ring;
@@ -201,30 +232,7 @@ impl NodeFileWriter {
         let lacks_address = |node| {
             table.get(node).is_none_or(|it| it.meta.is_none() || it.identity.is_placeholder())
         };
-        let others = || {
-            table
-                .members
-                .iter()
-                .filter(|it| it.identity.node != table.me && stays(it.identity.node))
-        };
-        ring.members.retain(|it| table.get(it.identity.node).is_none() && stays(it.identity.node));
-        let is_outlived = table
-            .get(table.me)
-            .is_some_and(|own| own.identity.phase != Phase::Active)
-            && others().any(|member| member.identity.phase == Phase::Active && !member.is_gone());
-        ring.members.extend(others().map(|member| {
-            // A member that is still leaving has its data, and so its place.
-            let is_placed = !member.removed && member.identity.phase != Phase::Joining
-                || majority.contains(&member.identity.node);
-            let mut record =
-                placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
-            if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
-                record.identity.phase = Phase::Joining;
-            }
-            record
-        }));
-        ring.has_paused_member &= others().any(|it| it.is_placed() && it.identity.is_placeholder());
-        ring.has_paused_member |= others().any(|it| it.identity.phase == Phase::Paused);
+        record_members(&mut ring, table, stays, &majority);
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
