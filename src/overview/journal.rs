@@ -85,7 +85,18 @@ impl Journal {
         self.events.iter().rev().cloned().collect()
     }
 
-    /// Records the changes since the previous health input.
+    /// Records the members of the previous health input that have left. Call it before those are
+    /// removed from `input`.
+    pub(super) fn note_departures(&mut self, input: &HealthInput) {
+        for member in input.members.iter().filter(|member| member.state == MemberState::Left) {
+            if self.last.as_ref().is_some_and(|last| last.members.contains_key(&member.node)) {
+                let text = format!("{} has left the cluster.", member.name);
+                self.add(input.now, Kind::Paused, Level::Soft, text);
+            }
+        }
+    }
+
+    /// Records the other changes since the previous health input.
     pub(super) fn note(&mut self, input: &HealthInput) {
         let is_short = input.slots.short > 0;
         let is_replicated = is_replicated(input);
@@ -221,9 +232,6 @@ fn news(
         return Some((Kind::Dead, Level::Bad, format!("{name} is given up as dead.{place}")));
     }
     let (kind, level, description) = match (before.phase, now.phase) {
-        _ if now.state == MemberState::Left && before.state != MemberState::Left => {
-            (Kind::Paused, Level::Soft, "has left the cluster")
-        }
         _ if before.is_placed && !now.is_placed && now.state == MemberState::Dead => {
             (Kind::Took, Level::Soft, "did not come back. Its copies are being restored")
         }
@@ -321,6 +329,8 @@ mod tests {
         let mut input = health_input(2);
         journal.note(&input);
         input.members[1].state = MemberState::Left;
+        journal.note_departures(&input);
+        input.members.pop();
         for short in [9, 0] {
             input.slots.short = short;
             journal.note(&input);

@@ -294,6 +294,7 @@ impl Observer {
     /// ones. Returns the observations that the verdict needs in addition.
     fn note(&mut self, input: &mut HealthInput) -> Observations {
         let now = input.now;
+        self.journal.note_departures(input);
         input.members.retain(|member| is_shown(member, now));
         self.note_silent(input);
         self.note_restored(input);
@@ -671,6 +672,18 @@ mod tests {
         (input.members[1].phase, input.slots.short) = (Phase::Paused, 9);
         let said = observer.observe(input.clone()).present.verdict.said;
         assert!(said.starts_with("node2 is stopped for a restart."), "{said}");
+    }
+
+    #[test]
+    fn a_departure_is_recorded_once() {
+        let mut observer = Observer::default();
+        let mut input = health_input(3);
+        observer.record(input.clone());
+        input.members[2].state = MemberState::Left;
+        observer.record(input.clone());
+        observer.record(input);
+        let texts: Vec<_> = observer.journal.events().into_iter().map(|event| event.text).collect();
+        assert_eq!(texts, ["node3 has left the cluster."]);
     }
 
     #[test]

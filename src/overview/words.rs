@@ -70,11 +70,17 @@ pub(super) fn exactly(span: Duration) -> String {
     format!("{} {name}", millis / size)
 }
 
-/// Formats an estimate coarsely, so that it does not flicker: in steps of five seconds, and in
-/// minutes above 90 seconds.
+/// Formats an estimate coarsely, so that it does not flicker: in steps of five seconds up to 90
+/// seconds, and in larger units above.
 pub(super) fn about(span: Duration) -> String {
+    const HOUR: u64 = 3_600;
+    const DAY: u64 = 24 * HOUR;
     let seconds = span.as_secs();
-    if seconds > 90 {
+    if seconds > 2 * DAY {
+        format!("about {} days", seconds.saturating_add(DAY / 2) / DAY)
+    } else if seconds > 90 * 60 {
+        format!("about {} h", (seconds + HOUR / 2) / HOUR)
+    } else if seconds > 90 {
         format!("about {} min", seconds.div_ceil(60))
     } else {
         format!("about {} s", seconds.div_ceil(5).max(1) * 5)
@@ -97,10 +103,10 @@ mod tests {
             said,
             ["", "a", "a and b", "a, b and c", "a, b, c and d", "a, b, c and 2 others"]
         );
-        let spans = [0, 12, 90, 91, 600].map(Duration::from_secs).map(about);
+        let spans = [0, 12, 90, 91, 600, 7_201, 259_199].map(Duration::from_secs).map(about);
         assert_eq!(
             spans.join(", "),
-            "about 5 s, about 15 s, about 90 s, about 2 min, about 10 min"
+            "about 5 s, about 15 s, about 90 s, about 2 min, about 10 min, about 2 h, about 3 days"
         );
     }
 

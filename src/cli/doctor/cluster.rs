@@ -110,7 +110,8 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     let there = node.ring.nodes.len();
     let copies = node.ring.replicas;
     let short = node.status.ring.slots_under_replicated;
-    if there < usize::from(copies) {
+    // A node that has not found its cluster has no ring.
+    if (1..usize::from(copies)).contains(&there) {
         findings.push(Finding::warn(
             CHECK,
             format!("too few nodes for {copies} copies: {there} on the ring"),
@@ -220,15 +221,19 @@ pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     let fix = "`chronyc tracking` or `timedatectl` on the hosts, `chronyc makestep` on a wrong \
                one; the nodes follow a step of most hosts within five minutes";
     let worst = offsets.iter().map(|(_, offset)| offset.abs()).fold(0.0, f64::max);
+    let compared = |list: String| format!("compared with this host's system clock, {list}");
     vec![if !wrong.is_empty() {
-        Finding::fail(CHECK, wrong, fix)
+        Finding::fail(CHECK, compared(wrong), fix)
     } else if !off.is_empty() {
-        Finding::warn(CHECK, off, fix)
+        Finding::warn(CHECK, compared(off), fix)
     } else if offsets.is_empty() {
         return Vec::new();
     } else {
-        let count = offsets.len();
-        Finding::ok(CHECK, format!("within {} of {count} peers", span(worst)))
+        let peers = match &offsets[..] {
+            [(name, _)] => name.clone(),
+            all => format!("{} peers", all.len()),
+        };
+        Finding::ok(CHECK, format!("within {} of {peers}", span(worst)))
     }]
 }
 
