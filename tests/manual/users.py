@@ -23,6 +23,7 @@ OF_LIBRARIES = (
     "CLIENT SETINFO lib-name shop",
     "INFO",
     "ROLE",
+    "CLUSTER INFO",
     "SENTINEL GET-MASTER-ADDR-BY-NAME dev",
     "SENTINEL SENTINELS dev",
 )
@@ -30,6 +31,7 @@ ALLOWED_USERS = {
     "GET app:1": {"app", "reports", "ops", "issued"},
     "SET app:1 x": {"app", "ops"},
     "EVAL return(1) 1 app:1": {"app", "ops"},
+    "PUBLISH news x": {"app", "ops"},
     "GET other": {"ops"},
     "KEYS *": {"ops"},
     "FLUSHALL": {"ops"},
@@ -55,7 +57,8 @@ def check(address: str, user: str, password: str) -> None:
     with client.pubsub() as news:
         news.subscribe("+switch-master")
         news.psubscribe("*")
-        for kind in ("subscribe", "psubscribe"):
+        news.unsubscribe("+switch-master")
+        for kind in ("subscribe", "psubscribe", "unsubscribe"):
             assert news.get_message(timeout=TIMEOUT_SECONDS)["type"] == kind
     for command, users in ALLOWED_USERS.items():
         assert is_allowed(client, command) == (user in users), (user, command)
