@@ -52,7 +52,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "object|freq",
         "Grows with the cube root of the recent operations, which are sampled. `redis-cli --hotkeys` works under any policy.",
     ),
-    ("object|idletime", "An [estimate](edge-cases.md#statistics-and-monitor)."),
+    ("object|idletime", "An [estimate](#statistics-and-monitor)."),
     ("pfcount", "Does not cache its result in the value's header, so that it is not a write."),
     ("object|refcount", "Always 1."),
     ("wait", "Never blocks. Returns the number of replicas that a write currently waits for."),
@@ -105,7 +105,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("client|no-touch memory|purge", "Has no effect."),
     (
         "client|maint_notifications",
-        "Sends [notices](edge-cases.md#notice-of-a-stop) only on the client port.",
+        "Sends [notices](clients.md#notice-of-a-stop) only on the client port.",
     ),
     ("client|list client|kill client|unblock", "See [other clients](#other-clients)."),
     ("client|pause client|unpause", "Covers only the clients of this node."),

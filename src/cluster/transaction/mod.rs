@@ -33,7 +33,7 @@
 //!
 //! # Limits
 //!
-//! The manual's page of edge cases has the limits that applications can meet. These add to them:
+//! The manual's page of commands has the limits that applications can meet. These add to them:
 //!
 //! | | limit | when exceeded |
 //! |---|---|---|

@@ -286,9 +286,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "1h",
         change: Change::Forming,
         doc: "How long a deletion is remembered for a replica that is away.",
-        more: "A node that was away for longer uses its snapshot only if the whole cluster stopped \
-               at about the time of that snapshot, and some slots still have no primary after the \
-               restart; otherwise the node syncs all its slots. Must be longer than \
+        more: "An older snapshot still shortens a sync, but slots start from it only if the \
+               cluster has not served long after it. Must be longer than \
                `cluster.ring_grace`. The oldest deletions are forgotten earlier while they take \
                more than 2 % of `memory.limit`; a returning node then syncs their slots in full.",
         put: |c, v| c.cluster.tombstone_grace = v.span(),
