@@ -3,11 +3,12 @@
 //! `start` dispatches by the command table, and carries out the plan of `call::plan`. `exec` runs a
 //! `MULTI`, and `blocking` a command such as `BLPOP`. For blocked commands, `shared_wait` sends
 //! the requests of `wait_request` to the primaries. `pipeline` orders the requests behind a script,
-//! an `EXEC` or a message.
+//! an `EXEC` or a message. `rerun` starts a script again if its first run was not enough.
 
 mod blocking;
 mod exec;
 mod pipeline;
+mod rerun;
 mod shared_wait;
 mod start;
 mod wait_request;

@@ -13,49 +13,24 @@ use chickadee_command::table::spec::Group;
 use chickadee_command::transaction::has_script;
 use chickadee_command::{Id, Runs, blocking};
 use chickadee_peer::wire::operation::{
-    NO_CONTEXT, OperationContext, OperationOutcome, OperationReply, ReplyDetails, ReplyForm,
+    NO_CONTEXT, OperationContext, OperationReply, ReplyDetails, ReplyForm,
 };
 use chickadee_store::{Access, KeyPlace};
 use chickadee_system::runtime::tasks::BoxFuture;
-use smallvec::SmallVec;
 
 use super::Dispatcher;
+use super::rerun::{Rerun, SlotRun, with_source};
 use crate::call::operation::ReplyTo;
 use crate::call::outcome::run_to_reply;
 use crate::call::owned_call::OwnedCall;
-use crate::call::plan::{KeySpan, Plan, Port, plan};
+use crate::call::plan::{KeySpan, Plan, plan};
 use crate::call::{CommandCall, StartResult, args_len, error_reply};
-use crate::coordinator::split::OwnedArgs;
-use crate::program::scripts::{NEEDS_SOURCE, travels_by_hash};
+use crate::program::scripts::travels_by_hash;
 use crate::script::coordinator::{ScriptProbe, SourceLookup, spec_with_text};
 use crate::transient_memory::MEMORY_BUSY;
 
 /// The interval at which a waiting command checks for free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Returns the arguments of a script, with `source` in place of the one that names it.
-fn with_source<'a>(args: &[&'a [u8]], source: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
-    args.iter().enumerate().map(|(at, arg)| if at == 1 { source } else { *arg }).collect()
-}
-
-/// Returns whether a script has turned out to need several slots, and may have them.
-fn must_widen(details: &ReplyDetails, port: Port) -> bool {
-    details.outcome == OperationOutcome::NeedsManySlots
-        && plan(KeySpan::ManySlots, port) != Plan::CrossSlot
-}
-
-/// Copies a script's call for a second run. That is rare, so its arguments are split only then.
-fn keep_for_rerun(
-    call: &CommandCall<'_>,
-    context: &OperationContext,
-) -> impl FnOnce() -> OwnedCall + use<> {
-    let args = OwnedArgs::of(call.args);
-    let mut owned = OwnedCall::of(&CommandCall { args: &[], ..*call }, context);
-    move || {
-        owned.command.args = args.into_args();
-        owned
-    }
-}
 
 impl Dispatcher {
     /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
@@ -157,21 +132,8 @@ impl Dispatcher {
     ) -> StartResult<R> {
         match plan(span, call.port) {
             Plan::OneSlot(slot) if has_script(call.row, call.args) => {
-                let from = out.len();
-                let started = self.coordinator.route_operation(
-                    call,
-                    context,
-                    slot,
-                    ReplyTo::detailed(out, details),
-                );
-                if let StartResult::Waiting(first) = started {
-                    return self.await_one_slot(first, call, context);
-                }
-                if !must_widen(details, call.port) {
-                    return started.convert();
-                }
-                out.truncate(from);
-                self.start_planned(KeySpan::ManySlots, call, context, out, details)
+                let run = SlotRun { slot, withheld_source: None };
+                self.start_at_slot(run, call, context, out, details)
             }
             Plan::OneSlot(slot) => self.coordinator.route_operation(
                 call,
@@ -190,27 +152,6 @@ impl Dispatcher {
             }
             Plan::CrossSlot => call.refuse(errors::CROSSSLOT, out),
         }
-    }
-
-    /// Waits for a script's run at one slot, and starts it again if it needs several.
-    fn await_one_slot<R: ReplyForm>(
-        self: &Arc<Self>,
-        first: BoxFuture<'static, OperationReply>,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-    ) -> StartResult<R> {
-        let port = call.port;
-        let rerun = keep_for_rerun(call, context);
-        let dispatcher = Arc::clone(self);
-        StartResult::Waiting(Box::pin(async move {
-            let reply = first.await;
-            if !must_widen(&reply.details, port) {
-                return reply.into();
-            }
-            Box::pin(dispatcher.resume_script(rerun(), ScriptProbe::Keys(KeySpan::ManySlots)))
-                .await
-                .into()
-        }))
     }
 
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
@@ -274,10 +215,6 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        let needs_source = |reply: &[u8]| {
-            reply.strip_prefix(b"-").and_then(|it| it.strip_suffix(b"\r\n"))
-                == Some(NEEDS_SOURCE.as_bytes())
-        };
         if travels_by_hash(&text)
             && let KeySpan::OneSlot(slot) = KeySpan::Unbound.with_keys(keys(call.row, call.args))
             && !self.roles.hints().is_own(slot)
@@ -285,35 +222,8 @@ impl Dispatcher {
         {
             let args = with_source(call.args, &hash);
             let by_hash = CommandCall { args: &args, place: None, ..*call };
-            let from = out.len();
-            let reply = ReplyTo::detailed(out, details);
-            let started = self.coordinator.route_operation(&by_hash, context, slot, reply);
-            if let StartResult::<OperationReply>::Waiting(first) = started {
-                let dispatcher = Arc::clone(self);
-                let port = call.port;
-                let rerun = keep_for_rerun(call, context);
-                return StartResult::Waiting(Box::pin(async move {
-                    let reply = first.await;
-                    let span = if needs_source(&reply.bytes) {
-                        KeySpan::OneSlot(slot)
-                    } else if must_widen(&reply.details, port) {
-                        KeySpan::ManySlots
-                    } else {
-                        return reply;
-                    };
-                    let mut owned = rerun();
-                    owned.command.spec = spec_with_text(owned.command.spec);
-                    if let Some(place) = owned.command.args.get_mut(1) {
-                        *place = text;
-                    }
-                    Box::pin(dispatcher.resume_script(owned, ScriptProbe::Keys(span))).await
-                }));
-            }
-            if !needs_source(&out[from..]) && !must_widen(details, call.port) {
-                return started;
-            }
-            out.truncate(from);
-            *details = ReplyDetails::default();
+            let run = SlotRun { slot, withheld_source: Some(text) };
+            return self.start_at_slot(run, &by_hash, context, out, details);
         }
         self.start_with_source(call, context, &text, out, details)
     }
@@ -336,7 +246,12 @@ impl Dispatcher {
         let owned = OwnedCall::of(&call, context);
         StartResult::Waiting(Box::pin(async move {
             let probe = dispatcher.catalog.probe_on_thread(&owned).await;
-            dispatcher.resume_script(owned, probe).await
+            let reply = run_to_reply(&dispatcher.context, owned.proto, |out, details| {
+                let args = owned.command.borrowed_args();
+                let call = owned.call(&args, &dispatcher.context);
+                dispatcher.start_probed(probe, &call, &owned.context, out, details)
+            });
+            reply.await
         }))
     }
 
@@ -350,7 +265,10 @@ impl Dispatcher {
     ) -> StartResult<OperationReply> {
         let span = match probe {
             ScriptProbe::Keys(span) => span,
-            ScriptProbe::Ended(reply) if must_widen(&reply.details, call.port) => {
+            ScriptProbe::Ended(reply)
+                if Rerun::of(&reply.bytes, &reply.details, call.port)
+                    == Some(Rerun::NeedsManySlots) =>
+            {
                 KeySpan::ManySlots
             }
             ScriptProbe::Publishing(reply, messages) => {
@@ -366,25 +284,6 @@ impl Dispatcher {
             }
         };
         self.start_planned(span, call, context, out, details)
-    }
-
-    /// Like [`Self::start_probed`], for a script that has waited. Returns its reply.
-    async fn resume_script(
-        self: &Arc<Self>,
-        owned: OwnedCall,
-        probe: ScriptProbe,
-    ) -> OperationReply {
-        let reply = run_to_reply(&self.context, owned.proto, move |out, details| {
-            let args = owned.command.borrowed_args();
-            self.start_probed(
-                probe,
-                &owned.call(&args, &self.context),
-                &owned.context,
-                out,
-                details,
-            )
-        });
-        reply.await
     }
 
     /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has

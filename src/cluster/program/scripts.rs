@@ -26,6 +26,12 @@ pub(crate) const SCRIPTS_BUSY: &str =
 /// The error of a primary that lacks the code for a hash. The coordinator then sends the code, so
 /// this text is part of the peer protocol.
 pub(crate) const NEEDS_SOURCE: &str = "NOSCRIPT the primary needs the source of this hash";
+
+/// Returns whether an encoded reply is that error, for which the wire has no outcome of its own.
+pub(crate) fn asks_for_source(reply: &[u8]) -> bool {
+    let error = reply.strip_prefix(b"-").and_then(|line| line.strip_suffix(b"\r\n"));
+    error == Some(NEEDS_SOURCE.as_bytes())
+}
 pub(crate) const NODE_STOPPING: &str = "this node is stopping";
 
 /// An upper bound on the units of work, as the interpreter counts them, that any machine does in a
