@@ -105,7 +105,8 @@ pub mod peer {
         }
         pub mod split {
             pub use chickadee_peer::wire::split::{
-                CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, Severity,
+                CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, NoticeKind,
+                Severity,
             };
         }
         pub mod summary {

@@ -33,6 +33,35 @@ pub struct ExclusionNotice {
     pub by: BTreeSet<NodeId>,
 }
 
+/// The purpose of an [`ExclusionNotice`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoticeKind {
+    /// The sender's side has continued without the receiver.
+    Exclusion,
+    /// The answer to such a notice: its receiver has had a majority all along.
+    Rebuttal,
+}
+
+impl ExclusionNotice {
+    /// The encoding of a rebuttal: its age exceeds its duration by this, which no exclusion's can.
+    const REBUTTAL_EXCESS: Duration = Duration::from_hours(24);
+
+    /// Creates the rebuttal by `by` of an exclusion that has lasted for `duration`.
+    pub fn rebuttal(duration: Duration, by: BTreeSet<NodeId>) -> Self {
+        let age = duration.saturating_add(Self::REBUTTAL_EXCESS);
+        Self { age, duration, severity: Severity::Removed, by }
+    }
+
+    /// Decodes the purpose of the notice.
+    pub fn kind(&self) -> NoticeKind {
+        if self.age >= self.duration.saturating_add(Self::REBUTTAL_EXCESS) {
+            NoticeKind::Rebuttal
+        } else {
+            NoticeKind::Exclusion
+        }
+    }
+}
+
 /// An unconditional write that a node acknowledged without a majority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CarriedWrite {

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use chickadee_base::types::Instant;
-use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity};
+use chickadee_peer::wire::split::{ExclusionNotice, NoticeKind, Rival, Severity};
 
 use super::{DefeatKind, NoticeContext, QuorumState, ServiceState};
 use crate::limits::ABSENCE_MAX;
@@ -39,6 +39,8 @@ pub(super) enum Ruling {
     Rebut,
     /// The other side decides.
     Defer,
+    /// Neither side yields, because this one has given the other up.
+    Merge,
 }
 
 impl QuorumState {
@@ -50,51 +52,48 @@ impl QuorumState {
         is_obsolete: bool,
         now: Instant,
     ) -> Option<Ruling> {
+        if notice.severity == Severity::Bypassed {
+            return None;
+        }
         let own = context.own_side;
-        let is_rebuttal = notice.age >= notice.duration.saturating_add(ABSENCE_MAX);
         let is_known = self
             .exclusions
             .accepted_at
             .is_some_and(|at| now.saturating_since(at) < notice.duration);
-        if is_rebuttal
-            || self.confirmed_at.is_none()
-            || notice.severity == Severity::Bypassed
-            || matches!(self.state, ServiceState::Yielding(_))
-            || !notice.by.is_disjoint(&self.side)
-        {
-            return None;
-        }
         let has_forgotten = own.severity == Some(Severity::Forgotten);
-        if notice.severity == Severity::Forgotten {
-            return (!has_forgotten && !is_known).then_some(Ruling::Yield(DefeatKind::Forgotten));
+        let is_of_other_side = notice.kind() == NoticeKind::Exclusion
+            && self.confirmed_at.is_some()
+            && !matches!(self.state, ServiceState::Yielding(_))
+            && notice.by.is_disjoint(&self.side);
+        let is_forgotten = notice.severity == Severity::Forgotten;
+        if is_of_other_side && is_forgotten && !has_forgotten && !is_known {
+            return Some(Ruling::Yield(DefeatKind::Forgotten));
         }
-        let rival = notice.by.iter().filter_map(|node| self.rivals.get(node)).max();
-        match rival {
-            Some(_) if self.side.contains(&context.sender) => None,
-            Some(_) if has_forgotten => Some(Ruling::Defer),
+        let is_contest = is_of_other_side && !is_forgotten;
+        let Some(rival) = notice.by.iter().filter_map(|node| self.rivals.get(node)).max() else {
+            // This is the original side.
+            let was_member = own.severity.is_some() || !notice.by.is_disjoint(&self.mandate);
+            let is_challenger =
+                was_member && !is_known && !has_forgotten && !notice.by.is_subset(&self.mandate);
+            let was_away =
+                own.was_suspended && notice.duration > own.duration.saturating_add(NOTICED_WITHIN);
+            let is_idle = notice.severity == Severity::Removed && !own.has_written;
+            let yields = is_challenger && (was_away || is_idle);
+            let ruling = if yields { Ruling::Yield(DefeatKind::Rival) } else { Ruling::Rebut };
+            return (is_contest && is_obsolete).then_some(ruling);
+        };
+        let may_object = is_contest && !self.side.contains(&context.sender);
+        let has_noticed_first = own.duration > notice.duration.saturating_add(NOTICED_WITHIN);
+        Some(match rival {
+            _ if may_object && has_forgotten => Ruling::Defer,
             // The rivals have been away for so long that they are no members any more.
-            Some(_) if own.severity.is_none() && is_obsolete => Some(Ruling::Rebut),
-            Some(Rival::Outnumbered) if own.severity >= Some(Severity::Removed) => {
-                Some(Ruling::Defer)
+            _ if may_object && own.severity.is_none() && is_obsolete => Ruling::Rebut,
+            Rival::Outnumbered if may_object && own.severity >= Some(Severity::Removed) => {
+                Ruling::Defer
             }
-            Some(_) => (own.duration > notice.duration.saturating_add(NOTICED_WITHIN))
-                .then_some(Ruling::Rebut),
-            None if !is_obsolete => None,
-            None => {
-                let was_member = own.severity.is_some() || !notice.by.is_disjoint(&self.mandate);
-                let is_challenger = was_member
-                    && !is_known
-                    && !has_forgotten
-                    && !notice.by.is_subset(&self.mandate);
-                let was_away = own.was_suspended
-                    && notice.duration > own.duration.saturating_add(NOTICED_WITHIN);
-                let is_idle = notice.severity == Severity::Removed && !own.has_written;
-                Some(if is_challenger && (was_away || is_idle) {
-                    Ruling::Yield(DefeatKind::Rival)
-                } else {
-                    Ruling::Rebut
-                })
-            }
-        }
+            _ if may_object && has_noticed_first => Ruling::Rebut,
+            Rival::Outnumbered if self.age(now) < ABSENCE_MAX => Ruling::Yield(DefeatKind::Rival),
+            _ => Ruling::Merge,
+        })
     }
 }

@@ -404,7 +404,12 @@ impl QuorumState {
         let defeat = match self.rule_on(notice, context, is_obsolete, now) {
             Some(Ruling::Rebut | Ruling::Defer) => return false,
             Some(Ruling::Yield(kind)) => Some(kind),
-            None => self.yields_to_rival(notice, now).then_some(DefeatKind::Rival),
+            Some(Ruling::Merge) => {
+                self.rivals.clear();
+                self.effects.push_back(QuorumEffect::ReportMerge(notice.duration));
+                None
+            }
+            None => None,
         };
         if defeat.is_none() && is_obsolete {
             return false;
@@ -441,19 +446,6 @@ impl QuorumState {
         true
     }
 
-    /// Returns whether the notice is that of a rival that prevails. With one that was given up, the
-    /// sides merge instead.
-    fn yields_to_rival(&mut self, notice: &ExclusionNotice, now: Instant) -> bool {
-        let rival = notice.by.iter().filter_map(|node| self.rivals.get(node).copied()).max();
-        let rival = rival.filter(|_| notice.severity > Severity::Bypassed);
-        let yields = rival == Some(Rival::Outnumbered) && self.age(now) < ABSENCE_MAX;
-        if rival.is_some() && !yields {
-            self.rivals.clear();
-            self.effects.push_back(QuorumEffect::ReportMerge(notice.duration));
-        }
-        yields
-    }
-
     /// Returns the answer to an obsolete notice, if this node has had a majority all along. It
     /// makes a rival yield, even one that this node has never seen.
     pub(crate) fn rebuttal(
@@ -467,12 +459,8 @@ impl QuorumState {
             Some(ruling) => ruling == Ruling::Rebut && context.has_copies,
             None => self.state == ServiceState::Serving && self.age(now) > notice.duration,
         };
-        (has_served && notice.severity > Severity::Bypassed).then(|| ExclusionNotice {
-            age: notice.duration.saturating_add(ABSENCE_MAX),
-            duration: notice.duration,
-            severity: Severity::Removed,
-            by: &self.mandate - &notice.by,
-        })
+        (has_served && notice.severity > Severity::Bypassed)
+            .then(|| ExclusionNotice::rebuttal(notice.duration, &self.mandate - &notice.by))
     }
 
     /// Returns whether a node may be in another majority.

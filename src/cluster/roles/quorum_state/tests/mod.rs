@@ -286,6 +286,23 @@ fn sides_merge_once_a_minority_has_given_up_the_absent_voters() {
 }
 
 #[test]
+fn a_node_that_is_cut_off_yields_for_a_day_and_then_reports_a_merge() {
+    let hour = Duration::from_hours(1);
+    for (absence, yields) in [(23 * hour, true), (25 * hour, false)] {
+        let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+        node.write_off(&[1, 2]);
+        assert_eq!(node.round(&[], &[]), Some(Quorum::Survivors));
+        node.census.members.retain(|member, _| *member == NodeId(0));
+        node.now = Instant::from_origin(node.now.since_origin() + absence);
+        let quorum = if yields { Quorum::Survivors } else { Quorum::Majority };
+        assert_eq!(node.round(&[], &[]), Some(quorum));
+        assert_eq!(node.yields_to(&[1, 2]), yields);
+        let mut effects = std::iter::from_fn(|| node.quorum_state.poll_effect());
+        assert_eq!(effects.any(|effect| matches!(effect, QuorumEffect::ReportMerge(_))), !yields);
+    }
+}
+
+#[test]
 fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
     let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
     assert_eq!(node.contests(&[7, 8], Severity::Removed, UNAWARE), (None, true));
