@@ -9,7 +9,8 @@
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
 
 use std::cmp::Ordering;
-use std::fmt::Write as _;
+
+use num_bigint::BigUint;
 
 use crate::error::CommandError;
 
@@ -144,7 +145,7 @@ impl Extended {
     /// Formats the number with at most 17 decimal places and no trailing zeros.
     pub(crate) fn to_text(self) -> String {
         let mut text = match u32::try_from(self.exponent) {
-            Ok(shift) => Natural::from(u128::from(self.mantissa)).shifted(shift).into_decimal(),
+            Ok(shift) => whole_number(self.mantissa, shift),
             Err(_) => fixed(self.mantissa, self.exponent.unsigned_abs()),
         };
         if self.negative && text != "0" {
@@ -152,6 +153,12 @@ impl Extended {
         }
         text
     }
+}
+
+/// Formats `mantissa × 2^shift`.
+#[expect(clippy::arithmetic_side_effects, reason = "big integers do not overflow")]
+fn whole_number(mantissa: u64, shift: u32) -> String {
+    (BigUint::from(mantissa) << shift).to_string()
 }
 
 /// Formats `mantissa / 2^shift` with 17 places, rounded to nearest even, without trailing zeros.
@@ -185,15 +192,9 @@ fn decimal(text: &[u8]) -> Option<Extended> {
     if whole.is_empty() && part.is_empty() {
         return None;
     }
-    let mut number = Natural::from(0);
-    for byte in whole.iter().chain(part) {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            return None;
-        }
-        number.multiply_add(10, u32::from(digit));
-    }
-    if number.is_zero() {
+    let digits: Vec<u8> = whole.iter().chain(part).map(|byte| byte.wrapping_sub(b'0')).collect();
+    let number = BigUint::from_radix_be(&digits, 10)?;
+    if number == BigUint::ZERO {
         return Some(Extended::ZERO);
     }
     let exponent = exponent.saturating_sub_unsigned(u64::try_from(part.len()).ok()?);
@@ -202,13 +203,25 @@ fn decimal(text: &[u8]) -> Option<Extended> {
     if !(DECIMAL_MIN..=DECIMAL_MAX).contains(&size) {
         return None;
     }
-    let mut divisor = Natural::from(1);
-    let scale = if exponent < 0 { &mut divisor } else { &mut number };
-    for _ in 0..exponent.unsigned_abs() {
-        scale.multiply_add(10, 0);
-    }
-    let (bits, power, sticky) = number.divide(divisor)?;
-    Extended::round(bits, power, sticky).filter(|number| number.mantissa != 0)
+    scaled(number, exponent).filter(|number| number.mantissa != 0)
+}
+
+/// Rounds `number × 10^exponent`. Returns `None` if the result is out of range.
+#[expect(
+    clippy::arithmetic_side_effects,
+    reason = "the divisor is positive, and lengths are small"
+)]
+fn scaled(number: BigUint, exponent: i64) -> Option<Extended> {
+    let scale = BigUint::from(10_u8).pow(u32::try_from(exponent.unsigned_abs()).ok()?);
+    let (dividend, divisor) =
+        if exponent < 0 { (number, scale) } else { (number * scale, BigUint::from(1_u8)) };
+    // The quotient gets 65 or 66 bits, so that at least one is left for rounding.
+    let power = i32::try_from(dividend.bits()).ok()? - i32::try_from(divisor.bits()).ok()? - 65;
+    let dividend = dividend << (-power).max(0);
+    let divisor = divisor << power.max(0);
+    let quotient = &dividend / &divisor;
+    let is_inexact = &quotient * divisor != dividend;
+    Extended::round(u128::try_from(quotient).ok()?, power, is_inexact)
 }
 
 /// Parses the text after `0x`: hexadecimal digits with an optional point, and a power of two.
@@ -262,134 +275,6 @@ fn split_exponent(text: &[u8], mark: u8) -> (&[u8], Option<i64>) {
         value.saturating_mul(10).saturating_add(i64::from(byte.wrapping_sub(b'0')))
     });
     (digits, Some(if negative { value.saturating_neg() } else { value }))
-}
-
-/// An unsigned integer of any size: 32-bit words, least significant first, without leading zeros.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Natural(Vec<u32>);
-
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "words are cut from wider intermediate results"
-)]
-impl Natural {
-    fn from(value: u128) -> Self {
-        let words = [value, value >> 32, value >> 64, value >> 96].map(|word| word as u32);
-        let mut number = Self(words.to_vec());
-        number.trim();
-        number
-    }
-
-    const fn is_zero(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn trim(&mut self) {
-        while self.0.last() == Some(&0) {
-            self.0.pop();
-        }
-    }
-
-    fn multiply_add(&mut self, factor: u32, term: u32) {
-        let mut carry = u64::from(term);
-        for word in &mut self.0 {
-            carry = carry.saturating_add(u64::from(*word).saturating_mul(u64::from(factor)));
-            *word = carry as u32;
-            carry >>= 32;
-        }
-        if carry > 0 {
-            self.0.push(carry as u32);
-        }
-    }
-
-    /// Returns the length in bits.
-    fn length(&self) -> u32 {
-        let Some(last) = self.0.last() else { return 0 };
-        let words = u32::try_from(self.0.len()).unwrap_or(u32::MAX);
-        words.saturating_mul(32).saturating_sub(last.leading_zeros())
-    }
-
-    fn shifted(self, bits: u32) -> Self {
-        let mut words = vec![0; (bits / 32) as usize];
-        let mut carry = 0_u64;
-        for word in self.0 {
-            carry |= u64::from(word) << (bits % 32);
-            words.push(carry as u32);
-            carry >>= 32;
-        }
-        words.push(carry as u32);
-        let mut number = Self(words);
-        number.trim();
-        number
-    }
-
-    fn double(&mut self) {
-        let mut carry = 0;
-        for word in &mut self.0 {
-            let next = *word >> 31;
-            *word = *word << 1 | carry;
-            carry = next;
-        }
-        if carry > 0 {
-            self.0.push(carry);
-        }
-    }
-
-    fn subtract(&mut self, other: &Self) {
-        let mut borrow = false;
-        for (at, word) in self.0.iter_mut().enumerate() {
-            let (value, first) = word.overflowing_sub(other.0.get(at).copied().unwrap_or_default());
-            let (value, second) = value.overflowing_sub(u32::from(borrow));
-            *word = value;
-            borrow = first || second;
-        }
-        self.trim();
-    }
-
-    fn compare(&self, other: &Self) -> Ordering {
-        let by_words = || self.0.iter().rev().cmp(other.0.iter().rev());
-        self.0.len().cmp(&other.0.len()).then_with(by_words)
-    }
-
-    /// Returns `(bits, power, is_inexact)`. The quotient, rounded down, is `bits × 2^power`, where
-    /// `bits` is 65 or 66 bits long.
-    fn divide(self, divisor: Self) -> Option<(u128, i32, bool)> {
-        let above = self.length();
-        let below = divisor.length();
-        let mut rest = self.shifted(below.saturating_sub(above));
-        let divisor = divisor.shifted(above.saturating_sub(below));
-        let mut quotient = 0_u128;
-        for _ in 0..66 {
-            quotient <<= 1;
-            if rest.compare(&divisor).is_ge() {
-                rest.subtract(&divisor);
-                quotient |= 1;
-            }
-            rest.double();
-        }
-        let power = i64::from(above).checked_sub(i64::from(below))?.checked_sub(65)?;
-        Some((quotient, i32::try_from(power).ok()?, !rest.is_zero()))
-    }
-
-    fn into_decimal(mut self) -> String {
-        const GROUP: u64 = 1_000_000_000;
-        let mut groups = Vec::new();
-        while !self.is_zero() {
-            let mut rest = 0_u64;
-            for word in self.0.iter_mut().rev() {
-                rest = rest << 32 | u64::from(*word);
-                *word = (rest / GROUP) as u32;
-                rest %= GROUP;
-            }
-            self.trim();
-            groups.push(rest);
-        }
-        let mut text = groups.pop().unwrap_or(0).to_string();
-        for group in groups.iter().rev() {
-            let _writing_to_a_string_works = write!(text, "{group:09}");
-        }
-        text
-    }
 }
 
 #[cfg(test)]
