@@ -1,11 +1,7 @@
-//! The history of a client's commands and replies, and the final values that it allows.
-//!
-//! A client has its own keys and runs one command at a time, so its history is totally ordered. A
-//! key holds the last acknowledged value, or that of a later write of unknown outcome. A *claim*
-//! here is a key that all clients try to set with `SET NX`: it may be granted only once. A *log* is
-//! a string that a client extends with `APPEND`.
+//! The operations of the clients, and the check of their keys by `key_history`. A *log* is a string
+//! that a client extends with `APPEND`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
 use chickadee_base::resp::Reply;
@@ -14,6 +10,8 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::client::Client;
+pub(crate) use super::key_history::CommandOutcome;
+use super::key_history::{AllowedValues, Claim, Counter};
 
 /// The number of hash tags. With so few slots, each is written to during every fault.
 pub(crate) const TAGS: u64 = 24;
@@ -52,19 +50,6 @@ pub(crate) enum Operation {
     ReadPair([String; 2]),
 }
 
-/// The outcome of a command, as its coordinator reported it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CommandOutcome {
-    /// Executed. Holds the integer reply, or 0 if there is none.
-    Done(i64),
-    /// Executed without effect: another client has the claim.
-    Refused,
-    /// Certainly not executed.
-    NotExecuted,
-    /// Perhaps executed.
-    Unknown,
-}
-
 /// The number of commands with each outcome.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Counts {
@@ -85,20 +70,6 @@ impl Counts {
     }
 }
 
-/// The values that a key may hold. `None` stands for a missing key.
-#[derive(Debug)]
-struct AllowedValues {
-    acknowledged: Option<String>,
-    since: Vec<Option<String>>,
-}
-
-/// The number of increments of a counter.
-#[derive(Debug, Default)]
-struct Counter {
-    acknowledged: i64,
-    unknown: i64,
-}
-
 /// The parts of a log in order, each with whether it is certainly present.
 #[derive(Debug, Default)]
 struct Log(Vec<(String, bool)>);
@@ -107,7 +78,7 @@ struct Log(Vec<(String, bool)>);
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     tried: u64,
-    granted: BTreeMap<String, BTreeSet<String>>,
+    granted: BTreeMap<String, Claim>,
 }
 
 impl Claims {
@@ -123,9 +94,8 @@ impl Claims {
         let (Operation::Claim(key, by), CommandOutcome::Done(_)) = (operation, outcome) else {
             return;
         };
-        let granted = self.granted.entry(key.clone()).or_default();
-        granted.insert(by.clone());
-        assert!(granted.len() == 1, "{key} was granted to {granted:?}");
+        let claim = self.granted.entry(key.clone()).or_default();
+        assert!(claim.record(by, outcome), "{key} was granted twice: {claim:?}");
     }
 
     /// Returns the keys of all granted claims.
@@ -135,11 +105,8 @@ impl Claims {
 
     /// Panics if a claim does not have the value of the client to which it was granted.
     pub(crate) fn check(&self, key: &str, found: Option<&str>) {
-        let Some(granted) = self.granted.get(key) else { return };
-        assert!(
-            found.is_some_and(|by| granted.contains(by)),
-            "{key} is {found:?}, not {granted:?}"
-        );
+        let Some(claim) = self.granted.get(key) else { return };
+        assert!(claim.allows(found), "{key} is {found:?}, but {claim:?}");
     }
 }
 
@@ -264,19 +231,12 @@ impl History {
         }
         match operation {
             Operation::Set(key, value) | Operation::SetWithTtl(key, value) => {
-                self.record_value(key, Some(value.clone()), outcome);
+                self.record_value(key, Some(value), outcome);
             }
             Operation::Delete(key) => self.record_value(key, None, outcome),
             Operation::Increment(key) => {
                 let counter = self.counters.entry(key.clone()).or_default();
-                match outcome {
-                    CommandOutcome::Done(number) => {
-                        counter.acknowledged += 1;
-                        counter.check(key, number);
-                    }
-                    CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
-                    CommandOutcome::Unknown => counter.unknown += 1,
-                }
+                assert!(counter.record(outcome), "{key} has become {counter:?}");
             }
             Operation::Append(key, part) => {
                 let log = self.logs.entry(key.clone()).or_default();
@@ -292,25 +252,15 @@ impl History {
             Operation::WritePair(keys, value) => {
                 self.doubtful = (outcome == CommandOutcome::Unknown).then(|| keys.clone());
                 for key in keys {
-                    self.record_value(key, Some(value.clone()), outcome);
+                    self.record_value(key, Some(value), outcome);
                 }
             }
             Operation::Claim(..) | Operation::Renew(_) | Operation::ReadPair(_) => {}
         }
     }
 
-    fn record_value(&mut self, key: &str, value: Option<String>, outcome: CommandOutcome) {
-        let known = self
-            .values
-            .entry(key.to_owned())
-            .or_insert(AllowedValues { acknowledged: None, since: Vec::new() });
-        match outcome {
-            CommandOutcome::Done(_) => {
-                *known = AllowedValues { acknowledged: value, since: Vec::new() }
-            }
-            CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
-            CommandOutcome::Unknown => known.since.push(value),
-        }
+    fn record_value(&mut self, key: &str, value: Option<&str>, outcome: CommandOutcome) {
+        self.values.entry(key.to_owned()).or_default().record(value, outcome);
     }
 
     /// Returns every key that the client has written.
@@ -333,16 +283,11 @@ impl History {
 
     /// Panics if the history does not allow `key` to hold `found`.
     pub(crate) fn check(&self, key: &str, found: Option<&str>) {
-        if let Some(value) = self.values.get(key) {
-            let matches = |allowed: &Option<String>| allowed.as_deref() == found;
-            assert!(
-                matches(&value.acknowledged) || value.since.iter().any(matches),
-                "{key} is {found:?}, but {value:?}"
-            );
+        if let Some(values) = self.values.get(key) {
+            assert!(values.allows(found), "{key} is {found:?}, but {values:?}");
         }
         if let Some(counter) = self.counters.get(key) {
-            let number = found.map_or(Ok(0), str::parse).expect("a counter holds a number");
-            counter.check(key, number);
+            assert!(counter.allows(found), "{key} is {found:?}, but {counter:?}");
         }
         if let Some(log) = self.logs.get(key) {
             log.check(key, found.unwrap_or_default());
@@ -366,13 +311,6 @@ impl Log {
             }
         }
         assert!(rest.is_empty(), "{key} ends with {rest}, which nobody wrote there: {self:?}");
-    }
-}
-
-impl Counter {
-    fn check(&self, key: &str, number: i64) {
-        let possible = self.acknowledged..=self.acknowledged + self.unknown;
-        assert!(possible.contains(&number), "{key} is {number}, but {self:?}");
     }
 }
 

@@ -69,6 +69,8 @@ mod faults;
 mod fleet;
 mod history;
 mod inventory;
+#[path = "../support/key_history.rs"]
+mod key_history;
 mod log;
 mod members;
 mod outages;

@@ -1,9 +1,5 @@
-//! The history of a client's commands and replies, and the final values that it allows.
-//!
-//! A client has its own keys and runs one command at a time, so its history is totally ordered. A
-//! key holds the last acknowledged value, or that of a later write of unknown outcome. Values are
-//! unique, so each identifies the command that wrote it. A *claim* here is a key that all clients
-//! try to set with `SET NX`: it may be granted only once.
+//! The operations of the clients, and the check of their keys by `key_history`. Values are unique,
+//! so each identifies the command that wrote it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,6 +8,8 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::findings::{Findings, Violation};
+pub(crate) use super::key_history::CommandOutcome;
+use super::key_history::{AllowedValues, Claim, Counter};
 
 /// The number of keys that one client repeatedly writes and deletes.
 const HOT_KEYS: u64 = 40;
@@ -33,19 +31,6 @@ pub(crate) enum Operation {
     Increment(usize, String),
     /// `SET key value NX` of the claim with this index.
     Claim(usize, String, String),
-}
-
-/// The outcome of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CommandOutcome {
-    /// Executed. Holds the integer reply, or 0 if there is none.
-    Done(i64),
-    /// Executed without effect: another client has the claim.
-    Refused,
-    /// Certainly not executed.
-    NotExecuted,
-    /// Perhaps executed.
-    Unknown,
 }
 
 impl Operation {
@@ -74,59 +59,6 @@ fn claim_key(number: usize) -> String {
     format!("claim:{number}")
 }
 
-/// The values that a key may hold. `None` stands for a missing key.
-#[derive(Debug, Default)]
-struct AllowedValues {
-    acknowledged: Option<String>,
-    since: Vec<Option<String>>,
-}
-
-impl AllowedValues {
-    fn check(&self, key: &str, found: Option<&str>, findings: &Findings) {
-        let mut allowed = std::iter::once(&self.acknowledged).chain(&self.since);
-        if allowed.any(|value| value.as_deref() == found) {
-            return;
-        }
-        let deleted = self.acknowledged.is_none() && self.since.iter().all(Option::is_none);
-        let kind = if deleted { Violation::Resurrected } else { Violation::Missing };
-        findings.record(kind, format!("{key} is {found:?}, but {self:?}"));
-    }
-}
-
-/// The number of increments of a counter.
-#[derive(Debug, Default)]
-struct Counter {
-    acknowledged: i64,
-    unknown: i64,
-    last: i64,
-}
-
-impl Counter {
-    fn check(&self, key: &str, number: i64, findings: &Findings) {
-        let possible = self.acknowledged..=self.acknowledged + self.unknown;
-        if !possible.contains(&number) {
-            findings.record(Violation::Counter, format!("{key} is {number}, but {self:?}"));
-        }
-    }
-
-    fn raised(&mut self, key: &str, number: i64, findings: &Findings) {
-        self.acknowledged += 1;
-        self.check(key, number, findings);
-        if number <= self.last {
-            findings
-                .record(Violation::Counter, format!("{key} was raised to {number} after {self:?}"));
-        }
-        self.last = number;
-    }
-}
-
-/// A key that clients compete for.
-#[derive(Debug, Default)]
-struct Claim {
-    granted: Vec<String>,
-    unknown: Vec<String>,
-}
-
 /// The claims of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
@@ -142,12 +74,7 @@ impl Claims {
     fn record(&self, number: usize, value: &str, outcome: CommandOutcome, findings: &Findings) {
         let mut claims = self.claims.lock().expect("the lock is not poisoned");
         let claim = claims.entry(number).or_default();
-        match outcome {
-            CommandOutcome::Done(_) => claim.granted.push(value.to_owned()),
-            CommandOutcome::Unknown => claim.unknown.push(value.to_owned()),
-            CommandOutcome::Refused | CommandOutcome::NotExecuted => return,
-        }
-        if claim.granted.len() > 1 && outcome != CommandOutcome::Unknown {
+        if !claim.record(value, outcome) {
             findings.record(Violation::Claim, format!("{}: {claim:?}", claim_key(number)));
         }
     }
@@ -155,12 +82,7 @@ impl Claims {
     fn check(&self, number: usize, found: Option<&str>, findings: &Findings) {
         let claims = self.claims.lock().expect("the lock is not poisoned");
         let Some(claim) = claims.get(&number) else { return };
-        let allowed = if claim.granted.is_empty() { &claim.unknown } else { &claim.granted };
-        let fine = match found {
-            Some(value) => allowed.iter().any(|allowed| allowed == value),
-            None => claim.granted.is_empty(),
-        };
-        if !fine {
+        if !claim.allows(found) {
             let kind = if found.is_none() { Violation::Missing } else { Violation::Claim };
             findings.record(kind, format!("{} is {found:?}, but {claim:?}", claim_key(number)));
         }
@@ -218,42 +140,34 @@ impl History {
     ) {
         match operation {
             Operation::Once(key, value) | Operation::Set(key, value) => {
-                self.record_value(key, Some(value.clone()), outcome);
+                self.values.entry(key.clone()).or_default().record(Some(value), outcome);
             }
-            Operation::Delete(key) => self.record_value(key, None, outcome),
-            Operation::Increment(number, key) => match outcome {
-                CommandOutcome::Done(raised) => {
-                    self.counters[*number].raised(key, raised, findings);
+            Operation::Delete(key) => {
+                self.values.entry(key.clone()).or_default().record(None, outcome);
+            }
+            Operation::Increment(number, key) => {
+                let counter = &mut self.counters[*number];
+                if !counter.record(outcome) {
+                    findings.record(Violation::Counter, format!("{key} has become {counter:?}"));
                 }
-                CommandOutcome::Unknown => self.counters[*number].unknown += 1,
-                CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
-            },
+            }
             Operation::Claim(number, _, value) => claims.record(*number, value, outcome, findings),
         }
     }
 
-    fn record_value(&mut self, key: &str, value: Option<String>, outcome: CommandOutcome) {
-        let known = self.values.entry(key.to_owned()).or_default();
-        match outcome {
-            CommandOutcome::Done(_) => {
-                *known = AllowedValues { acknowledged: value, since: Vec::new() }
-            }
-            CommandOutcome::NotExecuted | CommandOutcome::Refused => {}
-            CommandOutcome::Unknown => known.since.push(value),
-        }
-    }
-
     fn check(&self, key: &str, found: Option<&str>, findings: &Findings) {
-        if let Some(value) = self.values.get(key) {
-            value.check(key, found, findings);
+        if let Some(values) = self.values.get(key).filter(|values| !values.allows(found)) {
+            let is_deleted = values.0.iter().all(Option::is_none);
+            let kind = if is_deleted { Violation::Resurrected } else { Violation::Missing };
+            findings.record(kind, format!("{key} is {found:?}, but {values:?}"));
         }
     }
 
     fn check_counter(&self, number: usize, found: Option<&str>, findings: &Findings) {
-        let key = counter_key(self.client, number);
-        match found.map_or(Ok(0), str::parse) {
-            Ok(value) => self.counters[number].check(&key, value, findings),
-            Err(_) => findings.record(Violation::Counter, format!("{key} is {found:?}")),
+        let counter = &self.counters[number];
+        if !counter.allows(found) {
+            let key = counter_key(self.client, number);
+            findings.record(Violation::Counter, format!("{key} is {found:?}, but {counter:?}"));
         }
     }
 }

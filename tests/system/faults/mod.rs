@@ -21,6 +21,8 @@ mod connection;
 mod figures;
 mod findings;
 mod history;
+#[path = "../../support/key_history.rs"]
+mod key_history;
 mod load;
 mod once;
 mod proof;

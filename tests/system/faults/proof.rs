@@ -79,7 +79,7 @@ fn a_counter_that_is_wrong_or_went_back_is_found() {
         [(increment(), CommandOutcome::Done(1)), (increment(), CommandOutcome::Done(1))];
     assert_eq!(
         found(&operations, "counter:0:2", Some("2")),
-        [Violation::Counter; 2],
+        [Violation::Counter],
         "two increments both returned 1"
     );
 }
