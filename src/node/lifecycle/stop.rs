@@ -350,7 +350,10 @@ impl NodeState {
                  them, or end the wait with `chickadee form`"
             }
             Some(_) => "Try a longer --timeout",
-            None => "The handover has stalled: see `chickadee status`",
+            None => {
+                "The handover has stalled, as it does while another node is down: see `chickadee \
+                 status`"
+            }
         };
         Err(format!("the node stays: {held} slots were not handed over in time. {advice}; {FORCE}"))
     }
