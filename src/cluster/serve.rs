@@ -15,7 +15,7 @@ use chickadee_store::Access;
 
 use crate::call::operation::ExecutionResult;
 use crate::context::MemberPort;
-use crate::executor::bundle::BundleReadings;
+use crate::executor::bundle::LaneBundles;
 use crate::executor::pending_answer::PendingAnswer;
 use crate::executor::piggyback::Turn;
 use crate::executor::proxied::OperationAnswer;
@@ -235,12 +235,13 @@ impl PeerService {
                 return self.run(from.node, decoded, request, timeout);
             }
             Request::RunAll(Raw(bundle)) => {
-                executor.run_bundle(bundle, None, &mut None).into_answer(executor)
+                executor.run_bundle(bundle, None, &mut LaneBundles::default()).into_answer(executor)
             }
             Request::RunAllOnce(Raw(bundle), receipts) => {
                 before_writes();
                 state.replication.note_origin(from.node, receipts.call.series);
-                let answer = executor.run_bundle(bundle, Some(&receipts), &mut None);
+                let answer =
+                    executor.run_bundle(bundle, Some(&receipts), &mut LaneBundles::default());
                 return PendingAnswer::Bundle(answer);
             }
             Request::Round(round, reading) => {
@@ -369,7 +370,8 @@ impl Serve for PeerService {
 
     fn open_session(self: Arc<Self>, from: Caller) -> Option<Box<dyn LaneSession>> {
         let turn = Turn::new(&self.cluster.services.executor, from.node);
-        Some(Box::new(PeerSession { service: self, from, turn, readings: None, noted: None }))
+        let bundles = LaneBundles::default();
+        Some(Box::new(PeerSession { service: self, from, turn, bundles, noted: None }))
     }
 
     fn apply_records(&self, primary: NodeId, records: &[u8]) -> bool {
@@ -404,8 +406,7 @@ struct PeerSession {
     service: Arc<PeerService>,
     from: Caller,
     turn: Turn,
-    /// The readings of the previous request, if that was a bundle of this turn.
-    readings: Option<BundleReadings>,
+    bundles: LaneBundles,
     /// The series whose origin was noted last, and the call's number divided by [`CALLS_PER_NOTE`].
     noted: Option<(u64, u64)>,
 }
@@ -415,7 +416,7 @@ impl LaneSession for PeerSession {
         let executor = &self.service.cluster.services.executor;
         // Most requests are bundles, which have a faster decoder.
         if let Some(bundle) = Request::decode_run_all(request) {
-            let answer = executor.run_bundle(bundle, None, &mut self.readings);
+            let answer = executor.run_bundle(bundle, None, &mut self.bundles);
             return Some(answer.into_answer(executor));
         }
         let answer = if let Some((bundle, receipts)) = Request::decode_run_all_once(request) {
@@ -424,16 +425,19 @@ impl LaneSession for PeerSession {
             if bundle.len() >= REFERENCED_VALUE_MIN && self.noted.replace(calls) != Some(calls) {
                 executor.replication.note_origin(self.from.node, receipts.call.series);
             }
-            PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts), &mut self.readings))
+            PendingAnswer::Bundle(executor.run_bundle(bundle, Some(&receipts), &mut self.bundles))
         } else {
-            self.readings = None;
-            self.service.execute(self.from, request, timeout, &mut || self.turn.expect_writes())
+            self.bundles.readings = None;
+            self.service.execute(self.from, request, timeout, &mut || {
+                self.bundles.refused.clear();
+                self.turn.expect_writes();
+            })
         };
         self.turn.keep(id, answer)
     }
 
     fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Piggyback>> {
-        self.readings = None;
+        self.bundles.readings = None;
         self.turn.end(answers)
     }
 }

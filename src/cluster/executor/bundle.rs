@@ -40,11 +40,19 @@ pub(crate) struct BundleAnswer {
     written: SmallVec<[PendingWrite; 1]>,
     /// For each write in `written`, its position in the bundle and the protocol of its reply.
     numbers: SmallVec<[(usize, Proto); 1]>,
-    /// Slots in which a command found its keys locked and could not wait in the slot's queue for
-    /// key locks, because no ticket could be issued. Later commands of the bundle on such a slot
-    /// are refused too, so that they do not overtake that command.
-    refused: Vec<Slot>,
     has_receipts: bool,
+}
+
+/// The state that the bundles of one lane share.
+#[derive(Default)]
+pub(crate) struct LaneBundles {
+    /// The readings of the previous request, if that was a bundle of the same turn.
+    pub(crate) readings: Option<BundleReadings>,
+    /// The slots in which a command was refused for lack of memory, or of a ticket for a lock.
+    /// Later bundled commands on them are refused too: if one ran, the first could not be retried.
+    /// The next operation outside a bundle ends this, because a retry is sent only after all
+    /// commands behind it are answered.
+    pub(crate) refused: Vec<Slot>,
 }
 
 /// The clock readings that bundles share if they have arrived together. They are discarded when the
@@ -59,7 +67,7 @@ pub(crate) struct BundleReadings {
 /// The state of a bundle while its operations run.
 struct Progress<'r> {
     receipts: Option<&'r BundleReceipts>,
-    readings: &'r mut Option<BundleReadings>,
+    lane: &'r mut LaneBundles,
     /// The position of the next operation.
     number: usize,
     /// The encoded run times of the slow operations.
@@ -72,13 +80,13 @@ impl SlotExecutor {
         self: &Arc<Self>,
         bundle: &[u8],
         receipts: Option<&BundleReceipts>,
-        readings: &mut Option<BundleReadings>,
+        lane: &mut LaneBundles,
     ) -> BundleAnswer {
         let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
         out.extend_from_slice(&[0; HEAD_MAX]);
         let mut answering =
             BundleAnswer { out, has_receipts: receipts.is_some(), ..BundleAnswer::default() };
-        let mut progress = Progress { receipts, readings, number: 0, run_times: Vec::new() };
+        let mut progress = Progress { receipts, lane, number: 0, run_times: Vec::new() };
         let mut runs = parts(bundle);
         if let (Some(only), None) = (runs.next(), runs.next()) {
             let mut only = [Envelope::of_part(only)];
@@ -134,41 +142,43 @@ impl SlotExecutor {
         self: &Arc<Self>,
         next: &mut [Option<Envelope<'_>>],
         places: &[Option<KeyPlace>],
-        Progress { receipts, readings, number, run_times }: &mut Progress<'_>,
+        progress: &mut Progress<'_>,
         answering: &mut BundleAnswer,
     ) {
         let clock = &self.context.clock;
         let read = || BundleReadings { now: clock.wall(), began: clock.roughly() };
-        let BundleReadings { now, mut began } = *readings.get_or_insert_with(read);
+        let BundleReadings { now, mut began } = *progress.lane.readings.get_or_insert_with(read);
         for (one, place) in next.iter_mut().zip(places) {
-            if *number == 1 {
+            let number = progress.number;
+            if number == 1 {
                 answering.reserve_like_first(places.len() - 1);
             }
-            if let Some((envelope, receipts)) = one.as_mut().zip(*receipts) {
-                envelope.context.receipt = receipt_request(receipts, *number);
+            if let Some((envelope, receipts)) = one.as_mut().zip(progress.receipts) {
+                envelope.context.receipt = receipt_request(receipts, number);
             }
-            self.execute_part(*number, now, one.as_ref(), place.as_ref(), answering);
+            self.execute_part(now, one.as_ref(), place.as_ref(), progress, answering);
             if let Some(envelope) = one {
                 let ended = self.log_if_slow(envelope, began);
                 if ended != began {
-                    put_run_time(run_times, *number, ended.saturating_sub(began));
+                    put_run_time(&mut progress.run_times, number, ended.saturating_sub(began));
                     began = ended;
-                    **readings = None;
+                    progress.lane.readings = None;
                 }
             }
-            *number += 1;
+            progress.number += 1;
         }
     }
 
     fn execute_part(
         self: &Arc<Self>,
-        number: usize,
         now: WallMillis,
         one: Option<&Envelope<'_>>,
         place: Option<&KeyPlace>,
+        progress: &mut Progress<'_>,
         answering: &mut BundleAnswer,
     ) {
-        let BundleAnswer { out, permits, written, numbers, refused, .. } = answering;
+        let BundleAnswer { out, permits, written, numbers, .. } = answering;
+        let refused = &mut progress.lane.refused;
         let mut permit = None;
         put(out, |out| {
             let Some(envelope) = one.filter(|one| may_be_bundled(one.spec)) else {
@@ -194,15 +204,17 @@ impl SlotExecutor {
                 Disposition::Reply(None) => return,
                 Disposition::Reply(Some(awaited)) => {
                     written.push(awaited);
-                    return numbers.push((number, proto_of(slot_op)));
+                    return numbers.push((progress.number, proto_of(slot_op)));
                 }
                 Disposition::Refuse(response) => *response,
                 Disposition::Park => {
                     let ticket = self.issue_ticket(|| self.park_command(&parked(envelope)));
-                    refused.extend(ticket.is_none().then_some(slot_op.slot));
                     ticket.map_or(Response::MemoryBusy, Response::Parked)
                 }
             };
+            if matches!(response, Response::MemoryBusy) && !refused.contains(&slot_op.slot) {
+                refused.push(slot_op.slot);
+            }
             out.truncate(start);
             out.push(RESPONSE);
             out.extend_from_slice(&response.encode());
