@@ -88,6 +88,17 @@ pub(crate) const WAVES_PER_GROUP_COMMIT: usize = 4;
 /// to the size of the replies once some have arrived.
 pub(crate) const IN_FLIGHT_INITIAL: usize = 32;
 
+/// Maximum bytes of replies that a connection plans to await at a time. A peer has no more in
+/// flight.
+pub(crate) const AWAITED_BYTES_MAX: usize = chickadee_peer::limits::CONNECTION_WINDOW as usize;
+
+/// Replies that were fetched ahead may exceed `client.buffers_limit` by this multiple of it. By
+/// default, that is the transient memory of four peers, which bounds their answers.
+pub(crate) const SPARED_FACTOR: u64 = 2;
+
+/// The bytes by which they may always exceed it: the least transient memory of four peers.
+pub(crate) const SPARED_BYTES_MIN: u64 = 256 * 1024 * 1024;
+
 /// The read-aheads of `READ_AHEAD_MAX` requests that all pipelines of a node together may have in
 /// flight to other nodes. Each connection may also have one read-ahead that does not count.
 pub(crate) const PIPELINE_WINDOW_READ_AHEADS: usize = 256;
@@ -104,6 +115,10 @@ pub(crate) const REPLIES_HELD_MAX: usize = 16 * 1024;
 /// Maximum bytes of complete requests that are read ahead while the client is not reading earlier
 /// replies.
 pub const INPUT_AHEAD: usize = 256 * 1024;
+
+/// How long a client may read nothing and still count as a reader. The socket shows its progress
+/// only in steps of up to a megabyte or two.
+pub(crate) const READER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// How long a client may leave its pending replies entirely unread.
 pub(crate) const OUTPUT_STALL: Duration = Duration::from_mins(1);
@@ -208,5 +223,6 @@ pub(crate) const DELETED_NAMES_MAX: usize = 16 * 1024;
 /// The longest client name or client library name that a connection may set.
 pub(crate) const CLIENT_NAME_MAX: usize = 1024;
 
+const _: () = assert!(BATCH_REPLY_BYTES <= AWAITED_BYTES_MAX);
 const _: () = assert!(READ_SIZE_MAX <= BUFFER_KEPT_MAX);
 const _: () = assert!(BATCH_REQUESTS_MAX.is_multiple_of(READ_AHEAD_MAX));

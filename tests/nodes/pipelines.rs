@@ -1,6 +1,6 @@
 //! Pipelines over several nodes: their order, and clients that do not wait for the replies.
 
-use crate::support::resp::Reply;
+use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
 /// Returns `count` copies of commands that end in `;`, with the copy's number in place of `#`.
@@ -102,4 +102,128 @@ fn with_ordered_writes_no_client_sees_a_write_before_an_earlier_one() {
         }
     });
     assert!(cluster.nodes[0].metric("chickadee_transactions_grouped_total", "") > 0.0);
+}
+
+/// A budget for 64 pages. The transient memory of a primary holds 256.
+const SMALL_BUDGET: [&str; 3] =
+    ["memory.limit=128MiB", "client.max_value_size=1MiB", "client.buffers_limit=16MiB"];
+const PAGE_BYTES: usize = 256 * 1024;
+
+/// Starts nodes with a page under `{f}page`, and under `page0` to `page9`. Returns the page too.
+fn cluster_with_pages(nodes: usize) -> (Cluster, Reply) {
+    let cluster = Cluster::started(nodes, &SMALL_BUDGET);
+    let page = "p".repeat(PAGE_BYTES);
+    for key in (0..10).map(|number| format!("page{number}")).chain(["{f}page".to_owned()]) {
+        assert_eq!(cluster.client(0).run(&["set", &key, &page]), ok());
+    }
+    (cluster, bulk(&page))
+}
+
+/// Returns a client whose small replies have raised its limit of replies in flight.
+fn client_after_small_replies(cluster: &Cluster, node: usize) -> Client {
+    let mut client = cluster.client(node);
+    let reads: Vec<_> = (0..3_000).map(|key| vec!["getdel".to_owned(), key.to_string()]).collect();
+    client.pipeline(&reads);
+    client
+}
+
+/// Pipelines `count` copies of `unit`, and checks that the replies to each are the `expected` ones.
+fn download(client: &mut Client, unit: &str, count: usize, expected: impl Fn(i64) -> Vec<Reply>) {
+    client.send_raw((repeated(unit, count) + "ping\r\n").as_bytes()).unwrap();
+    for expected in (1..).take(count).flat_map(expected) {
+        let reply = client.receive().unwrap_or_else(|error| panic!("{unit}: {error}"));
+        assert!(!reply.is_error(), "{unit}: {reply:?}");
+        assert!(reply == expected, "{unit}: another reply");
+    }
+    assert_eq!(client.receive().unwrap().text().as_deref(), Some("PONG"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_reading_client_gets_more_large_replies_than_the_budget_holds() {
+    let (cluster, page) = cluster_with_pages(3);
+    let pair = Reply::Array(Some(vec![page.clone(); 2]));
+    for node in 0..3 {
+        let client = || client_after_small_replies(&cluster, node);
+        download(&mut client(), "get {f}page;", 600, |_| vec![page.clone()]);
+        download(&mut client(), &repeated("get page#;", 10), 60, |_| vec![page.clone(); 10]);
+        download(&mut client(), "mget page1 page2;", 300, |_| vec![pair.clone()]);
+        let script = "eval \"return redis.call('get', KEYS[1])\" 1 {f}page;";
+        download(&mut client(), script, 400, |_| vec![page.clone()]);
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn writes_between_large_reads_run_once_and_in_order() {
+    let (cluster, page) = cluster_with_pages(3);
+    for node in 0..3 {
+        let client = || client_after_small_replies(&cluster, node);
+        let unit = format!("get {{f}}page;incr {{f}}{node};");
+        download(&mut client(), &unit, 500, |count| vec![page.clone(), Reply::Int(count)]);
+        // The deletions are held for a later wave, and the reads behind them start.
+        let unit = format!("incr {node}:#;del gone#;get {{f}}page;");
+        download(&mut client(), &unit, 300, |_| vec![Reply::Int(1), Reply::Int(0), page.clone()]);
+        // Here the reads are held too.
+        let unit = format!("incr {node}:#;del {{f}}gone;get {{f}}page;");
+        download(&mut client(), &unit, 300, |_| vec![Reply::Int(2), Reply::Int(0), page.clone()]);
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn many_clients_get_large_replies_at_once() {
+    let (cluster, page) = cluster_with_pages(3);
+    for node in 0..3 {
+        let clients: Vec<_> = (0..16).map(|_| client_after_small_replies(&cluster, node)).collect();
+        std::thread::scope(|scope| {
+            for (number, mut client) in clients.into_iter().enumerate() {
+                let unit = format!("get {{f}}page;incr {{f}}{node}:{number};");
+                let expected = |count| vec![page.clone(), Reply::Int(count)];
+                scope.spawn(move || download(&mut client, &unit, 60, expected));
+            }
+        });
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_client_that_does_not_read_gets_one_round_of_replies_and_is_closed() {
+    let (cluster, _) = cluster_with_pages(3);
+    let mut clients = [0, 1, 2].map(|node| client_after_small_replies(&cluster, node));
+    let sum = |name, label| cluster.nodes.iter().map(|it| it.metric(name, label)).sum::<f64>();
+    for client in &mut clients {
+        client.send_raw(repeated("get {f}page;", 1_000).as_bytes()).unwrap();
+    }
+    wait_for("a client is closed", || {
+        let held = sum("chickadee_client_buffer_bytes", "");
+        assert!(held < f64::from(150 << 20), "{held}");
+        (sum("chickadee_client_rejections_total", "memory") > 0.0).then_some(())
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_pipeline_that_exceeds_the_read_ahead_ends_whenever_its_client_reads() {
+    let (cluster, page) = cluster_with_pages(1);
+    let [mut client, mut other] = [0, 0].map(|node| cluster.client(node));
+    let padding = repeated(&format!("exists {};", "k".repeat(10_000)), 30);
+    for (pages, reads_late) in [(600, false), (56, true)] {
+        let pipeline = repeated("get page0;", pages) + &format!("set done {pages}\r\n") + &padding;
+        // A blocked connection reads ahead, so all pages run with that much input.
+        client.send_raw(format!("blpop start 0\r\n{pipeline}").as_bytes()).unwrap();
+        wait_for("the node has read ahead", || {
+            let held = cluster.nodes[0].metric("chickadee_client_buffer_bytes", "");
+            (held >= 256.0 * 1024.0).then_some(())
+        });
+        other.run(&["rpush", "start", "now"]);
+        if reads_late {
+            wait_for("the requests run although no reply is read", || {
+                (other.run(&["get", "done"]) == bulk(&pages.to_string())).then_some(())
+            });
+        }
+        assert!(!client.receive().unwrap().is_error());
+        assert!((0..pages).all(|_| client.receive().unwrap() == page));
+        assert!((0..=30).all(|_| !client.receive().unwrap().is_error()));
+    }
 }

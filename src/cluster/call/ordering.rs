@@ -16,6 +16,10 @@
 //! unknown*. A write waits for an earlier `MGET` or `EXISTS` over several slots, which may run
 //! again.
 //!
+//! Commands that were refused for lack of memory are retried one at a time, the earliest first.
+//! Their replies are probably large, and only the earliest can be passed on to the client. While
+//! that client is backlogged, the order is *throttled*: no waiting command starts.
+//!
 //! Across slots, `class`, `backlog` and `waves` decide the order.
 //!
 //! # Decision: a command names its primary's term
@@ -26,8 +30,10 @@
 //! *Rejected:* awaiting each reply, which costs a round trip for each command. Sequence numbers,
 //! which every node would keep for every connection of every peer.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::iter::successors;
+use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
@@ -137,6 +143,8 @@ pub struct CommandOrder {
     unblock_requested: AtomicBool,
     /// Whether the caller of the blocking command has gone.
     is_withdrawn: AtomicBool,
+    /// Whether waiting commands must not start, because the client has too many unread replies.
+    is_throttled: AtomicBool,
     changed: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
@@ -171,6 +179,10 @@ struct OrderEntries {
     /// The number of batches for which a read in an early bundle is still expected to be followed
     /// by a write on its slot.
     mixed_batches: u8,
+    /// The unfinished entries that a node has refused for lack of memory.
+    refused: BTreeSet<u32>,
+    /// Whether one of those was just answered, so that the next probably finds memory too.
+    has_served_refused: bool,
 }
 
 #[derive(Debug)]
@@ -310,7 +322,7 @@ impl CommandOrder {
 
     /// Waits until the command is blocked.
     pub async fn until_blocked(&self) {
-        self.until(&self.is_blocked).await;
+        self.until(&self.is_blocked, true).await;
     }
 
     pub(crate) fn is_unblock_requested(&self) -> bool {
@@ -319,14 +331,33 @@ impl CommandOrder {
 
     /// Waits until the blocked command is asked to end.
     pub(crate) async fn until_unblock_requested(&self) {
-        self.until(&self.unblock_requested).await;
+        self.until(&self.unblock_requested, true).await;
     }
 
-    async fn until(&self, flag: &AtomicBool) {
+    /// Stops or resumes the start of waiting commands. Those that have started go on, because they
+    /// may hold locks.
+    #[doc(hidden)]
+    pub fn set_throttled(&self, is_throttled: bool) {
+        self.is_throttled.store(is_throttled, Ordering::SeqCst);
+        if !is_throttled {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Waits while the order is throttled. Returns whether it was.
+    pub(crate) async fn wait_while_throttled(&self) -> bool {
+        let is_throttled = self.is_throttled.load(Ordering::SeqCst);
+        if is_throttled {
+            Box::pin(self.until(&self.is_throttled, false)).await;
+        }
+        is_throttled
+    }
+
+    async fn until(&self, flag: &AtomicBool, value: bool) {
         loop {
             // The future receives `notify_waiters` from now on, even before it is polled.
             let changed = self.changed.notified();
-            if flag.load(Ordering::SeqCst) {
+            if flag.load(Ordering::SeqCst) == value {
                 return;
             }
             changed.await;
@@ -357,7 +388,7 @@ impl CommandOrder {
         }
         let mut waits = lock(&self.lock_waits);
         self.has_lock_waits.store(false, Ordering::Relaxed);
-        std::mem::take(&mut waits)
+        mem::take(&mut waits)
     }
 
     /// Records the end of a wait that does not make a command slow: for data, or for the earlier
@@ -564,6 +595,20 @@ impl OrderEntries {
             place = self.at(next);
         }
         self.wake_first(at);
+        if !self.refused.is_empty() {
+            self.leave_refused(at, end);
+        }
+    }
+
+    /// Lets the next refused command retry, if the one at `at` was refused too.
+    #[cold]
+    fn leave_refused(&mut self, at: u32, end: CommandOutcome) {
+        if self.refused.remove(&at)
+            && let Some(&next) = self.refused.first()
+        {
+            self.has_served_refused = matches!(end, CommandOutcome::Served | CommandOutcome::Read);
+            self.wake(next);
+        }
     }
 
     /// Wakes the slot's earliest unfinished command, which may be waiting for the outcome of the
@@ -627,6 +672,25 @@ impl OrderGuard {
             let mut places = lock(&self.order.entries);
             if let Some(may) = places.decide(self.index, effect) {
                 return Poll::Ready(may);
+            }
+            places.at_mut(self.index).waker = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Records that a node had no memory for the command.
+    pub(crate) fn note_refused(&self) {
+        lock(&self.order.entries).refused.insert(self.index);
+    }
+
+    /// Waits until the earlier commands that were refused for lack of memory have finished. Returns
+    /// whether one of them was just answered.
+    pub(crate) async fn wait_for_earlier_refused(&self) -> bool {
+        poll_fn(|context| {
+            let mut places = lock(&self.order.entries);
+            if places.refused.first().is_none_or(|first| *first >= self.index) {
+                return Poll::Ready(mem::take(&mut places.has_served_refused));
             }
             places.at_mut(self.index).waker = Some(context.waker().clone());
             Poll::Pending

@@ -212,6 +212,7 @@ impl ProxiedCommand {
     ) -> OperationReply {
         let mut has_turn = false;
         let mut needs_primary = false;
+        let stalls = self.coordinator.roles.stalls();
         loop {
             if let Some((addressee, AttemptResult::Parked(ticket))) = last {
                 last = Some((addressee, self.collect(addressee, ticket).await));
@@ -255,9 +256,10 @@ impl ProxiedCommand {
             {
                 return self.served(reply);
             }
+            let has_waited = self.wait_for_earlier_replies(stalls).await;
             if was_sent {
                 self.coordinator.context.metrics.cluster.proxied_retried.increment(1);
-                if next.is_none() {
+                if next.is_none() && !has_waited {
                     self.back_off().await;
                 }
             }
@@ -268,6 +270,25 @@ impl ProxiedCommand {
             addressee.failover &= !needs_primary;
             last = Some((addressee, self.try_at(addressee).await));
         }
+    }
+
+    /// Waits until the client can take another reply. Returns whether earlier replies have made
+    /// progress meanwhile. That restarts the timeout, unless the count of `stalls` has grown.
+    async fn wait_for_earlier_replies(&mut self, stalls: u64) -> bool {
+        if self.perhaps_executed {
+            return false;
+        }
+        let mut has_progressed = self.was_busy && self.turn.wait_for_earlier_refused().await;
+        has_progressed |= self.turn.order().wait_while_throttled().await;
+        if has_progressed && !self.coordinator.transactor.has_stalled_since(stalls) {
+            self.deadline = self.memory_deadline();
+        }
+        has_progressed
+    }
+
+    /// Returns the deadline of a wait for memory that begins now.
+    fn memory_deadline(&self) -> Instant {
+        self.coordinator.context.clock.now() + self.timeout * MEMORY_WAIT_FACTOR
     }
 
     /// Asks whether an unanswered attempt has run. The command counts as in flight meanwhile, so
@@ -343,8 +364,8 @@ impl ProxiedCommand {
             }
             AttemptResult::MemoryBusy => {
                 if !mem::replace(&mut self.was_busy, true) {
-                    self.deadline =
-                        self.coordinator.context.clock.now() + self.timeout * MEMORY_WAIT_FACTOR;
+                    self.turn.note_refused();
+                    self.deadline = self.memory_deadline();
                 }
             }
             AttemptResult::Failed(error) if self.spec.is_write() => {

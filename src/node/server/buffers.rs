@@ -4,6 +4,10 @@
 //! A connection charges the budget before it allocates. If the total exceeds the budget, the
 //! connections with the largest buffers are closed, as Redis does with `maxmemory-clients`. The
 //! other connections wait until the closed ones have released their memory.
+//!
+//! The size of a reply from another node is unknown until it arrives, so a connection may get far
+//! more than it has planned for. Such replies are *spared* while their client reads: they make all
+//! connections fetch less, but close none. Spared bytes have a limit of their own.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,6 +18,7 @@ use chickadee_base::types::Instant;
 use chickadee_system::metrics::level;
 use chickadee_system::runtime::tasks::lock;
 
+use crate::limits::{AWAITED_BYTES_MAX, BATCH_REPLY_BYTES, SPARED_BYTES_MIN, SPARED_FACTOR};
 use crate::server::Server;
 use crate::server::clients::Client;
 use crate::server::clients::line::BufferSizes;
@@ -25,6 +30,8 @@ pub(super) const STEP: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Buffers {
     held: AtomicUsize,
+    /// The part of `held` for which no connection is closed.
+    spared: AtomicUsize,
     closing: Mutex<()>,
     input_peak: RecentPeak,
     output_peak: RecentPeak,
@@ -62,31 +69,43 @@ pub(super) struct BufferCharge<'a> {
     server: &'a Server,
     client: Arc<Client>,
     bytes: usize,
+    spared: usize,
 }
 
 impl<'a> BufferCharge<'a> {
     /// Creates a charge of zero bytes.
     pub(super) const fn new(server: &'a Server, client: Arc<Client>) -> Self {
-        Self { server, client, bytes: 0 }
+        Self { server, client, bytes: 0, spared: 0 }
     }
 
     /// Sets the number of bytes that the connection holds or is about to allocate.
     pub(super) fn set(&mut self, bytes: usize) {
         let bytes = bytes / STEP * STEP;
         if bytes != self.bytes {
-            self.change(bytes);
+            self.change(bytes, self.spared.min(bytes));
         }
     }
 
+    /// Spares `bytes` of the charge, or as many as the node's limit allows. The number falls with
+    /// the charge.
+    pub(super) fn spare(&mut self, bytes: usize) {
+        let limit = (self.server.limits.buffers() * SPARED_FACTOR).max(SPARED_BYTES_MIN);
+        let others = self.server.buffers.spared.load(Ordering::Relaxed).saturating_sub(self.spared);
+        let free = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(others);
+        self.change(self.bytes, bytes.min(free));
+    }
+
+    pub(super) const fn is_spared(&self) -> bool {
+        self.spared > 0
+    }
+
     #[cold]
-    fn change(&mut self, bytes: usize) {
-        let held = &self.server.buffers.held;
-        let before = held.fetch_add(bytes, Ordering::Relaxed);
-        held.fetch_sub(self.bytes, Ordering::Relaxed);
-        let all = before.saturating_add(bytes).saturating_sub(self.bytes);
-        let grows = bytes > self.bytes;
-        self.bytes = bytes;
-        self.client.set_buffered(bytes);
+    fn change(&mut self, bytes: usize, spared: usize) {
+        let buffers = &self.server.buffers;
+        let grows = bytes.saturating_sub(spared) > self.bytes.saturating_sub(self.spared);
+        replace_share(&buffers.spared, &mut self.spared, spared);
+        let all = replace_share(&buffers.held, &mut self.bytes, bytes);
+        self.client.set_buffered(bytes, spared);
         self.server.metrics.buffers.set(level(all));
         if grows && all as u64 > self.server.limits.buffers() {
             self.server.close_largest();
@@ -94,9 +113,18 @@ impl<'a> BufferCharge<'a> {
     }
 }
 
+/// Sets one `share` of a `total` to `bytes`, and returns the new total.
+fn replace_share(total: &AtomicUsize, share: &mut usize, bytes: usize) -> usize {
+    let change = bytes.wrapping_sub(std::mem::replace(share, bytes));
+    if change == 0 {
+        return total.load(Ordering::Relaxed);
+    }
+    total.fetch_add(change, Ordering::Relaxed).wrapping_add(change)
+}
+
 impl Drop for BufferCharge<'_> {
     fn drop(&mut self) {
-        self.change(0);
+        self.change(0, 0);
     }
 }
 
@@ -104,6 +132,19 @@ impl Server {
     /// Returns the total size of the buffers of all connections, in bytes.
     pub fn buffered(&self) -> usize {
         self.buffers.held.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether all buffers, the spared ones included, exceed the budget.
+    #[inline]
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.buffered() as u64 > self.limits.buffers()
+    }
+
+    /// Returns the bytes of replies that one connection may await: a part of the free budget.
+    pub(super) fn awaited_bytes_max(&self) -> usize {
+        let free = self.limits.buffers().saturating_sub(self.buffered() as u64);
+        let share = usize::try_from(free.min(self.limits.output()) / 4).unwrap_or(usize::MAX);
+        share.clamp(BATCH_REPLY_BYTES, AWAITED_BYTES_MAX)
     }
 
     /// Records the buffers of one connection for [`Self::largest_recent_buffers`].
@@ -149,7 +190,7 @@ impl Server {
     /// it is exceeded, this also closes the connections with the largest buffers.
     #[inline]
     pub(super) fn are_buffers_full(&self) -> bool {
-        self.buffered() as u64 > self.limits.buffers() && self.close_largest()
+        self.is_over_budget() && self.close_largest()
     }
 
     /// Closes the connections with the largest buffers until the rest fit the budget. Connections
@@ -157,13 +198,17 @@ impl Server {
     /// any connection is about to release memory.
     #[cold]
     fn close_largest(&self) -> bool {
-        let _one_at_a_time = lock(&self.buffers.closing);
         let limit = self.limits.buffers();
+        let spared = self.buffers.spared.load(Ordering::Relaxed);
+        if self.buffered().saturating_sub(spared) as u64 <= limit {
+            return false;
+        }
+        let _one_at_a_time = lock(&self.buffers.closing);
         let mut clients: Vec<(usize, Arc<Client>)> = self
             .clients
             .all()
             .into_iter()
-            .map(|client| (client.buffered(), client))
+            .map(|client| (client.unspared(), client))
             .filter(|(held, _)| *held > 0)
             .collect();
         // The buffers of connections that are already closing do not count towards the total.

@@ -86,6 +86,8 @@ pub(crate) struct Client {
     close: Notify,
     /// The size of its buffers in bytes.
     buffered: AtomicUsize,
+    /// The part of that size for which it can be closed.
+    unspared: AtomicUsize,
     socket: SocketState,
     /// Whether `CLIENT NO-EVICT` exempts it from being closed for the size of its buffers.
     no_evict: AtomicBool,
@@ -233,6 +235,7 @@ impl Clients {
             closing: AtomicBool::new(false),
             close: Notify::new(),
             buffered: AtomicUsize::new(0),
+            unspared: AtomicUsize::new(0),
             socket: SocketState::default(),
             no_evict: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
@@ -461,9 +464,15 @@ impl Client {
         }
     }
 
-    /// Records the size of the client's buffers.
-    pub(super) fn set_buffered(&self, bytes: usize) {
+    /// Records the size of the client's buffers, and the spared part of it.
+    pub(super) fn set_buffered(&self, bytes: usize, spared: usize) {
         self.buffered.store(bytes, Ordering::Relaxed);
+        self.unspared.store(bytes.saturating_sub(spared), Ordering::Relaxed);
+    }
+
+    /// Returns the bytes of its buffers for which the client can be closed.
+    pub(super) fn unspared(&self) -> usize {
+        self.unspared.load(Ordering::Relaxed)
     }
 
     /// Returns the size of the client's buffers in bytes.

@@ -9,7 +9,7 @@ use chickadee_command::OwnedCommand;
 use chickadee_command::deletion::WriteOrder;
 use chickadee_peer::limits::BATCH_TIME;
 
-use crate::limits::WAVES_PER_GROUP_COMMIT;
+use crate::limits::{BATCH_REPLY_BYTES, WAVES_PER_GROUP_COMMIT};
 use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::clients::Client;
 use crate::server::connection::replies::Replies;
@@ -74,7 +74,8 @@ impl HeldCommands {
 
 impl<B: Backend> WaveStarter<'_, B> {
     /// Starts the next wave. If there are too many, it passes them all to the backlog, which keeps
-    /// the same order. All commands that have started must have finished.
+    /// the same order. All commands that have started must have finished. A wave whose immediate
+    /// replies fill a batch starts in parts.
     pub(super) async fn start_next(mut self, held: &mut HeldCommands, write_order: WriteOrder) {
         let mut commands = mem::take(held).commands;
         let mut is_chain = false;
@@ -87,9 +88,7 @@ impl<B: Backend> WaveStarter<'_, B> {
                 is_chain |= wave >= waves_max;
             }
         }
-        let mut room = self.server.reply_limit(self.replies.len());
         let order = self.order;
-        order.set_read_scope(ReadScope::Primary);
         // Only the client port uses group commits, and their writes do not keep a tracking
         // client's tag.
         if self.port == Port::Client
@@ -98,15 +97,19 @@ impl<B: Backend> WaveStarter<'_, B> {
         {
             return order.with_backlog(|| {
                 for command in &commands {
-                    self.start_command(command, &mut room);
+                    self.start_command(command);
                 }
             });
         }
         let wave = commands.iter().map(|it| it.wave).min();
-        held.commands = commands.extract_if(.., |it| Some(it.wave) != wave).collect();
+        let mut bytes = 0;
         let mut began = self.server.clock.roughly();
         for command in commands {
-            self.start_command(&command, &mut room);
+            if Some(command.wave) != wave || bytes >= BATCH_REPLY_BYTES {
+                held.commands.push(command);
+                continue;
+            }
+            bytes += self.start_command(&command);
             if self.server.clock.roughly() >= began + BATCH_TIME {
                 tokio::task::yield_now().await;
                 began = self.server.clock.roughly();
@@ -114,15 +117,22 @@ impl<B: Backend> WaveStarter<'_, B> {
         }
     }
 
-    /// Starts a command, and measures it for the slow log. `room` limits all further replies.
-    fn start_command(&mut self, held: &HeldCommand, room: &mut usize) {
+    /// Starts the first held command ahead of its wave. All earlier commands must have finished.
+    pub(super) fn start_first(mut self, held: &mut HeldCommands) {
+        held.commands = mem::take(held).commands;
+        self.start_command(&held.commands.remove(0));
+    }
+
+    /// Starts a command, and measures it for the slow log. Returns the size of its immediate reply.
+    fn start_command(&mut self, held: &HeldCommand) -> usize {
+        self.order.set_read_scope(ReadScope::Primary);
         let call = CommandCall {
             row: held.command.spec,
             args: &held.command.borrowed_args(),
             db: held.command.db,
             proto: held.proto,
             port: self.port,
-            reply_limit: *room,
+            reply_limit: self.server.reply_limit(self.replies.ready.len()),
             now: self.server.clock.wall(),
             order: self.order,
             place: None,
@@ -144,7 +154,8 @@ impl<B: Backend> WaveStarter<'_, B> {
         } else if self.server.slow.is_slow(took) {
             self.server.log_slow(&ShownArgs::of(call.args), took, self.client);
         }
-        *room = room.saturating_sub(out.len());
+        let length = out.len();
         self.replies.fill_held(held.reply, started, out);
+        length
     }
 }

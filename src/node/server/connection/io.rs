@@ -38,6 +38,8 @@ struct SocketTimeout {
     deadline: tokio::time::Instant,
     /// The bytes that had been written at its start; `None` if no reply was unsent.
     sent: Option<u64>,
+    /// Whether its end only means that the client has stopped reading.
+    is_pause: bool,
 }
 
 /// A stream with its input and output buffers.
@@ -56,6 +58,8 @@ pub(super) struct ConnectionIo<'a, S> {
     is_half_closed: bool,
     /// Whether a write has failed. All further replies are discarded.
     is_broken: bool,
+    /// The bytes that had been written when the client last read nothing for `READER_PAUSE_MAX`.
+    paused_at: Option<u64>,
     /// The idle timeout of the current wait; zero for none.
     idle_timeout: Duration,
     timeout: Option<SocketTimeout>,
@@ -79,6 +83,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
             read_size: limits::READ_SIZE_MIN,
             is_half_closed: false,
             is_broken: false,
+            paused_at: None,
             idle_timeout: Duration::ZERO,
             timeout: None,
             alarm: Alarm::default(),
@@ -91,12 +96,33 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
     /// threshold is `BATCH_REPLY_BYTES`. Once the unprocessed input has reached `INPUT_AHEAD`, the
     /// replies must also reach half the output buffer limit. With that much input, the socket is
     /// not read until more requests have run. So under the normal threshold, a client that starts
-    /// reading only after it has sent everything would wait forever.
+    /// reading only after it has sent everything would wait forever. A client that may be reading
+    /// gets this exception only while half of the budget is free.
     pub(super) fn is_backlogged(&self) -> bool {
         let waiting = self.outbox.len();
         waiting >= limits::BATCH_REPLY_BYTES
             && (self.input.len() < limits::INPUT_AHEAD
-                || waiting as u64 >= self.server.limits.output() / 2)
+                || waiting as u64 >= self.server.limits.output() / 2
+                || self.may_be_reading()
+                    && self.server.buffered() as u64 >= self.server.limits.buffers() / 2)
+    }
+
+    fn may_be_reading(&self) -> bool {
+        self.paused_at != Some(self.outbox.sent())
+    }
+
+    /// Returns whether the connection is treated differently once its client stops reading.
+    fn expects_reading(&self) -> bool {
+        self.may_be_reading()
+            && !self.outbox.is_empty()
+            && (self.buffer_charge.is_spared() || self.input.len() >= limits::INPUT_AHEAD)
+    }
+
+    /// Spares the unsent replies, and `more` bytes that were fetched ahead, while the client reads.
+    pub(super) fn spare(&mut self, more: usize) {
+        if self.may_be_reading() {
+            self.buffer_charge.spare(self.outbox.len() + more);
+        }
     }
 
     /// Sets `other_bytes`, and updates the charge against the budget for client buffers.
@@ -144,32 +170,38 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         match self.poll_exchange(waiting, context) {
             Poll::Pending if self.client.is_closing() => Poll::Ready(Err(CloseReason::ByNode)),
             Poll::Pending if !self.outbox.is_empty() || !self.idle_timeout.is_zero() => {
-                self.poll_deadline(context).map(Err)
+                self.poll_deadline(context)
             }
             polled => polled,
         }
     }
 
-    /// Is ready once the client has been idle, or has read nothing, for too long.
+    /// Fails once the client has been idle, or has read nothing, for too long. Is ready earlier if
+    /// the client no longer counts as a reader.
     #[inline(never)]
-    fn poll_deadline(&mut self, context: &Context<'_>) -> Poll<CloseReason> {
+    fn poll_deadline(&mut self, context: &Context<'_>) -> Poll<Result<(), CloseReason>> {
+        let expects_reading = self.expects_reading();
         loop {
             let timeout = *self.timeout.get_or_insert_with(|| {
                 let sent = (!self.outbox.is_empty()).then(|| self.outbox.sent());
                 let span = match self.idle_timeout {
+                    _ if expects_reading => limits::READER_PAUSE_MAX,
                     Duration::ZERO => limits::OUTPUT_STALL,
                     idle if sent.is_some() => idle.min(limits::OUTPUT_STALL),
                     idle => idle,
                 };
-                SocketTimeout { deadline: timer_now() + span, sent }
+                SocketTimeout { deadline: timer_now() + span, sent, is_pause: expects_reading }
             });
             ready!(self.alarm.poll_until(context, timeout.deadline));
             match timeout.sent {
-                None => return Poll::Ready(self.report_idle()),
-                Some(sent) if sent == self.outbox.sent() => {
-                    return Poll::Ready(self.report_unread());
+                None => return Poll::Ready(Err(self.report_idle())),
+                Some(sent) if sent != self.outbox.sent() => self.timeout = None,
+                Some(sent) if timeout.is_pause => {
+                    self.paused_at = Some(sent);
+                    self.buffer_charge.spare(0);
+                    return Poll::Ready(Ok(()));
                 }
-                Some(_) => self.timeout = None,
+                Some(_) => return Poll::Ready(Err(self.report_unread())),
             }
         }
     }

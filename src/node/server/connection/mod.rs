@@ -12,7 +12,7 @@
 //! - A command over the whole keyspace waits for all earlier commands, and later ones wait for it.
 //! - Commands on a common slot are ordered by `cluster::CommandOrder`.
 //!
-//! All replies of the batch are then sent in one write.
+//! All replies of the batch are then sent in one write, unless they are unexpectedly large.
 //!
 //! Once a batch waits for other nodes, each further read-ahead needs a share of the node's
 //! *pipeline window*. Without one the batch ends, and the connection reads nothing until its
@@ -153,8 +153,8 @@ pub(super) struct Connection<'a, B, S> {
     bundles: Bundles,
     barrier: Barrier,
     held: HeldCommands,
-    /// The limit of replies in flight: at most as many as fit in a quarter of the client's output
-    /// buffer, if each is as large as the largest reply that the last batch awaited.
+    /// The limit of replies in flight: at most as many as fit in `Server::awaited_bytes_max`, if
+    /// they have the mean size of those that the last batch awaited.
     in_flight_max: usize,
     /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
@@ -223,7 +223,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 if self.send_messages().is_err() {
                     return CloseReason::Output;
                 }
-                self.server.wait_for_buffer_capacity().await;
+                if self.server.is_over_budget() {
+                    self.in_flight_max = 1;
+                    self.server.wait_for_buffer_capacity().await;
+                }
                 self.replies.begin_batch(&mut self.io.outbox);
                 next = self.run_batch().await;
                 self.end_batch(&next);
@@ -466,7 +469,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.client.record_command(began, spec.id.wire());
             self.session.publish(&self.client);
         }
-        next
+        // Requests may have been read during a wait for the client.
+        let has_request = self.has_waited && self.io.input.len() >= self.io.needed;
+        if has_request && next == NextStep::Read { NextStep::Run } else { next }
     }
 
     /// Adds a share of the pipeline window to `shares`. Returns `false` if the window is full.

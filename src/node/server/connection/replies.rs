@@ -5,6 +5,7 @@
 //! and is either a place in a bundle or a future. [`Replies::poll_arrivals`] polls only futures
 //! that were woken, until all are complete, so the retry of one command never waits for another.
 
+use std::mem;
 use std::ops::Range;
 use std::task::{Context, Poll};
 
@@ -17,7 +18,7 @@ use chickadee_system::runtime::clock::Alarm;
 use chickadee_system::runtime::tasks::BoxFuture;
 use chickadee_system::runtime::wake::WakeFilter;
 
-use crate::limits::UNCOPIED_REPLY_MIN;
+use crate::limits::{BATCH_REPLY_BYTES, UNCOPIED_REPLY_MIN};
 use crate::server::backend::OperationReply;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
@@ -78,6 +79,8 @@ enum ReplyState {
     /// The command has not started.
     Held,
     Done(Bytes),
+    /// The reply had this many bytes, and was sent before the end of its batch.
+    Sent(usize),
 }
 
 /// Polls a reply. The only one in flight needs no filter, which would allocate.
@@ -368,7 +371,13 @@ impl Replies {
     ) -> Poll<()> {
         let is_alone = self.waiting.len() == 1;
         let mut pending = false;
+        let mut bytes = 0;
         for (index, waiting) in self.waiting.iter_mut().enumerate().skip(first) {
+            if bytes >= BATCH_REPLY_BYTES {
+                // Each future may build its reply at once, so these are charged first.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let polled = match &mut waiting.state {
                 ReplyState::Pending(future, filter) => {
                     poll_reply(future, filter, is_alone, context)
@@ -382,13 +391,19 @@ impl Replies {
                         reply.bytes
                     })
                 }
-                ReplyState::InBundle(_) | ReplyState::Held | ReplyState::Done(_) => continue,
+                ReplyState::InBundle(_)
+                | ReplyState::Held
+                | ReplyState::Done(_)
+                | ReplyState::Sent(_) => continue,
             };
             if let Some(stopwatch) = self.stopwatches.get_mut(index) {
                 note_poll(stopwatch, polled.is_ready());
             }
             match polled {
-                Poll::Ready(reply) if waiting.wanted => waiting.state = ReplyState::Done(reply),
+                Poll::Ready(reply) if waiting.wanted => {
+                    bytes += reply.len();
+                    waiting.state = ReplyState::Done(reply);
+                }
                 Poll::Ready(_) => waiting.state = ReplyState::Done(Bytes::new()),
                 Poll::Pending => pending = true,
             }
@@ -397,14 +412,70 @@ impl Replies {
     }
 
     /// Returns the deferred replies that have arrived.
-    pub(super) fn arrived(&self) -> impl Iterator<Item = &Bytes> {
+    fn arrived(&self) -> impl Iterator<Item = &Bytes> {
         self.waiting.iter().filter_map(|waiting| match &waiting.state {
             ReplyState::Done(reply) => Some(reply),
             ReplyState::Pending(..)
             | ReplyState::Detailed(..)
             | ReplyState::InBundle(_)
-            | ReplyState::Held => None,
+            | ReplyState::Held
+            | ReplyState::Sent(_) => None,
         })
+    }
+
+    /// Returns the total size of the deferred replies so far, whether or not they were sent.
+    pub(super) fn deferred_bytes(&self) -> usize {
+        let length = |waiting: &DeferredReply| match &waiting.state {
+            ReplyState::Done(reply) => reply.len(),
+            ReplyState::Sent(length) => *length,
+            ReplyState::Pending(..)
+            | ReplyState::Detailed(..)
+            | ReplyState::InBundle(_)
+            | ReplyState::Held => 0,
+        };
+        self.waiting.iter().map(length).sum()
+    }
+
+    /// Returns the size of the arrived replies without the largest, which its client would also
+    /// hold if the commands ran one by one.
+    pub(super) fn bytes_fetched_ahead(&self) -> usize {
+        let lengths = || self.arrived().map(Bytes::len);
+        lengths().sum::<usize>() - lengths().max().unwrap_or(0)
+    }
+
+    fn first_unfinished(&self) -> Option<usize> {
+        self.waiting
+            .iter()
+            .position(|it| !matches!(it.state, ReplyState::Done(_) | ReplyState::Sent(_)))
+    }
+
+    /// Returns whether the first reply that is missing belongs to a held command.
+    pub(super) fn is_held_next(&self) -> bool {
+        self.first_unfinished().is_some_and(|at| matches!(self.waiting[at].state, ReplyState::Held))
+    }
+
+    /// Returns the deferred replies that can be sent before the end of an unfinished batch.
+    pub(super) fn sendable(&self) -> Range<usize> {
+        let start = self.waiting.partition_point(|it| matches!(it.state, ReplyState::Sent(_)));
+        // An unwanted reply may exist only to delay the one before it.
+        let end = |at: usize| at.saturating_sub(usize::from(!self.waiting[at].wanted));
+        start..self.first_unfinished().map_or(0, end).max(start)
+    }
+
+    /// Removes the replies up to the last of [`Self::sendable`]. They must be reviewed, and all
+    /// writes acknowledged.
+    pub(super) fn take_sendable(&mut self) -> Self {
+        debug_assert!(self.writes.is_empty(), "a write's reply may still be replaced");
+        let range = self.sendable();
+        let take = |it: &mut DeferredReply| {
+            let length = if let ReplyState::Done(reply) = &it.state { reply.len() } else { 0 };
+            let state = mem::replace(&mut it.state, ReplyState::Sent(length));
+            DeferredReply { state, review: None, ..*it }
+        };
+        let waiting: Vec<_> = self.waiting[range].iter_mut().map(take).collect();
+        let end = waiting.last().map_or(0, |it| it.at);
+        self.waiting.iter_mut().for_each(|it| it.at = it.at.saturating_sub(end));
+        Self { ready: self.ready.drain(..end).collect(), waiting, ..Self::default() }
     }
 
     /// Returns the deferred replies that are errors, each with its command and its author.
@@ -444,7 +515,7 @@ impl Replies {
             && self.ready.is_empty()
             && outbox.is_empty()
         {
-            outbox.push_without(std::mem::take(reply), *trailer);
+            outbox.push_without(mem::take(reply), *trailer);
             return self.waiting.clear();
         }
         self.interleave(outbox);
@@ -457,8 +528,7 @@ impl Replies {
         let keeps_up = outbox.is_empty();
         let has_long_parts = self.ready.len() > UNCOPIED_REPLY_MIN * self.waiting.len();
         let mut joined = outbox.buffer(self.len());
-        let shared =
-            (keeps_up && has_long_parts).then(|| Bytes::from(std::mem::take(&mut self.ready)));
+        let shared = (keeps_up && has_long_parts).then(|| Bytes::from(mem::take(&mut self.ready)));
         let ready = shared.as_deref().unwrap_or(&self.ready);
         let mut put = |bytes: &[u8], owner: Option<&Bytes>| match owner {
             Some(owner)
@@ -560,6 +630,32 @@ mod tests {
         let mut out = Vec::<u8>::new();
         poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();
         assert!(outbox.is_empty() && out == expected);
+    }
+
+    #[tokio::test]
+    async fn only_final_replies_are_sent_before_the_end_of_their_batch() {
+        async fn text(replies: &mut Replies) -> Vec<u8> {
+            let mut outbox = Outbox::default();
+            let mut out = Vec::new();
+            replies.move_to(&mut outbox);
+            poll_fn(|context| outbox.poll_write(&mut out, context)).await.unwrap();
+            out
+        }
+        let mut replies = Replies::default();
+        for (immediate, deferred) in [(b'a', "1"), (b'b', "2")] {
+            replies.ready.push(immediate);
+            replies.defer(ReplyState::Done(deferred.into()), true);
+        }
+        replies.push_held(false);
+        replies.ready.push(b'c');
+        replies.push_held(true);
+        assert_eq!(text(&mut replies.take_sendable()).await, b"a1");
+        assert!(replies.sendable().is_empty() && replies.is_held_next());
+        replies.fill_held(2, StartResult::Done, b"hidden".to_vec());
+        assert_eq!(text(&mut replies.take_sendable()).await, b"b2");
+        replies.fill_held(3, StartResult::Done, b"3".to_vec());
+        assert_eq!(replies.deferred_bytes(), 3);
+        assert_eq!(text(&mut replies).await, b"c3");
     }
 
     #[tokio::test]
