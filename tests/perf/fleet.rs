@@ -1,9 +1,10 @@
 //! Measures how the cost of a node, a command, a join and a crash grows with the cluster:
 //! `cargo bench --bench fleet [-- NODES…]`.
 //!
-//! The load is the same at every size, and all clients connect to one node. Traffic is counted at
-//! the loopback device, including packet headers. The nodes' metrics are not used, since reading
-//! them would add work to an idle node.
+//! Every node gets the same load at every size. One load for the whole cluster would be divided
+//! among all pairs of nodes, and so measure ever smaller batches. Traffic is counted at the
+//! loopback device, including packet headers. The nodes' metrics are not used, since reading them
+//! would add work to an idle node.
 
 mod harness;
 #[path = "../support/mod.rs"]
@@ -25,6 +26,8 @@ use support::{Cluster, now};
 const DEFAULT_SIZES: [u32; 3] = [3, 12, 48];
 /// The short grace period lets the others replace a dead node's copies at once.
 const SETTINGS: [&str; 2] = ["memory.limit=128MiB", "cluster.ring_grace=3s"];
+/// The pipelined load of each node. Three nodes together get that of the other benchmarks.
+const NODE_LOAD: Load = Load { commands: Load::PIPELINED.commands / 3, ..Load::PIPELINED };
 /// The pause between the writes during a join or a crash.
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -81,11 +84,11 @@ fn measure_commands(cluster: &Deployment, options: &Options) -> [Figure; 3] {
     fill(std::slice::from_ref(cluster), SET);
     let cost = |template, load: Load| {
         let load = load.sized_for(options);
-        median((0..options.rounds()).map(|_| load.cost(cluster, template)))
+        median((0..options.rounds()).map(|_| load.cost_at_every_node(cluster, template)))
     };
     [
-        Figure { label: "`SET`, µs in all nodes", value: cost(SET, Load::PIPELINED) },
-        Figure { label: "`GET`, µs in all nodes", value: cost(GET, Load::PIPELINED) },
+        Figure { label: "`SET`, µs in all nodes", value: cost(SET, NODE_LOAD) },
+        Figure { label: "`GET`, µs in all nodes", value: cost(GET, NODE_LOAD) },
         Figure {
             label: "`PUBLISH` without subscribers, µs in all nodes",
             value: cost("PUBLISH channel message", Load::UNPIPELINED),

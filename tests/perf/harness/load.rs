@@ -3,6 +3,7 @@
 //! A command is written as a template: words separated by spaces, in which `#` stands for a number
 //! below [`KEYS`], and the word `VALUE` for a value of 100 bytes.
 
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
@@ -53,6 +54,21 @@ impl Load {
         self.cost_of(servers, || self.send(servers, CLIENTS, template))
     }
 
+    /// Like [`Self::cost`], but every node gets the whole load, and all at the same time.
+    pub(crate) fn cost_at_every_node(self, servers: &Deployment, template: &str) -> f64 {
+        let addresses = servers.client_addresses();
+        let nodes = u32::try_from(addresses.len()).expect("a small number");
+        let name = &servers.name;
+        let send = || {
+            std::thread::scope(|scope| {
+                for address in addresses {
+                    scope.spawn(move || self.send_to(address, name, CLIENTS, template));
+                }
+            });
+        };
+        self.cost_of(servers, send) / f64::from(nodes)
+    }
+
     /// Like [`Self::cost`], for another generator.
     pub(crate) fn cost_of(self, servers: &Deployment, send: impl FnOnce()) -> f64 {
         let before = servers.cpu_time();
@@ -63,19 +79,17 @@ impl Load {
 
     /// Sends the commands over `clients` connections, and waits for all replies.
     pub(crate) fn send(self, servers: &Deployment, clients: u32, template: &str) {
+        self.send_to(servers.address, &servers.name, clients, template);
+    }
+
+    fn send_to(self, address: SocketAddr, name: &str, clients: u32, template: &str) {
         let mut generator = Command::new(GENERATOR);
-        generator.args([
-            "-q",
-            "-c",
-            &clients.to_string(),
-            "-p",
-            &servers.address.port().to_string(),
-        ]);
+        generator.args(["-q", "-c", &clients.to_string(), "-p", &address.port().to_string()]);
         generator.args(["-P", &self.pipeline.to_string(), "-n", &self.commands.to_string()]);
         generator.args(["-r", &KEYS.to_string()]).args(words(template, "__rand_int__"));
         let output = generator.output().expect("the generator runs");
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{template} at {}: {errors}", servers.name);
+        assert!(output.status.success(), "{template} at {name}: {errors}");
     }
 }
 
