@@ -490,7 +490,7 @@ impl ClusterSearch {
         }
     }
 
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let seed = |(seed, state): &(String, SeedState)| match state {
             SeedState::Unasked if seed.parse::<SocketAddr>().is_ok() => {
                 format!("{seed} (not asked yet)")

@@ -60,8 +60,12 @@ impl MembershipTask {
         }
         self.expire_mismatch(now);
         let mut decision = self.forming.as_mut().map(|forming| forming.decide(now));
-        if decision == Some(Decision::Form) && self.lineage.awaits_admission(now) {
-            decision = Some(Decision::Wait("looking for the cluster that it yields to".to_owned()));
+        if let Some(search) = &self.forming
+            && decision == Some(Decision::Form)
+            && self.lineage.awaits_admission(now)
+        {
+            let reason = format!("looking for the cluster that it yields to: {}", search.summary());
+            decision = Some(Decision::Wait(reason));
         }
         match decision {
             Some(Decision::Form) => {

@@ -214,7 +214,11 @@ impl Lineage {
     /// Returns the stopped cluster that it continues, if starters of that cluster are asking.
     pub(super) fn form(&mut self, now: Instant, is_new: bool) -> Option<StoppedCluster> {
         self.started_over = None;
-        self.id = self.id.or(self.choice).or_else(|| self.stopped.as_ref().map(|it| it.id));
+        if self.id.is_none() {
+            // A chosen cluster has stopped. An empty one with its id would displace its data.
+            self.choice = None;
+            self.id = self.stopped.as_ref().map(|it| it.id);
+        }
         if is_new && self.id.is_none() {
             self.new_until = Some(now + NEW_CLUSTER_PERIOD);
         } else {
