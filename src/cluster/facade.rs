@@ -486,6 +486,12 @@ impl ClusterState {
         self.roles.outliving_members(&self.context.view())
     }
 
+    /// Returns the joining members that have the only copies of some slots.
+    #[doc(hidden)]
+    pub fn indispensable_joiners(&self) -> BTreeSet<NodeId> {
+        self.roles.indispensable_joiners(&self.context.view())
+    }
+
     /// Returns a receiver that is notified whenever a round ends.
     #[doc(hidden)]
     pub fn completed_rounds(&self) -> tokio::sync::watch::Receiver<u64> {

@@ -61,7 +61,8 @@ impl Ownership {
         // A node that formed a new cluster was active from the start, so `done` is never true for
         // it. Its warm restart must end nevertheless.
         let is_sure = view.phase == Phase::Active && progress.is_in_sync();
-        if done || is_sure && !self.roles.warm_restart().is_loading() {
+        let has_own_slots = done || is_sure && !self.roles.warm_restart().is_loading();
+        if has_own_slots && !self.roles.has_unserved_copies() {
             self.roles.confirm_kept_copies();
             self.roles.provisional.settle_inherited(&self.context);
         }

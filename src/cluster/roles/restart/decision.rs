@@ -378,9 +378,11 @@ impl Evidence {
         let has_waited = waited >= self.ring_grace;
         // The absent members have probably crashed too, and have nothing newer.
         let is_power_cut = self.witnesses().all(|node| node.lag.is_none() || node.has_crashed());
+        // A node that has joined last follows the others at once, so that slots resume together.
+        let has_begun = self.witnesses().any(|node| node.lag.is_some() && !node.in_sync.is_empty());
         let counts = |node: &Witness| {
             if node.is_current {
-                has_waited || self.has_majority && waited >= JOIN_DELAY
+                has_waited || self.has_majority && (has_begun || waited >= JOIN_DELAY)
             } else {
                 is_power_cut && self.has_majority && has_waited
             }

@@ -173,6 +173,39 @@ impl Roles {
         surplus
     }
 
+    /// Returns whether no peer has a slot in sync of which this node has a kept copy. That copy may
+    /// be needed even if it is neither assigned to this node nor the newest, which can be given up.
+    pub(crate) fn has_unserved_copies(&self) -> bool {
+        let mut unserved = self.own_report().kept_slots;
+        if !unserved.is_empty() {
+            self.reports.peers().values().for_each(|peer| unserved.subtract(&peer.report.in_sync));
+        }
+        !unserved.is_empty()
+    }
+
+    /// Returns the joining members that have reported the only copies of some slots.
+    pub(crate) fn indispensable_joiners(&self, view: &View) -> BTreeSet<NodeId> {
+        let is_joining = |node: NodeId| view.phase_of(node) == Some(Phase::Joining);
+        if !view.peers().any(is_joining) {
+            return BTreeSet::new();
+        }
+        let copies_in = |mut report: SlotReport| {
+            report.in_sync.union_with(&report.kept_slots);
+            report.in_sync
+        };
+        let mut on_ring = copies_in(self.own_report());
+        let mut joiners = BTreeMap::new();
+        for (node, peer) in self.reports.peers() {
+            if is_joining(node) {
+                joiners.insert(node, copies_in(peer.report));
+            } else {
+                on_ring.union_with(&copies_in(peer.report));
+            }
+        }
+        joiners.retain(|_, slots| slots.iter().any(|slot| !on_ring.contains(slot)));
+        joiners.into_keys().collect()
+    }
+
     /// Returns the slots of which no peer has a copy that is as good as this node's.
     pub(crate) fn last_copies(&self) -> SlotSet {
         let own = self.own_report();

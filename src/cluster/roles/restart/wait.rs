@@ -129,7 +129,9 @@ impl Roles {
         } else {
             state.options.wait.min(view.table.facts.ring_grace)
         };
-        let deadline = reported.into_iter().fold(began + limit, Instant::min);
+        // A stopping node passes no deadline on to the nodes that start after the next outage.
+        let followed = reported.filter(|_| view.phase != Phase::Paused);
+        let deadline = followed.into_iter().fold(began + limit, Instant::min);
         let has_shrunk = revision > 0 && !voters.is_empty() && !is_served;
         let placeholders = dead()
             .filter(|it| it.identity.is_placeholder() && has_shrunk)

@@ -297,11 +297,15 @@ impl Roles {
     ///
     /// A file has one clock. A node that has served needs a new one for its writes, so it omits the
     /// kept copies that others have, and promotes the rest. If it may not, the file keeps its
-    /// clock. A crashed or joining node without data writes no file, which would suggest that its
-    /// slots were empty.
+    /// clock. A crashed node without data writes no file, which would suggest that its slots were
+    /// empty. Nor does a node that stays off the ring, because no restart would wait for its file.
     pub(crate) fn prepare_final_snapshot(&self) -> bool {
         let own = self.own_report();
-        let last = self.last_copies().intersection(&own.kept_slots);
+        let last_copies = self.last_copies();
+        if self.context.view().phase == Phase::Leaving && last_copies.is_empty() {
+            return false;
+        }
+        let last = last_copies.intersection(&own.kept_slots);
         let has_synced_all = own.kept_slots.is_empty() && !own.in_sync.is_empty();
         if (self.warm_restart.has_served() || has_synced_all)
             && (last.is_empty() || self.is_snapshot_undisputed(&self.context.view()))

@@ -50,6 +50,8 @@ struct State {
     remembered: BTreeSet<NodeId>,
     voters_revision: u64,
     lacks_majority: bool,
+    /// The joining members that had the only copies of some slots when this node stopped.
+    indispensable: BTreeSet<NodeId>,
     ring: StoredRing,
     /// Failed writes since the file was last up to date.
     failures: u64,
@@ -71,13 +73,13 @@ impl State {
     }
 }
 
-/// Replaces the members of a stored ring by those of `table` that `stays` selects. The members of a
-/// vanished `majority` keep their places.
+/// Replaces the members of a stored ring by those of `table` that `stays` selects. The `awaited`
+/// members get places in any case, so that the next start waits for them.
 fn record_members(
     ring: &mut StoredRing,
     table: &MemberTable,
     stays: impl Fn(NodeId) -> bool,
-    majority: &BTreeSet<NodeId>,
+    awaited: &BTreeSet<NodeId>,
 ) {
     let others = || {
         table.members.iter().filter(|it| it.identity.node != table.me && stays(it.identity.node))
@@ -88,7 +90,7 @@ fn record_members(
     ring.members.extend(others().map(|member| {
         // A member that is still leaving has its data, and so its place.
         let is_placed = !member.removed && member.identity.phase != Phase::Joining
-            || majority.contains(&member.identity.node);
+            || awaited.contains(&member.identity.node);
         let mut record = placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
         if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
             record.identity.phase = Phase::Joining;
@@ -132,6 +134,7 @@ impl NodeFileWriter {
             remembered: BTreeSet::new(),
             voters_revision: 0,
             lacks_majority: false,
+            indispensable: BTreeSet::new(),
             ring,
             failures: 0,
         };
@@ -195,7 +198,10 @@ impl NodeFileWriter {
             last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
         };
         let handed_over_since = cluster_state.handed_over_since();
-        let ring = &mut lock(&self.state).ring;
+        let indispensable = cluster_state.indispensable_joiners();
+        let state = &mut *lock(&self.state);
+        state.indispensable = indispensable;
+        let ring = &mut state.ring;
         ring.handed_over_since = Trailer(Some(handed_over_since));
         ring.stopped_earlier = Some(stopped_earlier);
         ring.snapshot = Trailer(Some(history));
@@ -220,11 +226,11 @@ impl NodeFileWriter {
     /// node's latest timestamp. The mark stays several seconds ahead of it, so that the clock
     /// normally does not pass the mark before the next call.
     async fn note(&self, table: &MemberTable, name: &NodeName, ids: &ClusterIds, newest: u64) {
-        let (voters, voters_revision, mut ring) = {
+        let (voters, voters_revision, mut ring, awaited) = {
             let state = lock(&self.state);
-            (state.remembered.clone(), state.voters_revision, state.ring.clone())
+            let awaited = &state.vanished_majority(table) | &state.indispensable;
+            (state.remembered.clone(), state.voters_revision, state.ring.clone(), awaited)
         };
-        let majority = lock(&self.state).vanished_majority(table);
         let stays = |node: NodeId| {
             let is_voter = voters.contains(&node);
             table.get(node).map_or(is_voter, |member| is_expected(member, is_voter))
@@ -232,7 +238,7 @@ impl NodeFileWriter {
         let lacks_address = |node| {
             table.get(node).is_none_or(|it| it.meta.is_none() || it.identity.is_placeholder())
         };
-        record_members(&mut ring, table, stays, &majority);
+        record_members(&mut ring, table, stays, &awaited);
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);

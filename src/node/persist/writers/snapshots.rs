@@ -195,7 +195,7 @@ impl Snapshots {
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
         let is_final = self.stopping.is_open();
         if !self.cluster_state.prepare_snapshot(is_final) {
-            log::info!("snapshot not written: this node has had no data since its start");
+            log::info!("snapshot not written: this node has no data of its own");
             return Ok(());
         }
         let Some(clock) = self.cluster_state.snapshot_clock() else {
