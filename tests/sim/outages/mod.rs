@@ -144,6 +144,13 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (1244, "a node is stopped as it forms the cluster"),
         (1268, "two joining nodes stop after their source has crashed"),
         (1562, "the only node that knows of the snapshots restarts in the wait"),
+        (4028, "a joining node stops with the others, and both holders of a slot crash"),
+        (4096, "all stop just after a joining node with the last copies has crashed"),
+        (4143, "an empty node meets a member that is stopping, and then forms the cluster"),
+        (4210, "all stop just after the host that makes a majority has booted"),
+        (4240, "the newest copy yields after the last primary has resumed its own slots"),
+        (4339, "a node restarts beside one whose stop has outlasted the wait"),
+        (4486, "an empty node waits for the cluster that it has seen stop"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

@@ -147,12 +147,23 @@ impl KeyRecord {
                     self.lose_memory(*host, hosts, findings);
                 }
             }
+            // A slow save may happen to include a later write, but its clock does not promise that.
+            Event::Ended(host, Exit::Stopped)
+                if self.stopping_replicas.contains(&host) && hosts.view(host).is_disk_slow =>
+            {
+                self.destroy_copy(host, findings);
+            }
             Event::Ended(host, exit)
                 if exit == Exit::Unsaved
                     || exit == Exit::Stopped
                         && (self.stopping_replicas.contains(&host) || self.holders.len() > 1) =>
             {
                 self.lose_memory(host, hosts, findings);
+            }
+            // A node that has never been active leaves if it stops beside other holders.
+            Event::StopBegins(stopping) if self.holders.len() > 1 => {
+                let joiners = stopping.iter().filter(|host| !hosts.all[**host].was_active);
+                self.stopping_replicas.extend(joiners);
             }
             Event::Booted(host) => self.stopping_replicas.retain(|replica| *replica != host),
             Event::Wiped(host) | Event::Retired(host) => self.destroy_copy(host, findings),

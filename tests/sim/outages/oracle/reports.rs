@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::hosts::{Hosts, MERGE_TIME, Power};
+use super::hosts::{Host, Hosts, MERGE_TIME, Power};
 use super::keys::KeyRecord;
 use super::{Check, Event, Findings};
 use crate::outages::observation::HostView;
@@ -80,14 +80,22 @@ impl ReportChecker {
         }
         if is_wrong && key.is_known(hosts) {
             *self.wrong_for.entry(key.index).or_default() += hosts.step;
-            self.may_be_certain = true;
         }
-        self.may_be_certain |=
-            key.is_contested || key.last_in_sync.iter().all(|host| hosts.all[*host].has_crashed);
+        self.may_be_certain |= is_wrong
+            || key.is_contested
+            || key.last_in_sync.iter().all(|host| hosts.all[*host].has_crashed);
         // Nodes that end right after a loss have had no time to show it.
         let is_cut_short = !hosts.any(|it| it.power == Power::Running)
             && self.wrong_for.get(&key.index).is_some_and(|span| *span < MERGE_TIME);
-        if is_reported || is_cut_short {
+        // A rebuilt cluster that has writes owes no report to hosts that join it without the key.
+        let is_new_history = |host: &Host| host.eras.len() == 1 && !host.has_snapshot();
+        let is_in_file = |view: &HostView| view.snapshot().is_some_and(|it| key.is_in_file(it));
+        let is_rebuilt = is_wrong
+            && !key.is_known(hosts)
+            && hosts.any(|host| host.is_live)
+            && !hosts.any(|host| host.is_live && !is_new_history(host))
+            && !hosts.seen.hosts.iter().any(is_in_file);
+        if is_reported || is_cut_short || is_rebuilt {
             self.reported.insert(key.index);
         }
     }
