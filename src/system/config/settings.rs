@@ -775,8 +775,9 @@ pub const SETTINGS: &[Setting] = &[
         fallback: "a quarter of `memory.limit`, at least twice `client.max_value_size`",
         change: Change::Reload,
         doc: "The limit of incomplete requests and unsent replies, for all connections together.",
-        more: "When it is exceeded, the client that uses the most is disconnected. This memory is \
-               in addition to `memory.limit`.",
+        more: "When it is exceeded, the client that uses the most is disconnected, but not for \
+               replies from other nodes that it keeps reading. This memory is in addition to \
+               `memory.limit`.",
         put: |c, v| {
             c.client.buffers_limit = if v == Value::Nothing { ByteSize(0) } else { v.size() };
         },
