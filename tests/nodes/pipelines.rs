@@ -129,13 +129,13 @@ fn client_after_small_replies(cluster: &Cluster, node: usize) -> Client {
 
 /// Pipelines `count` copies of `unit`, and checks that the replies to each are the `expected` ones.
 fn download(client: &mut Client, unit: &str, count: usize, expected: impl Fn(i64) -> Vec<Reply>) {
-    client.send_raw((repeated(unit, count) + "ping\r\n").as_bytes()).unwrap();
+    client.send_raw((repeated(unit, count) + "ping\r\n").as_bytes()).expect("the node reads");
     for expected in (1..).take(count).flat_map(expected) {
-        let reply = client.receive().unwrap_or_else(|error| panic!("{unit}: {error}"));
+        let reply = client.receive().expect(unit);
         assert!(!reply.is_error(), "{unit}: {reply:?}");
         assert!(reply == expected, "{unit}: another reply");
     }
-    assert_eq!(client.receive().unwrap().text().as_deref(), Some("PONG"));
+    assert_eq!(client.receive().expect(unit).text().as_deref(), Some("PONG"));
 }
 
 #[test]

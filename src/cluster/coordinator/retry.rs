@@ -257,11 +257,9 @@ impl ProxiedCommand {
                 return self.served(reply);
             }
             let has_waited = self.wait_for_earlier_replies(stalls).await;
-            if was_sent {
-                self.coordinator.context.metrics.cluster.proxied_retried.increment(1);
-                if next.is_none() && !has_waited {
-                    self.back_off().await;
-                }
+            self.coordinator.context.metrics.cluster.proxied_retried.increment(was_sent.into());
+            if was_sent && next.is_none() && !has_waited {
+                self.back_off().await;
             }
             if self.has_timed_out() {
                 return self.give_up();

@@ -100,6 +100,7 @@ fn stories_with_wrong_clocks_keep_the_invariants() {
     check_stories(&seeds_or(SAMPLE_WITH_WRONG_CLOCKS), BootClocks::Wrong);
 }
 
+#[expect(clippy::print_stdout, reason = "outcomes are shown with --nocapture")]
 fn check_stories(seeds: &[u64], clocks: BootClocks) {
     let broken = std::env::var("SIM_BROKEN_RULE").ok().map(|name| rule_named(&name));
     let mut outcomes = in_parallel(seeds, |seed| {

@@ -126,7 +126,7 @@ impl Witness {
     }
 
     /// Returns whether its snapshot has all writes of a stop in which another began at `clock`.
-    fn is_complete_at(&self, clock: u64) -> bool {
+    pub(super) fn is_complete_at(&self, clock: u64) -> bool {
         self.lag == Some(SnapshotLag::Complete)
             && clock <= self.clock.saturating_add(clock_span(RESIGN_WAIT))
     }

@@ -241,12 +241,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 }
             }
             if let NextStep::End(ended) = next {
-                let written = self.io.finish(&ended);
-                return tokio::select! {
-                    biased;
-                    () = written => ended,
-                    () = client.closed() => CloseReason::ByNode,
-                };
+                return self.finish(ended).await;
             }
             if next == NextStep::Wait {
                 if let Err(ended) = self.await_blocked_command().await {
@@ -277,6 +272,16 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if next == NextStep::Write || self.io.input.len() >= self.io.needed {
                 next = NextStep::Run;
             }
+        }
+    }
+
+    /// Writes the remaining replies, unless the node closes the connection first.
+    async fn finish(&mut self, ended: CloseReason) -> CloseReason {
+        let written = self.io.finish(&ended);
+        tokio::select! {
+            biased;
+            () = written => ended,
+            () = self.client.closed() => CloseReason::ByNode,
         }
     }
 
@@ -421,8 +426,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let mut shares = None;
         for pass in 0..limits::BATCH_REQUESTS_MAX / READ_AHEAD_MAX {
             let db = self.session.db;
-            let input = &self.io.input;
-            let (end, stop) = self.requests.read(consumed, input, db, self.backend);
+            let (end, stop) = self.requests.read(consumed, &self.io.input, db, self.backend);
             let now = if pass == 0 { began } else { self.server.clock.now() };
             match self.run_read_ahead(now, &mut last).await {
                 ReadAheadProgress::All => {
