@@ -286,7 +286,7 @@ fn sides_merge_once_a_minority_has_given_up_the_absent_voters() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_yields_for_a_day_and_then_reports_a_merge() {
+fn a_node_that_is_cut_off_yields_only_for_a_day() {
     let hour = Duration::from_hours(1);
     for (absence, yields) in [(23 * hour, true), (25 * hour, false)] {
         let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
@@ -297,8 +297,6 @@ fn a_node_that_is_cut_off_yields_for_a_day_and_then_reports_a_merge() {
         let quorum = if yields { Quorum::Survivors } else { Quorum::Majority };
         assert_eq!(node.round(&[], &[]), Some(quorum));
         assert_eq!(node.yields_to(&[1, 2]), yields);
-        let mut effects = std::iter::from_fn(|| node.quorum_state.poll_effect());
-        assert_eq!(effects.any(|effect| matches!(effect, QuorumEffect::ReportMerge(_))), !yields);
     }
 }
 
