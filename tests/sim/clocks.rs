@@ -143,8 +143,9 @@ fn a_crash_before_the_correction_does_not_delay_it() {
         stage.settle();
         stage.crash(2);
         (0..3).for_each(|host| stage.set_skew(host, 0));
-        stage.run_for(REACTION * 3);
+        stage.run_for(Duration::from_secs(2));
         stage.expect_true_time(2);
+        stage.await_roles(&[0, 1]);
         stage.expect(0, "SET session# new EX 1800", "OK");
         stage.restart(2);
         stage.settle();

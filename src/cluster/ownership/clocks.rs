@@ -7,9 +7,9 @@
 //! adjusts its own clock:
 //!
 //! - In a *young* cluster, where no member has run for [`STEP_DELAY`], a node follows its system
-//!   clock at once if those of all live members agree with it, and they are a majority. The hosts
-//!   have then booted with a wrong time. A node that has not joined yet has no rounds, and always
-//!   follows its system clock.
+//!   clock at once if those of all members that answer agree with it, and they are a majority. The
+//!   hosts have then booted with a wrong time. A node that has not joined yet has no rounds, and
+//!   always follows its system clock.
 //! - Otherwise, a node that is not serving adopts the time of the serving nodes.
 //! - A serving node follows the median of all members' system clocks, so all nodes have one time
 //!   even if their hosts do not (module `alignment`). It follows a step of a second or more only
@@ -195,11 +195,9 @@ impl Clocks {
         }
     }
 
-    /// Returns whether a peer has answered in this round, and the clock that `offset` selects
-    /// agrees with this node's system clock.
-    fn confirms_system(&self, node: NodeId, offset: fn(Offsets) -> i64) -> bool {
-        let clocks = lock(&self.samples).get(&node).filter(|it| it.fresh).and_then(|it| it.clocks);
-        clocks.is_some_and(|it| offset(it).abs_diff(self.lead()) < STEP_MILLIS)
+    /// Returns the offsets of a peer that has answered in this round.
+    fn fresh_offsets(&self, node: NodeId) -> Option<Offsets> {
+        lock(&self.samples).get(&node).filter(|sample| sample.fresh)?.clocks
     }
 
     /// Returns the correction if no step is due. A clock that is a step away has no say in it.
@@ -308,24 +306,28 @@ impl Ownership {
         self.clocks.set.opened().await;
     }
 
-    /// Returns whether the system clock is right without waiting: those of all live members agree
-    /// with it, and the cluster is young or a `serving` peer has that time already. Those members
-    /// must be a majority, because this node may be the one that is cut off.
+    /// Returns whether the system clock is right without waiting: those of all members that have
+    /// answered agree with it, and the cluster is young or a `serving` peer has that time already.
+    /// Those members must be a majority, because this node may be the one that is cut off.
     fn trusts_system_clock(&self, view: &View, serving: &[NodeId]) -> bool {
         let members = (view.table.members.iter())
-            .filter(|it| it.state != MemberState::Left && it.identity.phase != Phase::Joining)
-            .filter(|it| !it.identity.is_placeholder());
-        let live = (members.clone())
-            .filter(|member| member.state != MemberState::Dead)
-            .map(|member| member.identity.node);
+            .filter(|member| member.state != MemberState::Left)
+            .map(|member| &member.identity)
+            .filter(|identity| identity.phase != Phase::Joining && !identity.is_placeholder())
+            .map(|identity| identity.node);
+        let answers: BTreeMap<NodeId, Offsets> = (members.clone())
+            .filter_map(|node| Some((node, self.clocks.fresh_offsets(node)?)))
+            .collect();
+        let present = members.clone().filter(|node| *node == view.me || answers.contains_key(node));
         let uptime = |node| self.roles.stats.stat(node, StatId::UPTIME_SECONDS);
-        let is_young = live.clone().filter_map(uptime).all(|it| it < STEP_DELAY.as_secs());
-        let has_followed = |node: &NodeId| self.clocks.confirms_system(*node, |it| it.own);
-        let mut peers = live.clone().filter(|node| *node != view.me);
+        let is_young =
+            members.clone().filter_map(uptime).all(|seconds| seconds < STEP_DELAY.as_secs());
+        let agrees = |offset: i64| offset.abs_diff(self.clocks.lead()) < STEP_MILLIS;
+        let has_followed = |node| answers.get(node).is_some_and(|offsets| agrees(offsets.own));
         // Nodes of a lower level would keep the old time meanwhile.
         view.table.level.current >= LEVEL_SEVEN
-            && live.count() * 2 > members.count()
-            && peers.all(|node| self.clocks.confirms_system(node, |it| it.system))
+            && present.count() * 2 > members.count()
+            && answers.values().all(|offsets| agrees(offsets.system))
             && (is_young || serving.iter().any(has_followed))
     }
 
