@@ -134,7 +134,7 @@ pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
 pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBundle};
 pub use call::class::RequestClass;
-pub use call::ordering::{CommandOrder, LockWait, ReadScope};
+pub use call::connection::{ConnectionState, LockWait, ReadScope};
 pub use call::plan::Port;
 pub use call::waves::{WavePosition, Waves, plan_waves};
 pub use call::{CommandCall, StartResult};

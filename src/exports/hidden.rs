@@ -13,12 +13,12 @@ pub mod cluster {
     pub use chickadee_cluster::SlotReport;
     pub use chickadee_cluster::{
         Agreement, BundlePosition, BundleReply, Bundles, ClusterHandle, ClusterOptions,
-        ClusterParts, ClusterState, CommandCall, CommandOrder, CopyFacts, FenceReason, GoneCounts,
-        Liveness, Loaded, LocatedReplica, LockWait, MemberPort, MemberProblem, MoveCounts,
-        OperationContext, OperationReply, OutdatedSnapshot, PeerService, PendingWrite, Placed,
-        Port, Progress, Queued, RemoteClients, ReplyDetails, ReplySink, SaveMode, SentBundle,
-        Shared, SlotCounts, SlotFacts, SnapshotFate, StalledIntent, Standing, StartResult,
-        Transaction, View, WatchedKey,
+        ClusterParts, ClusterState, CommandCall, ConnectionState as CommandOrder, CopyFacts,
+        FenceReason, GoneCounts, Liveness, Loaded, LocatedReplica, LockWait, MemberPort,
+        MemberProblem, MoveCounts, OperationContext, OperationReply, OutdatedSnapshot, PeerService,
+        PendingWrite, Placed, Port, Progress, Queued, RemoteClients, ReplyDetails, ReplySink,
+        SaveMode, SentBundle, Shared, SlotCounts, SlotFacts, SnapshotFate, StalledIntent, Standing,
+        StartResult, Transaction, View, WatchedKey,
     };
     pub mod fault_injection {
         pub use chickadee_cluster::fault_injection::Rule;

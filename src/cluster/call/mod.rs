@@ -3,6 +3,7 @@
 pub(super) mod backlog;
 pub(super) mod bundle;
 pub(super) mod class;
+pub(super) mod connection;
 pub(super) mod hazard;
 pub(super) mod identity;
 pub(super) mod operation;
@@ -26,7 +27,7 @@ use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::raw::Args;
 use chickadee_store::KeyPlace;
 use chickadee_system::runtime::tasks::BoxFuture;
-use ordering::CommandOrder;
+use connection::ConnectionState;
 use plan::Port;
 
 use crate::link::quorum::PendingWrite;
@@ -50,7 +51,7 @@ pub struct CommandCall<'a> {
     /// The time at which it runs, if it runs immediately. Many commands share one clock reading.
     pub now: WallMillis,
     /// The in-flight commands of the connection.
-    pub order: &'a Arc<CommandOrder>,
+    pub order: &'a Arc<ConnectionState>,
     /// The store location of its first key, if that was already computed.
     pub place: Option<&'a KeyPlace>,
     /// The connection's bundles for other nodes; `None` disables bundling. The caller must send
@@ -65,7 +66,7 @@ impl<'a> CommandCall<'a> {
     pub fn standalone(
         spec: &'static CommandSpec,
         args: &'a [&'a [u8]],
-        order: &'a Arc<CommandOrder>,
+        order: &'a Arc<ConnectionState>,
         now: WallMillis,
     ) -> Self {
         let db = Db::default();

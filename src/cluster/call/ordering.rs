@@ -18,7 +18,7 @@
 //!
 //! Commands that were refused for lack of memory are retried one at a time, the earliest first.
 //! Their replies are probably large, and only the earliest can be passed on to the client. While
-//! that client is backlogged, the order is *throttled*: no waiting command starts.
+//! that client is backlogged, the connection is *throttled*: no waiting command starts.
 //!
 //! Across slots, `class`, `backlog` and `waves` decide the order.
 //!
@@ -34,21 +34,17 @@ use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::iter::successors;
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::types::{NodeId, Slot};
-use chickadee_command::deletion::WriteOrder;
-use chickadee_command::{CommandSpec, Id, Runs};
+use chickadee_command::{CommandSpec, Runs};
 use chickadee_system::runtime::tasks::lock;
 use hashbrown::HashTable;
-use tokio::sync::Notify;
 
-use super::backlog::Backlog;
-use super::class::RequestClass;
+use super::connection::ConnectionState;
 
 /// A destination to which commands can be pipelined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,67 +104,14 @@ pub(crate) enum SendDecision {
     Overtaken,
 }
 
-/// The copies that may answer a connection's read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadScope {
-    /// Only the primary. This is the default.
-    Primary,
-    /// Any copy, and no command follows the read.
-    Single,
-    /// Any copy, and other commands may follow.
-    Pipelined,
-}
-
-/// The number of pipelined reads without two commands on one slot, after which a connection is
-/// expected to continue like that.
-const UNCHAINED_READS_MIN: u8 = 64;
-
-/// The in-flight commands of one connection, and the state that they share with the connection.
+/// The in-flight commands of one connection.
 #[derive(Debug, Default)]
-pub struct CommandOrder {
+pub(crate) struct CommandOrder {
     entries: Mutex<OrderEntries>,
-    pub(crate) backlog: Backlog,
     /// The number of unfinished entries. It is written under the lock, and every command reads it
     /// without the lock.
     open: AtomicUsize,
-    /// Whether the connection watches keys.
-    watches: AtomicBool,
-    /// The [`ReadScope`] of the current command.
-    read_scope: AtomicU8,
-    /// The number of reads since a command last followed another one on its slot.
-    unchained_reads: AtomicU8,
-    /// Whether a blocking command has found no data and is blocked.
-    is_blocked: AtomicBool,
-    /// Whether the blocked command has been asked to end.
-    unblock_requested: AtomicBool,
-    /// Whether the caller of the blocking command has gone.
-    is_withdrawn: AtomicBool,
-    /// Whether waiting commands must not start, because the client has too many unread replies.
-    is_throttled: AtomicBool,
-    changed: Notify,
-    /// Commands that have waited for a lock, until the connection takes them for its slow log.
-    lock_waits: Mutex<Vec<LockWait>>,
-    /// Whether there are any. It is written under their lock.
-    has_lock_waits: AtomicBool,
-    /// The time of [`Self::note_resumed`] in microseconds, or 0 once it was taken.
-    resumed_at: AtomicU64,
 }
-
-/// A command that has waited for a lock.
-#[derive(Debug)]
-pub struct LockWait {
-    /// How long it waited.
-    pub waited: Duration,
-    /// Its name and its first arguments, truncated.
-    pub args: Vec<Vec<u8>>,
-}
-
-/// The shortest wait that is recorded.
-const LOCK_WAIT_MIN: Duration = Duration::from_millis(1);
-/// Limits on recorded waits, on the arguments of each, and on the bytes of each argument.
-const LOCK_WAITS_MAX: usize = 32;
-const LOCK_WAIT_ARGS_MAX: usize = 16;
-const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 struct OrderEntries {
@@ -221,7 +164,7 @@ enum EntryState {
 /// A command's position in the [`CommandOrder`]. Dropping it marks the command as finished.
 #[derive(Debug)]
 pub(crate) struct OrderGuard {
-    order: Arc<CommandOrder>,
+    connection: Arc<ConnectionState>,
     index: u32,
     outcome: CommandOutcome,
 }
@@ -235,179 +178,12 @@ fn hash(slot: Slot) -> u64 {
 
 impl CommandOrder {
     /// Returns the number of commands, or parts of commands, in flight.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.open.load(Ordering::Acquire)
     }
 
-    /// Returns whether a program or a message is in flight, and new commands on keys would be
-    /// queued behind it.
-    #[inline]
-    #[doc(hidden)]
-    pub fn has_backlog(&self) -> bool {
-        self.backlog.is_open()
-    }
-
-    /// Queues the commands that `start` starts in the backlog, where they may run as group commits.
-    #[doc(hidden)]
-    pub fn with_backlog(&self, start: impl FnOnce()) {
-        let placeholder = self.backlog.push(RequestClass::Global);
-        start();
-        self.backlog.end(placeholder);
-    }
-
-    /// Sets the order that the backlog keeps among writes.
-    #[doc(hidden)]
-    pub fn set_write_order(&self, order: WriteOrder) {
-        self.backlog.set_order(order);
-    }
-
-    /// Records whether the connection watches keys. If so, only primaries answer its reads: a
-    /// replica may have an older value than the watched one.
-    pub fn set_watching(&self, watches: bool) {
-        self.watches.store(watches, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_watching(&self) -> bool {
-        self.watches.load(Ordering::Relaxed)
-    }
-
-    /// Records which copies may answer the connection's next command, if it is a read.
-    #[doc(hidden)]
-    pub fn set_read_scope(&self, scope: ReadScope) {
-        self.read_scope.store(scope as u8, Ordering::Relaxed);
-    }
-
-    pub(crate) fn accepts_replicas(&self) -> bool {
-        self.read_scope.load(Ordering::Relaxed) != ReadScope::Primary as u8
-    }
-
-    /// Counts a read, and returns whether it is unlikely that a command on its slot follows it. A
-    /// replica on another node refuses such commands, and they are then retried one at a time.
-    pub(crate) fn expects_no_follower(&self) -> bool {
-        let reads = self.unchained_reads.load(Ordering::Relaxed);
-        self.unchained_reads.store(reads.saturating_add(1), Ordering::Relaxed);
-        reads >= UNCHAINED_READS_MIN
-            || self.read_scope.load(Ordering::Relaxed) == ReadScope::Single as u8
-    }
-
-    /// Ends a blocked command as if it had timed out. If the command is already being executed and
-    /// finds an item, it completes normally.
-    pub fn unblock(&self) {
-        self.unblock_requested.store(true, Ordering::SeqCst);
-        self.changed.notify_waiters();
-    }
-
-    /// Like [`Self::unblock`], but the command makes no further attempt.
-    #[doc(hidden)]
-    pub fn withdraw(&self) {
-        self.is_withdrawn.store(true, Ordering::SeqCst);
-        self.unblock();
-    }
-
-    pub(crate) fn is_withdrawn(&self) -> bool {
-        self.is_withdrawn.load(Ordering::SeqCst)
-    }
-
-    /// Resets the blocking state at the start of a blocking command.
-    pub(crate) fn reset_blocking(&self) {
-        self.is_blocked.store(false, Ordering::SeqCst);
-        self.unblock_requested.store(self.is_withdrawn(), Ordering::SeqCst);
-    }
-
-    /// Marks the command as blocked.
-    pub(crate) fn set_blocked(&self) {
-        self.is_blocked.store(true, Ordering::SeqCst);
-        self.changed.notify_waiters();
-    }
-
-    /// Waits until the command is blocked.
-    pub async fn until_blocked(&self) {
-        self.until(&self.is_blocked, true).await;
-    }
-
-    pub(crate) fn is_unblock_requested(&self) -> bool {
-        self.unblock_requested.load(Ordering::SeqCst)
-    }
-
-    /// Waits until the blocked command is asked to end.
-    pub(crate) async fn until_unblock_requested(&self) {
-        self.until(&self.unblock_requested, true).await;
-    }
-
-    /// Stops or resumes the start of waiting commands. Those that have started go on, because they
-    /// may hold locks.
-    #[doc(hidden)]
-    pub fn set_throttled(&self, is_throttled: bool) {
-        self.is_throttled.store(is_throttled, Ordering::SeqCst);
-        if !is_throttled {
-            self.changed.notify_waiters();
-        }
-    }
-
-    /// Waits while the order is throttled. Returns whether it was.
-    pub(crate) async fn wait_while_throttled(&self) -> bool {
-        let is_throttled = self.is_throttled.load(Ordering::SeqCst);
-        if is_throttled {
-            Box::pin(self.until(&self.is_throttled, false)).await;
-        }
-        is_throttled
-    }
-
-    async fn until(&self, flag: &AtomicBool, value: bool) {
-        loop {
-            // The future receives `notify_waiters` from now on, even before it is polled.
-            let changed = self.changed.notified();
-            if flag.load(Ordering::SeqCst) == value {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    /// Records that a command has waited for a lock.
-    pub(crate) fn note_lock_wait(&self, waited: Duration, spec: &CommandSpec, args: &[&[u8]]) {
-        if waited < LOCK_WAIT_MIN {
-            return;
-        }
-        // Omit the arguments of `EXEC`, which are encoded commands.
-        let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| spec.id != Id::Exec);
-        let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
-        let mut waits = lock(&self.lock_waits);
-        if waits.len() < LOCK_WAITS_MAX {
-            let args = std::iter::once(spec.name.as_bytes().to_vec()).chain(shown).collect();
-            waits.push(LockWait { waited, args });
-            self.has_lock_waits.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the commands that have waited for a lock since the last call.
-    #[inline]
-    pub fn take_lock_waits(&self) -> Vec<LockWait> {
-        if !self.has_lock_waits.load(Ordering::Relaxed) {
-            return Vec::new();
-        }
-        let mut waits = lock(&self.lock_waits);
-        self.has_lock_waits.store(false, Ordering::Relaxed);
-        mem::take(&mut waits)
-    }
-
-    /// Records the end of a wait that does not make a command slow: for data, or for the earlier
-    /// requests of its connection. `now` is a reading of `Clock::roughly`.
-    pub(crate) fn note_resumed(&self, now: Duration) {
-        let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        self.resumed_at.store(micros, Ordering::Relaxed);
-    }
-
-    /// Returns when a command has resumed after such a wait, if one has since the last call.
-    #[doc(hidden)]
-    pub fn take_resumed(&self) -> Option<Duration> {
-        (self.resumed_at.load(Ordering::Relaxed) != 0)
-            .then(|| Duration::from_micros(self.resumed_at.swap(0, Ordering::Relaxed)))
-    }
-
     /// Frees the memory that a long pipeline has used, if no command is in flight.
-    #[doc(hidden)]
-    pub fn shrink(&self) {
+    pub(super) fn shrink(&self) {
         let mut entries = lock(&self.entries);
         if entries.all.capacity() > READ_AHEAD_MAX && self.is_empty() {
             entries.all = Vec::new();
@@ -415,8 +191,7 @@ impl CommandOrder {
         }
     }
 
-    /// Returns whether no command is in flight.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -439,19 +214,10 @@ impl CommandOrder {
         }
     }
 
-    /// Queues a command behind all others on `slot`. If `route` is given, the caller sends the
-    /// command immediately, which is correct only if all earlier commands took the same route.
-    pub(crate) fn join(self: &Arc<Self>, slot: Slot, route: Option<Route>) -> OrderGuard {
-        self.join_as(slot, route, false)
-    }
-
-    /// Like [`Self::join`], for a command that may be a write.
-    pub(crate) fn join_as(
-        self: &Arc<Self>,
-        slot: Slot,
-        route: Option<Route>,
-        is_write: bool,
-    ) -> OrderGuard {
+    /// Queues a command behind all others on `slot`. Returns its index, and whether those have
+    /// finished.
+    #[inline]
+    pub(super) fn push(&self, slot: Slot, route: Option<Route>, is_write: bool) -> (u32, bool) {
         let mut places = lock(&self.entries);
         if self.is_empty() {
             places.all.clear();
@@ -472,7 +238,6 @@ impl CommandOrder {
         };
         let mut first_write = (is_write && route.is_some()).then_some(at);
         if let Some(previous) = previous.filter(|_| !is_first) {
-            self.unchained_reads.store(0, Ordering::Relaxed);
             if first_write.is_some() {
                 places.note_write_after(previous);
             }
@@ -498,8 +263,7 @@ impl CommandOrder {
             places.note_last(at);
         }
         self.open.store(self.len() + 1, Ordering::Release);
-        drop(places);
-        OrderGuard { order: Arc::clone(self), index: at, outcome: CommandOutcome::NotRun }
+        (at, is_first)
     }
 
     /// Returns the positions of the *chained* commands of a bundle, which need a receipt even if
@@ -657,19 +421,23 @@ impl OrderEntries {
 }
 
 impl OrderGuard {
+    pub(super) const fn new(connection: Arc<ConnectionState>, index: u32) -> Self {
+        Self { connection, index, outcome: CommandOutcome::NotRun }
+    }
+
     /// Waits until all earlier commands on the slot have finished and no later one is in flight.
     ///
     /// Call this before sending a command without a route, and before a retry. `perhaps_run` says
     /// that a node may already have executed the command.
     pub(crate) async fn wait_for_turn(&self, effect: Effect, perhaps_run: bool) -> SendDecision {
         {
-            let mut places = lock(&self.order.entries);
+            let mut places = lock(&self.order().entries);
             places.at_mut(self.index).state = EntryState::Waiting { perhaps_run };
             places.hold_followers(self.index);
             places.wake_first(self.index);
         }
         poll_fn(|context| {
-            let mut places = lock(&self.order.entries);
+            let mut places = lock(&self.order().entries);
             if let Some(may) = places.decide(self.index, effect) {
                 return Poll::Ready(may);
             }
@@ -681,14 +449,14 @@ impl OrderGuard {
 
     /// Records that a node had no memory for the command.
     pub(crate) fn note_refused(&self) {
-        lock(&self.order.entries).refused.insert(self.index);
+        lock(&self.order().entries).refused.insert(self.index);
     }
 
     /// Waits until the earlier commands that were refused for lack of memory have finished. Returns
     /// whether one of them was just answered.
     pub(crate) async fn wait_for_earlier_refused(&self) -> bool {
         poll_fn(|context| {
-            let mut places = lock(&self.order.entries);
+            let mut places = lock(&self.order().entries);
             if places.refused.first().is_none_or(|first| *first >= self.index) {
                 return Poll::Ready(mem::take(&mut places.has_served_refused));
             }
@@ -700,31 +468,30 @@ impl OrderGuard {
 
     /// Returns whether all earlier commands on the slot have finished.
     pub(crate) fn is_first(&self) -> bool {
-        lock(&self.order.entries).at(self.index).is_first
+        lock(&self.order().entries).at(self.index).is_first
     }
 
     /// Stops new commands from being pipelined behind this one. Returns whether it was itself
     /// queued behind another.
     pub(crate) fn hold_followers(&self) -> bool {
-        let mut places = lock(&self.order.entries);
+        let mut places = lock(&self.order().entries);
         places.hold_followers(self.index);
         places.at(self.index).previous.is_some()
     }
 
     /// Returns whether an earlier write on the slot was answered. A read must then see that write.
     pub(crate) fn follows_write(&self) -> bool {
-        let places = lock(&self.order.entries);
+        let places = lock(&self.order().entries);
         let mut before = successors(places.at(self.index).previous, |at| places.at(*at).previous);
         before.any(|at| places.at(at).state == EntryState::Finished(CommandOutcome::Served))
     }
 
     pub(crate) fn order(&self) -> &CommandOrder {
-        &self.order
+        &self.connection.commands
     }
 
-    /// Returns whether the connection watches keys.
-    pub(crate) fn is_watching(&self) -> bool {
-        self.order.is_watching()
+    pub(crate) fn connection(&self) -> &ConnectionState {
+        &self.connection
     }
 
     /// Sets the command's outcome. The default is [`CommandOutcome::NotRun`].
@@ -735,9 +502,10 @@ impl OrderGuard {
 
 impl Drop for OrderGuard {
     fn drop(&mut self) {
-        let mut places = lock(&self.order.entries);
+        let order = self.order();
+        let mut places = lock(&order.entries);
         places.leave(self.index, self.outcome);
-        self.order.open.store(self.order.len() - 1, Ordering::Release);
+        order.open.store(order.len() - 1, Ordering::Release);
     }
 }
 
@@ -773,11 +541,11 @@ mod tests {
 
     #[test]
     fn a_command_waits_for_earlier_commands_on_its_slot() {
-        let order = Arc::new(CommandOrder::default());
-        assert_eq!(order.predecessors(slot(1)), Predecessors::Nothing);
+        let order = Arc::new(ConnectionState::default());
+        assert_eq!(order.commands.predecessors(slot(1)), Predecessors::Nothing);
         let first = order.join(slot(1), None);
         let other = order.join(slot(2), None);
-        assert_eq!(order.predecessors(slot(1)), Predecessors::MustFinish);
+        assert_eq!(order.commands.predecessors(slot(1)), Predecessors::MustFinish);
         let second = order.join(slot(1), None);
         let third = order.join(slot(1), None);
         assert_eq!([&first, &second, &third, &other].map(may), [Some(GO), None, None, Some(GO)]);
@@ -787,15 +555,15 @@ mod tests {
         over(first, CommandOutcome::Served);
         assert_eq!(may(&third), Some(SendDecision::Go { served_before: false }));
         over(third, CommandOutcome::Served);
-        assert_eq!(order.predecessors(slot(1)), Predecessors::Nothing);
-        assert_eq!(order.predecessors(slot(2)), Predecessors::MustFinish);
+        assert_eq!(order.commands.predecessors(slot(1)), Predecessors::Nothing);
+        assert_eq!(order.commands.predecessors(slot(2)), Predecessors::MustFinish);
         over(other, CommandOutcome::Served);
         assert!(order.is_empty());
     }
 
     #[test]
     fn a_read_knows_of_an_answered_write_before_it() {
-        let order = Arc::new(CommandOrder::default());
+        let order = Arc::new(ConnectionState::default());
         let [write, other, read, last] =
             [1, 2, 1, 1].map(|number| order.join(slot(number), Some(TO)));
         over(write, CommandOutcome::Served);
@@ -805,9 +573,9 @@ mod tests {
 
     #[test]
     fn a_refused_command_is_retried_before_later_ones() {
-        let order = Arc::new(CommandOrder::default());
+        let order = Arc::new(ConnectionState::default());
         let first = order.join(slot(1), Some(TO));
-        assert_eq!(order.predecessors(slot(1)), Predecessors::Sent(TO));
+        assert_eq!(order.commands.predecessors(slot(1)), Predecessors::Sent(TO));
         let second = order.join(slot(1), Some(TO));
         // The second is in flight, and may still be answered.
         assert_eq!(may(&first), None);
@@ -820,7 +588,7 @@ mod tests {
     #[test]
     fn an_overtaken_command_is_not_retried() {
         for end in [CommandOutcome::Served, CommandOutcome::Read, CommandOutcome::Unknown] {
-            let order = Arc::new(CommandOrder::default());
+            let order = Arc::new(ConnectionState::default());
             let lost = order.join(slot(1), Some(TO));
             let behind = order.join(slot(1), Some(TO));
             assert_eq!(may(&lost), None);
@@ -836,7 +604,7 @@ mod tests {
 
     #[test]
     fn a_command_does_not_run_behind_one_that_waits_to_be_sent_again() {
-        let order = Arc::new(CommandOrder::default());
+        let order = Arc::new(ConnectionState::default());
         let lost = order.join(slot(1), Some(TO));
         let behind = order.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
@@ -851,13 +619,13 @@ mod tests {
 
     #[test]
     fn nothing_is_sent_behind_a_command_that_is_to_be_sent_again() {
-        let order = Arc::new(CommandOrder::default());
+        let order = Arc::new(ConnectionState::default());
         let lost = order.join(slot(1), Some(TO));
         let refused = order.join(slot(1), Some(TO));
         assert_eq!(may(&lost), None);
-        assert_eq!(order.predecessors(slot(1)), Predecessors::MustFinish);
+        assert_eq!(order.commands.predecessors(slot(1)), Predecessors::MustFinish);
         over(refused, CommandOutcome::NotRun);
         assert_eq!(may(&lost), Some(GO));
-        assert_eq!(order.predecessors(slot(1)), Predecessors::MustFinish);
+        assert_eq!(order.commands.predecessors(slot(1)), Predecessors::MustFinish);
     }
 }

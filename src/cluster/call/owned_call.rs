@@ -7,7 +7,7 @@ use chickadee_command::OwnedCommand;
 use chickadee_peer::wire::operation::OperationContext;
 
 use super::CommandCall;
-use super::ordering::CommandOrder;
+use super::connection::ConnectionState;
 use super::plan::Port;
 use crate::context::NodeContext;
 
@@ -18,7 +18,7 @@ pub(crate) struct OwnedCall {
     pub(crate) proto: Proto,
     pub(crate) port: Port,
     pub(crate) reply_limit: usize,
-    pub(crate) order: Arc<CommandOrder>,
+    pub(crate) connection: Arc<ConnectionState>,
 }
 
 impl OwnedCall {
@@ -29,7 +29,7 @@ impl OwnedCall {
             proto: call.proto,
             port: call.port,
             reply_limit: call.reply_limit,
-            order: Arc::clone(call.order),
+            connection: Arc::clone(call.order),
         }
     }
 
@@ -40,7 +40,7 @@ impl OwnedCall {
     ) -> CommandCall<'a> {
         let OwnedCommand { spec, db, .. } = self.command;
         let Self { proto, port, reply_limit: room, .. } = *self;
-        let alone = CommandCall::standalone(spec, args, &self.order, context.clock.wall());
+        let alone = CommandCall::standalone(spec, args, &self.connection, context.clock.wall());
         CommandCall { db, proto, port, reply_limit: room, ..alone }
     }
 }

@@ -144,7 +144,7 @@ impl Coordinator {
         let CommandCall { row: spec, args: &[_, name], now, place, .. } = *call else {
             return false;
         };
-        let is_unordered = || call.order.predecessors(part.slot) == Predecessors::Nothing;
+        let is_unordered = || call.order.commands.predecessors(part.slot) == Predecessors::Nothing;
         if !context.wants_ledger_age
             || !self.roles.hints().is_own(part.slot)
             || !guards.front().map_or_else(is_unordered, OrderGuard::is_first)

@@ -10,7 +10,7 @@ use chickadee_command::table::parse::keys;
 use chickadee_command::{CommandSpec, Runs};
 
 use super::watch::WatchedKey;
-use crate::call::ordering::CommandOrder;
+use crate::call::connection::ConnectionState;
 use crate::call::plan::{KeySpan, Port};
 
 /// A command of a transaction, as `EXEC` finds it.
@@ -53,7 +53,7 @@ pub struct Transaction {
     /// Bytes that the reply may have.
     pub reply_limit: usize,
     /// The connection's record of its commands in flight, which keeps them in order.
-    pub order: Arc<CommandOrder>,
+    pub order: Arc<ConnectionState>,
 }
 
 impl Transaction {

@@ -277,7 +277,7 @@ impl ProxiedCommand {
             return false;
         }
         let mut has_progressed = self.was_busy && self.turn.wait_for_earlier_refused().await;
-        has_progressed |= self.turn.order().wait_while_throttled().await;
+        has_progressed |= self.turn.connection().wait_while_throttled().await;
         if has_progressed && !self.coordinator.transactor.has_stalled_since(stalls) {
             self.deadline = self.memory_deadline();
         }
@@ -340,7 +340,7 @@ impl ProxiedCommand {
         let waited = self.coordinator.context.clock.now().saturating_since(since);
         self.deadline += waited;
         if let Some(Envelope { slot_op, .. }) = Envelope::decode(&self.request) {
-            self.turn.order().note_lock_wait(waited, self.spec, &slot_op.args);
+            self.turn.connection().note_lock_wait(waited, self.spec, &slot_op.args);
         }
     }
 
@@ -385,7 +385,8 @@ impl ProxiedCommand {
     /// write.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.coordinator.context.options.acks == Acks::Quorum;
-        !self.spec.is_write() && (self.turn.is_watching() || is_quorum && self.turn.follows_write())
+        !self.spec.is_write()
+            && (self.turn.connection().is_watching() || is_quorum && self.turn.follows_write())
     }
 
     /// Updates the routing hints after a refusal. Returns the hinted primary to try immediately,

@@ -64,7 +64,7 @@ impl Coordinator {
         let before = if Rule::CommandOrder.is_broken() {
             Predecessors::Nothing
         } else {
-            call.order.predecessors(slot)
+            call.order.commands.predecessors(slot)
         };
         let mut target = match before {
             Predecessors::Nothing if self.roles.hints().is_own(slot) => {

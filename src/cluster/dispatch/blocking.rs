@@ -130,11 +130,13 @@ impl BlockingCommand {
         }
         let awaited = self.awaited();
         let mut wakeup = None;
-        let is_unblocked = || self.owned.order.is_unblock_requested();
+        let is_unblocked = || self.owned.connection.is_unblock_requested();
         loop {
             let reply = match first.take() {
                 Some(reply) => reply.await,
-                None if self.owned.order.is_withdrawn() => return null_reply(self.owned.proto),
+                None if self.owned.connection.is_withdrawn() => {
+                    return null_reply(self.owned.proto);
+                }
                 None => self.attempt(has_waited, &awaited, wakeup.as_ref()).await,
             };
             wakeup = None;
@@ -147,9 +149,9 @@ impl BlockingCommand {
                     // Another client was faster, or the wake-up was spurious.
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                self.owned.order.set_blocked();
+                self.owned.connection.set_blocked();
                 wakeup = self.wait_for_data(&awaited).await;
-                self.owned.order.note_resumed(self.dispatcher.context.clock.roughly());
+                self.owned.connection.note_resumed(self.dispatcher.context.clock.roughly());
                 has_waited = true;
             } else if outcome_of(&reply) == OperationOutcome::NotExecuted && !is_over {
                 tokio::time::sleep(UNAVAILABLE_PAUSE).await;
@@ -313,7 +315,7 @@ impl BlockingCommand {
         let woken = async {
             tokio::select! {
                 biased;
-                () = self.owned.order.until_unblock_requested() => None,
+                () = self.owned.connection.until_unblock_requested() => None,
                 wakeup = &mut membership.wakeup => wakeup.ok(),
             }
         };

@@ -28,7 +28,7 @@ use futures_util::future::join;
 use super::Dispatcher;
 use super::pipeline::BacklogGuard;
 use crate::call::class::RequestClass;
-use crate::call::ordering::CommandOrder;
+use crate::call::connection::ConnectionState;
 use crate::call::outcome::run_to_reply;
 use crate::call::plan::{KeySpan, Plan, Port, plan};
 use crate::call::program::Program;
@@ -107,7 +107,7 @@ struct Execution {
     proto: Proto,
     port: Port,
     reply_limit: usize,
-    order: Arc<CommandOrder>,
+    order: Arc<ConnectionState>,
     guard: BacklogGuard,
     /// Whether the earlier requests of the connection have ended.
     has_turn: bool,

@@ -18,7 +18,7 @@ use chickadee_system::runtime::tasks;
 use super::Dispatcher;
 use crate::call::backlog::Offer;
 use crate::call::class::RequestClass;
-use crate::call::ordering::CommandOrder;
+use crate::call::connection::ConnectionState;
 use crate::call::outcome::{acknowledged, run_to_reply};
 use crate::call::owned_call::OwnedCall;
 use crate::call::plan::{KeySpan, Port};
@@ -30,7 +30,7 @@ use crate::transaction::group_commit::STALLED;
 
 /// A request's position in its connection's backlog. Dropping it passes the turn on.
 pub(super) struct BacklogGuard {
-    order: Arc<CommandOrder>,
+    connection: Arc<ConnectionState>,
     number: usize,
     /// Whether the request has opened the backlog.
     is_first: bool,
@@ -40,7 +40,7 @@ pub(super) struct BacklogGuard {
 
 impl Drop for BacklogGuard {
     fn drop(&mut self) {
-        self.order.backlog.end(self.number);
+        self.connection.backlog.end(self.number);
     }
 }
 
@@ -122,14 +122,14 @@ impl Dispatcher {
     /// Appends a request to a backlog.
     pub(super) fn join_backlog(
         &self,
-        order: &Arc<CommandOrder>,
+        connection: &Arc<ConnectionState>,
         class: RequestClass,
     ) -> BacklogGuard {
-        let is_first = !order.has_backlog();
+        let is_first = !connection.has_backlog();
         BacklogGuard {
-            order: Arc::clone(order),
+            connection: Arc::clone(connection),
             is_first,
-            number: order.backlog.push(class),
+            number: connection.backlog.push(class),
             stalls: self.roles.stalls(),
         }
     }
@@ -176,7 +176,7 @@ impl Dispatcher {
                 } else {
                     dispatcher.start_with(&call, &owned.context, out).convert()
                 };
-                owned.order.backlog.note_started(guard.number);
+                owned.connection.backlog.note_started(guard.number);
                 started
             });
             reply.await
@@ -210,7 +210,7 @@ impl Dispatcher {
         span: KeySpan,
         program: impl FnOnce() -> Option<Program>,
     ) {
-        let backlog = &guard.order.backlog;
+        let backlog = &guard.connection.backlog;
         // Building the program also caches the source of an `EVAL`, which a later `EXEC` may need.
         if backlog.has_several()
             && let Some(program) = program()
@@ -228,7 +228,7 @@ impl Dispatcher {
         guard: &BacklogGuard,
         proto: Proto,
     ) -> Option<OperationReply> {
-        let backlog = &guard.order.backlog;
+        let backlog = &guard.connection.backlog;
         let transactor = &self.coordinator.transactor;
         if guard.is_first && !backlog.has_several() {
             return None;
@@ -238,8 +238,8 @@ impl Dispatcher {
         if let Some(reply) = poll_fn(|task| backlog.poll_turn(guard.number, task.waker())).await {
             return Some(reply);
         }
-        guard.order.wait_while_throttled().await;
-        guard.order.note_resumed(self.context.clock.roughly());
+        guard.connection.wait_while_throttled().await;
+        guard.connection.note_resumed(self.context.clock.roughly());
         if transactor.has_stalled_since(guard.stalls) {
             return Some(error_reply(proto, &errors::try_again(STALLED)).into());
         }

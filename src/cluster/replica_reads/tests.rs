@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use crate::limits::READ_LEASE;
 use crate::observers::event_handover::FinalExpiries;
 use crate::tests::{FixedMembers, clock, node_with, table_of};
-use crate::{ClusterHandle, CommandCall, CommandOrder, PeerService, ReadScope};
+use crate::{ClusterHandle, CommandCall, ConnectionState, PeerService, ReadScope};
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 1;
@@ -114,7 +114,7 @@ impl Scenario {
         let line = line.replace('_', &self.key);
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let handle = self.nodes[node].clone();
-        let order = Arc::<CommandOrder>::default();
+        let order = Arc::<ConnectionState>::default();
         order.set_read_scope(ReadScope::Single);
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, handle.state.wall());

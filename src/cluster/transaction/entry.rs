@@ -14,7 +14,7 @@ use super::commit::UNANSWERED;
 use super::group_commit::{STALLED, keys_of};
 use super::queue::{GroupOutcome, QueueId, Submission};
 use super::{Transactions, Transactor};
-use crate::call::ordering::CommandOrder;
+use crate::call::connection::ConnectionState;
 use crate::call::program::{Program, errors_for};
 use crate::program::group_commit::fits_group_commit;
 use crate::program::scripts::{CounterGuard, NODE_STOPPING};
@@ -34,7 +34,7 @@ impl Transactor {
     pub(crate) async fn run_transaction(
         self: &Arc<Self>,
         program: Program,
-        order: &CommandOrder,
+        connection: &ConnectionState,
     ) -> OperationReply {
         let program = Arc::new(program);
         let began = self.context.clock.now();
@@ -62,7 +62,8 @@ impl Transactor {
             None => self.run_alone(&program, began + self.transactions.transaction_timeout()).await,
         };
         drop(head);
-        program.with_step(|step| order.note_lock_wait(waited + for_locks, step.spec, step.args));
+        program
+            .with_step(|step| connection.note_lock_wait(waited + for_locks, step.spec, step.args));
         reply
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, errors, is_null};
 use chickadee_base::types::Db;
-use chickadee_cluster::{ClusterHandle, CommandCall, CommandOrder, KeyLookup, ReadScope};
+use chickadee_cluster::{ClusterHandle, CommandCall, ConnectionState, KeyLookup, ReadScope};
 use chickadee_command::{CommandSpec, Id, blocking};
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::buffer_pool::PooledBuffer;
@@ -158,7 +158,11 @@ impl LibraryCalls {
 
 impl LibraryCommand {
     /// Runs the command. The box keeps the callers' futures small.
-    fn reply(self, cluster: ClusterHandle, order: Arc<CommandOrder>) -> BoxFuture<'static, Bytes> {
+    fn reply(
+        self,
+        cluster: ClusterHandle,
+        order: Arc<ConnectionState>,
+    ) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
             let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
             let proto = Proto::Resp3;
@@ -182,7 +186,7 @@ impl LibraryCommand {
                 return None;
             }
             let may_hold_locks = !blocking::may_split(self.spec);
-            let order = Arc::<CommandOrder>::default();
+            let order = Arc::<ConnectionState>::default();
             let mut reply = self.reply(cluster, Arc::clone(&order));
             tokio::select! {
                 biased;

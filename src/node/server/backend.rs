@@ -14,8 +14,8 @@ use chickadee_base::types::{
 };
 use chickadee_cluster::UserExchange;
 pub(crate) use chickadee_cluster::{
-    Access, BundlePosition, BundleReply, Bundles, CommandOrder, KeyPlace, PendingWrite, ReadScope,
-    ReplySink, RequestClass, SentBundle,
+    Access, BundlePosition, BundleReply, Bundles, ConnectionState, KeyPlace, PendingWrite,
+    ReadScope, ReplySink, RequestClass, SentBundle,
 };
 pub use chickadee_cluster::{
     CommandCall, OperationContext, OperationReply, Port, Queued, RemoteClients, ReplyDetails,

@@ -66,7 +66,7 @@ pub use backend::{
     Topology, TopologyNode, Transaction, WatchedKey,
 };
 pub(crate) use backend::{
-    BundlePosition, BundleReply, Bundles, CommandOrder, PendingWrite, ReplySink,
+    BundlePosition, BundleReply, Bundles, ConnectionState, PendingWrite, ReplySink,
 };
 use chickadee_base::audit::LogThrottle;
 use chickadee_base::log;

@@ -86,7 +86,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             server: self.server,
             backend: self.backend,
             port: self.port,
-            order: &self.order,
+            shared: &self.shared,
             bundles: &self.bundles,
             replies: &mut self.replies,
             stalls: self.stalls,
@@ -107,7 +107,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         }
         self.io.set_other_bytes(self.replies.len() + self.session.queued_bytes());
         self.has_waited = true;
-        self.order.set_throttled(true);
+        self.shared.set_throttled(true);
         while self.io.is_backlogged() {
             while !self.io.try_begin_wait(true, false) {
                 tokio::task::yield_now().await;
@@ -120,7 +120,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             });
             work.await?;
         }
-        self.order.set_throttled(false);
+        self.shared.set_throttled(false);
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         timer: &mut ReplyTimer,
         context: &mut Context<'_>,
     ) -> Poll<Result<Arrival, OutputLimitExceeded>> {
-        let Self { replies, backend, bundles, server, client, order, .. } = self;
+        let Self { replies, backend, bundles, server, client, shared, .. } = self;
         // Each poll may receive large replies.
         ready!(server.poll_buffer_capacity(context));
         let mut length = 0;
@@ -139,7 +139,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             server.limits.output(),
             |bytes| length = bytes,
             |context, sink| backend.poll_bundles(bundles, context, sink),
-            |stopwatch, is_ready| timer.note_poll(stopwatch, is_ready, order, server, client),
+            |stopwatch, is_ready| timer.note_poll(stopwatch, is_ready, shared, server, client),
         );
         if polled == Poll::Ready(Err(OutputLimitExceeded)) {
             self.discard_replies();
@@ -182,7 +182,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             return;
         }
         self.adapt_in_flight_max();
-        self.server.log_lock_waits(&self.order, &self.client);
+        self.server.log_lock_waits(&self.shared, &self.client);
         count_failures(&self.replies, self.server, &mut self.session);
     }
 

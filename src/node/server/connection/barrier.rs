@@ -1,10 +1,7 @@
-//! Decides which requests of a connection wait for the replies that are in flight.
+//! Records the requests that a connection has in flight, and tells `wait` whether another one
+//! conflicts with them.
 //!
-//! The decision follows from a request's `RequestClass`. Commands on a common slot are ordered by
-//! `cluster::CommandOrder`. Most requests need not wait here for a program or a message, because
-//! the cluster layer queues them in the connection's *backlog*.
-//!
-//! The barrier also orders *references*. Applications write a value and then add its id to a queue
+//! The barrier orders *references*. Applications write a value and then add its id to a queue
 //! or an index, in one pipeline. The two keys may have different primaries, so another client could
 //! find the id before the value exists. A write to a list, set, sorted set or stream therefore
 //! waits for the writes in flight if one of its arguments ends in the same id as a key of theirs.
@@ -59,15 +56,6 @@ enum InFlight {
     Backlog(usize),
     /// A request for which all later ones on keys wait.
     Global,
-}
-
-/// The point at which a request may be passed to the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
-    Now,
-    /// Now if it can join the backlog, and otherwise after the replies in flight.
-    ToBacklog,
-    AfterReplies,
 }
 
 /// The requests that have started since the connection last awaited all replies.
@@ -274,7 +262,7 @@ impl Barrier {
 
     /// Returns whether a command of a later wave can be held. A large one is not worth its copy.
     pub(super) fn can_hold(&self, request: &ParsedRequest) -> bool {
-        self.in_flight == InFlight::Commands
+        self.has_only_commands()
             && request.range.len() <= LANE_PAYLOAD_MAX
             && request.spec.is_some_and(|spec| !spec.flags.has(Flags::BLOCKING))
     }
@@ -295,50 +283,36 @@ impl Barrier {
         }
     }
 
-    /// Decides when a request may start. `is_waiting` says whether any reply is deferred.
+    /// Returns whether a request must not run before the earlier ones have finished.
+    /// `awaits_replies` says whether any reply is deferred.
     #[inline]
-    pub(super) fn admit<'a, A: Iterator<Item = &'a [u8]>>(
+    pub(super) fn conflicts_with<'a, A: Iterator<Item = &'a [u8]>>(
         &self,
         spec: &CommandSpec,
         class: RequestClass,
         args: impl FnOnce() -> A,
-        is_waiting: bool,
-    ) -> Admission {
-        let wait_if = |must_wait| if must_wait { Admission::AfterReplies } else { Admission::Now };
-        let commands_max = match class {
-            RequestClass::Immediate | RequestClass::Subscription => return Admission::Now,
-            _ if !is_waiting => {
-                return wait_if(self.has_leased_write && self.may_reveal(spec, class, args));
-            }
-            RequestClass::Global => return Admission::AfterReplies,
+        awaits_replies: bool,
+    ) -> bool {
+        match class {
+            _ if !awaits_replies => self.has_leased_write && self.may_reveal(spec, class, args),
             RequestClass::Command => {
-                let must_wait =
-                    self.has_spread_read && spec.is_write() || self.is_reference(spec, args);
-                if must_wait || self.in_flight == InFlight::Commands {
-                    return wait_if(must_wait);
-                }
-                BACKLOG_COMMANDS_MAX
+                self.has_spread_read && spec.is_write() || self.is_reference(spec, args)
             }
-            RequestClass::Program | RequestClass::Message => usize::MAX,
-        };
-        match self.in_flight {
-            InFlight::Backlog(count) if count < commands_max && !self.has_leased_write => {
-                Admission::ToBacklog
-            }
-            InFlight::Commands | InFlight::Backlog(_) | InFlight::Global => Admission::AfterReplies,
+            _ => class == RequestClass::Global,
         }
     }
-}
 
-/// Returns whether a connection's next request can wait in a backlog.
-pub(super) fn suits_backlog(session: &Session) -> bool {
-    // These states of the connection depend on the replies in flight.
-    let is_unsettled = session.former_db.is_some()
-        || session.is_subscribed
-        || session.tracking.as_ref().is_some_and(|it| it.options.has_noloop);
-    // `EXEC` runs commands about the connection or the node at once.
-    let mut queued = session.queue.iter().flat_map(|queue| &queue.commands);
-    !is_unsettled && !queued.any(|(spec, _)| matches!(spec.runs, Runs::Connection | Runs::Node))
+    /// Returns whether no program, message or global request is in flight.
+    pub(super) fn has_only_commands(&self) -> bool {
+        self.in_flight == InFlight::Commands
+    }
+
+    /// Returns whether a backlog is in flight, and a request of this class may join it.
+    pub(super) fn admits_to_backlog(&self, class: RequestClass) -> bool {
+        let InFlight::Backlog(commands) = self.in_flight else { return false };
+        !self.has_leased_write
+            && (class != RequestClass::Command || commands < BACKLOG_COMMANDS_MAX)
+    }
 }
 
 /// Returns whether a command works on an *index*: a type whose elements may refer to keys.
@@ -407,9 +381,10 @@ mod tests {
         let spec = Id::Eval.spec();
         let mut barrier = Barrier::default();
         barrier.record_lease(spec, &script("value"), WavePosition::FIRST, true);
-        let admit =
-            |key| barrier.admit(spec, RequestClass::Program, || script(key).into_iter(), false);
-        assert_eq!(["lock", "{value}lock"].map(admit), [Admission::AfterReplies, Admission::Now]);
+        let waits = |key| {
+            barrier.conflicts_with(spec, RequestClass::Program, || script(key).into_iter(), false)
+        };
+        assert_eq!(["lock", "{value}lock"].map(waits), [true, false]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::server::connection::replies::Replies;
 use crate::server::connection::timing::Stopwatch;
 use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
-use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
+use crate::server::{Backend, Bundles, ConnectionState, Port, Server};
 
 /// A blocking command, such as `BLPOP`, that has no reply yet.
 pub(super) struct BlockedCommand {
@@ -77,7 +77,7 @@ pub(super) struct RequestContext<'p, B> {
     pub(super) port: Port,
     pub(super) session: &'p mut Session,
     pub(super) replies: &'p mut Replies,
-    pub(super) order: &'p Arc<CommandOrder>,
+    pub(super) shared: &'p Arc<ConnectionState>,
     pub(super) readings: &'p mut Readings,
     pub(super) key_position: Option<&'p KeyPlace>,
     pub(super) bundles: &'p Bundles,

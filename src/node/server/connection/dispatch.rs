@@ -152,8 +152,8 @@ impl<B: Backend> RequestContext<'_, B> {
         target: ReplyTarget,
     ) -> (Route, AfterCommand) {
         let ReplyTarget { offset, limit, .. } = target;
-        self.order.set_watching(self.session.watched_bytes > 0);
-        self.order.set_read_scope(self.read_scope());
+        self.shared.set_watching(self.session.watched_bytes > 0);
+        self.shared.set_read_scope(self.read_scope());
         let call = CommandCall {
             row: spec,
             args,
@@ -162,7 +162,7 @@ impl<B: Backend> RequestContext<'_, B> {
             port: self.port,
             reply_limit: limit,
             now: self.readings.now,
-            order: self.order,
+            order: self.shared,
             place: self.key_position,
             bundles: Some(self.bundles),
             may_redirect: false,

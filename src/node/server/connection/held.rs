@@ -15,7 +15,7 @@ use crate::server::clients::Client;
 use crate::server::connection::replies::Replies;
 use crate::server::connection::timing::{ShownRequest, Stopwatch};
 use crate::server::slow_log::ShownArgs;
-use crate::server::{Backend, Bundles, CommandCall, CommandOrder, Port, Server, StartResult};
+use crate::server::{Backend, Bundles, CommandCall, ConnectionState, Port, Server, StartResult};
 
 /// A command that has not started, with the state that its connection had when it arrived.
 struct HeldCommand {
@@ -42,7 +42,7 @@ pub(super) struct WaveStarter<'p, B> {
     pub(super) backend: &'p B,
     pub(super) client: &'p Client,
     pub(super) port: Port,
-    pub(super) order: &'p Arc<CommandOrder>,
+    pub(super) shared: &'p Arc<ConnectionState>,
     pub(super) bundles: &'p Bundles,
     pub(super) replies: &'p mut Replies,
     /// The number of times that the node had stalled before the connection was made.
@@ -88,14 +88,14 @@ impl<B: Backend> WaveStarter<'_, B> {
                 is_chain |= wave >= waves_max;
             }
         }
-        let order = self.order;
+        let shared = self.shared;
         // Only the client port uses group commits, and their writes do not keep a tracking
         // client's tag.
         if self.port == Port::Client
             && is_chain
             && commands.iter().all(|it| it.context.writer.is_none())
         {
-            return order.with_backlog(|| {
+            return shared.with_backlog(|| {
                 for command in &commands {
                     self.start_command(command);
                 }
@@ -125,7 +125,7 @@ impl<B: Backend> WaveStarter<'_, B> {
 
     /// Starts a command, and measures it for the slow log. Returns the size of its immediate reply.
     fn start_command(&mut self, held: &HeldCommand) -> usize {
-        self.order.set_read_scope(ReadScope::Primary);
+        self.shared.set_read_scope(ReadScope::Primary);
         let call = CommandCall {
             row: held.command.spec,
             args: &held.command.borrowed_args(),
@@ -134,7 +134,7 @@ impl<B: Backend> WaveStarter<'_, B> {
             port: self.port,
             reply_limit: self.server.reply_limit(self.replies.ready.len()),
             now: self.server.clock.wall(),
-            order: self.order,
+            order: self.shared,
             place: None,
             bundles: Some(self.bundles),
             may_redirect: false,

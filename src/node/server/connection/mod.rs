@@ -5,12 +5,7 @@
 //! A *batch* is the buffered requests that run before the connection waits for their replies. Its
 //! number of requests, its replies and its duration are limited. Its requests are parsed several at
 //! a time, as a read-ahead, so that their store entries can be prefetched together. Requests start
-//! in order:
-//!
-//! - A request starts while earlier replies are still in flight, unless `barrier` makes it wait,
-//!   the batch is full, or the request may block or must wait for memory or `CLIENT PAUSE`.
-//! - A command over the whole keyspace waits for all earlier commands, and later ones wait for it.
-//! - Commands on a common slot are ordered by `cluster::CommandOrder`.
+//! in order, and usually while earlier replies are still in flight.
 //!
 //! All replies of the batch are then sent in one write, unless they are unexpectedly large.
 //!
@@ -21,8 +16,8 @@
 //! In reading order:
 //!
 //! - `io` reads from the socket and writes to it, and `requests` parses the input.
-//! - `barrier` decides which requests wait for earlier replies. `held` keeps later waves until
-//!   the earlier writes have finished.
+//! - `wait` chooses what a request waits for, given the requests in flight that `barrier` records.
+//!   `held` keeps later waves until the earlier writes have finished.
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
@@ -48,6 +43,7 @@ mod review;
 mod signals;
 mod timing;
 mod transaction;
+mod wait;
 
 use std::future::poll_fn;
 use std::mem;
@@ -60,11 +56,11 @@ use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use chickadee_base::types::Instant;
 use chickadee_cluster::{OperationOutcome, WavePosition, outcome_of};
 use chickadee_command::deletion::WriteOrder;
-use chickadee_command::{CommandSpec, Flags, Id, Runs};
+use chickadee_command::{CommandSpec, Flags, Runs};
 use chickadee_peer::limits::BATCH_TIME;
 use chickadee_pubsub::Mail;
 use chickadee_system::metrics::GaugeGuard;
-use chickadee_system::runtime::tasks::{self, BoxFuture};
+use chickadee_system::runtime::tasks;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::SemaphorePermit;
 
@@ -75,9 +71,7 @@ use crate::server::auth::permission::{
 use crate::server::backend::RequestClass;
 use crate::server::clients::Client;
 use crate::server::commands::context::AfterCommand;
-use crate::server::commands::node as node_commands;
-use crate::server::commands::tracking::find_target;
-use crate::server::connection::barrier::{Admission, Barrier, suits_backlog};
+use crate::server::connection::barrier::Barrier;
 use crate::server::connection::close_reason::CloseReason;
 use crate::server::connection::context::{BlockedCommand, Readings, RequestContext};
 use crate::server::connection::dispatch::ends_batch;
@@ -89,10 +83,11 @@ use crate::server::connection::requests::{
     ParsedRequest, ReadAheadEnd, Requests, is_http, request_limits,
 };
 use crate::server::connection::signals::{messages_arrived, unblock_requested, until_messages};
+use crate::server::connection::wait::{Candidate, Wait};
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, ReplyAuthor, Route};
-use crate::server::{Backend, Bundles, CommandOrder, Port, Server};
+use crate::server::{Backend, Bundles, ConnectionState, Port, Server};
 
 /// The next step after a batch.
 #[derive(Debug, PartialEq, Eq)]
@@ -141,8 +136,8 @@ pub(super) struct Connection<'a, B, S> {
     session: Session,
     requests: Requests,
     replies: Replies,
-    /// The order of this connection's in-flight commands on keys.
-    order: Arc<CommandOrder>,
+    /// The state that the connection shares with its commands in flight.
+    shared: Arc<ConnectionState>,
     /// The start time of the current batch.
     batch_start: Instant,
     /// Whether the current batch has waited for a reply or an acknowledgement.
@@ -188,7 +183,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             replies: Replies::default(),
             bundles: server.timed_bundles(&client),
             client,
-            order: Arc::default(),
+            shared: Arc::default(),
             batch_start: server.clock.now(),
             has_waited: false,
             has_used_lists: false,
@@ -294,7 +289,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             self.has_used_lists = false;
             self.requests.shrink();
             self.replies.shrink();
-            self.order.shrink();
+            self.shared.shrink();
             self.bundles.shrink();
         }
         self.charge_buffers(0);
@@ -330,7 +325,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             tokio::select! {
                 biased;
                 () = client.closed() => return Err(CloseReason::ByNode),
-                () = self.order.until_blocked(), if unblocked.is_none() => {
+                () = self.shared.until_blocked(), if unblocked.is_none() => {
                     let counted = GaugeGuard::new(&self.server.metrics.clients_blocked);
                     unblocked = Some((client.block(), counted));
                 }
@@ -341,19 +336,19 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                         return Err(ended);
                     }
                     has_gone = true;
-                    self.order.unblock();
+                    self.shared.unblock();
                 }
                 // Keep waiting for the reply after `CLIENT UNBLOCK`: if the command is about to get
                 // data, the client must still receive that data.
                 how = unblock_requested(&mut unblocked), if ended.is_none() => {
                     ended = Some(how);
-                    self.order.unblock();
+                    self.shared.unblock();
                 }
                 reply = &mut reply => break reply,
                 () = messages_arrived(mailbox.as_deref(), is_backlogged) => {}
             }
         };
-        stopwatch.stop(self.order.take_resumed(), self.server, &client);
+        stopwatch.stop(self.shared.take_resumed(), self.server, &client);
         if has_gone && may_wait && is_null(&reply) {
             return Err(CloseReason::ByClient);
         }
@@ -492,7 +487,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
             || self.replies.deferred_count() >= self.in_flight_max
-            || self.order.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX
+            || self.shared.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX
     }
 
     /// Returns whether the batch has occupied the thread for too long.
@@ -518,29 +513,34 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if ran != ReadAheadProgress::All {
                 break;
             }
-            let room = self.prerequisite(request);
+            let prerequisite = self.prerequisite(request);
             let pauses = self.is_paused(request);
-            let is_first = self.replies.ready.is_empty() && self.replies.are_all_immediate();
-            if (room.is_some() || pauses || self.may_block(request)) && !is_first {
-                // Earlier requests may hold the memory that this one needs. And their replies must
-                // not be delayed for as long as this one blocks.
-                ran = ReadAheadProgress::WriteFirst(request.range.start);
-                break;
-            }
             let class = self.class_of(request);
-            let mut position = self.position_of(&ahead[at..], class);
-            if position.wave > 0 && at + 1 == READ_AHEAD_MAX {
-                // The wave depends on the next request, so this one begins the next read-ahead.
-                ran = ReadAheadProgress::UpTo(request.range.start);
-                break;
-            }
-            if room.is_some() || pauses || self.needs_earlier_replies(request, class, position) {
-                position = position.in_first_wave();
-                if let Err(ended) = self.wait_to_start(request, pauses, room).await {
-                    return ReadAheadProgress::End(ended);
+            let position =
+                self.barrier.position(&ahead[at..], class, &self.io.input, self.readings.now);
+            let is_delayed = pauses || prerequisite.is_some();
+            let is_last_parsed = at + 1 == READ_AHEAD_MAX;
+            let candidate =
+                Candidate { request, class, wave: position.wave, is_delayed, is_last_parsed };
+            let position = match self.choose_wait(candidate) {
+                Wait::Wave => position,
+                Wait::Slot | Wait::Backlog => position.in_first_wave(),
+                Wait::Replies => {
+                    if let Err(ended) = self.wait_to_start(request, pauses, prerequisite).await {
+                        return ReadAheadProgress::End(ended);
+                    }
+                    has_stalled = self.has_stalled(self.server.clock.now());
+                    position.in_first_wave()
                 }
-                has_stalled = self.has_stalled(self.server.clock.now());
-            }
+                Wait::Output => {
+                    ran = ReadAheadProgress::WriteFirst(request.range.start);
+                    break;
+                }
+                Wait::NextReadAhead => {
+                    ran = ReadAheadProgress::UpTo(request.range.start);
+                    break;
+                }
+            };
             if has_stalled {
                 Encoder::new(&mut self.replies.ready, self.session.proto)
                     .error(errors::NODE_STALLED);
@@ -574,26 +574,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         ran
     }
 
-    /// Waits for the end of a pause, for a request's prerequisite, and for all earlier replies.
-    async fn wait_to_start(
-        &mut self,
-        request: &ParsedRequest,
-        is_paused: bool,
-        prerequisite: Option<BoxFuture<'static, ()>>,
-    ) -> Result<(), CloseReason> {
-        if is_paused {
-            self.wait_while_paused(request).await?;
-        }
-        if let Some(prerequisite) = prerequisite {
-            prerequisite.await;
-        }
-        if !self.try_settle() {
-            self.await_replies().await.map_err(|OutputLimitExceeded| CloseReason::Output)?;
-        }
-        self.readings = Readings::of(self.server, self.server.clock.now());
-        Ok(())
-    }
-
     /// Updates the connection's rights, request limits and write order to the current settings.
     fn refresh_rights(&mut self) {
         self.reloads = self.server.limits.reloads();
@@ -606,7 +586,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         let is_total = self.server.live().config.ordered_writes;
         let order = if is_total { WriteOrder::Total } else { WriteOrder::Partial };
         self.barrier.set_order(order);
-        self.order.set_write_order(order);
+        self.shared.set_write_order(order);
     }
 
     /// Returns whether the node has stalled since the connection was made. If so, the connection's
@@ -634,96 +614,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         Encoder::new(&mut self.replies.ready, self.session.proto).error(error.to_string());
         self.server.stats.count_error(self.replies.ready.get(from..).unwrap_or_default());
         NextStep::End(CloseReason::Protocol)
-    }
-
-    /// Classifies a request. One that is unknown, or only queued, is answered at once.
-    #[inline]
-    fn class_of(&self, request: &ParsedRequest) -> RequestClass {
-        let classify = |spec| RequestClass::of(spec, self.port, || request.args(&self.io.input));
-        let spec = request.spec.filter(|spec| !self.session.is_queueing(spec));
-        spec.map_or(RequestClass::Immediate, classify)
-    }
-
-    /// Returns the position of the first of `requests`. A backlog orders its deletions itself.
-    #[inline]
-    fn position_of(&self, requests: &[ParsedRequest], class: RequestClass) -> WavePosition {
-        let position = self.barrier.position(requests, class, &self.io.input, self.readings.now);
-        if position.wave > 0 && self.order.has_backlog() {
-            position.in_first_wave()
-        } else {
-            position
-        }
-    }
-
-    /// Returns whether the request must wait for the replies in flight, because it could otherwise
-    /// observe, or reveal to other clients, that an earlier request has not finished.
-    fn needs_earlier_replies(
-        &self,
-        request: &ParsedRequest,
-        class: RequestClass,
-        position: WavePosition,
-    ) -> bool {
-        let Some(spec) = request.spec else { return false };
-        let is_waiting = !self.replies.are_all_immediate();
-        match self.barrier.admit(spec, class, || request.args(&self.io.input), is_waiting) {
-            Admission::Now => position.wave > 0 && !self.barrier.can_hold(request),
-            Admission::ToBacklog => !(self.order.has_backlog() && suits_backlog(&self.session)),
-            Admission::AfterReplies => true,
-        }
-    }
-
-    /// Returns a future to await first if the request needs more transient memory than is
-    /// available, needs a file, or names other nodes or their clients, which must be checked.
-    fn prerequisite(&self, request: &ParsedRequest) -> Option<BoxFuture<'static, ()>> {
-        if request.spec?.id == Id::ClientTracking && self.port == Port::Client {
-            let args: Args<'_> = request.args(&self.io.input).collect();
-            self.admit(request, &args).ok()?;
-            return find_target(&args, self.server, self.backend, &self.client);
-        }
-        if let Some(spec) = request.spec
-            && spec.runs == Runs::Node
-            && self.session.authenticated
-        {
-            if spec.id == Id::AclLoad {
-                self.admit(request, &request.args(&self.io.input).collect::<Args<'_>>()).ok()?;
-                let config = self.server.live().config.clone();
-                config.acl_file.as_ref()?;
-                return Some(Box::pin(Arc::clone(&self.server.user_files).read_again(config)));
-            }
-            return node_commands::preparation(spec, &self.client, self.backend);
-        }
-        request.spec.filter(|spec| self.backend.is_busy() && !self.session.is_queueing(spec))?;
-        self.backend.wait_for_memory(&request.args(&self.io.input).collect::<Args<'_>>())
-    }
-
-    /// Returns whether the request is a blocking command that runs now, rather than being queued.
-    fn may_block(&self, request: &ParsedRequest) -> bool {
-        let waits = |spec: &&CommandSpec| spec.flags.has(Flags::BLOCKING);
-        request.spec.filter(waits).is_some_and(|spec| !self.session.is_queueing(spec))
-    }
-
-    /// Returns whether `CLIENT PAUSE` applies to the request.
-    fn is_paused(&self, request: &ParsedRequest) -> bool {
-        let queue = self.session.queue.as_ref();
-        let clock = &*self.server.clock;
-        let held = |spec: &&CommandSpec| self.server.pause.applies_to(spec, queue, clock);
-        request.spec.filter(held).is_some_and(|spec| !self.session.is_queueing(spec))
-    }
-
-    /// Waits until `CLIENT PAUSE` lets the request run. Fails if the connection ends first: a
-    /// client that has given up on its request may have sent it again on another connection.
-    async fn wait_while_paused(&mut self, request: &ParsedRequest) -> Result<(), CloseReason> {
-        let Some(spec) = request.spec else { return Ok(()) };
-        let queue = self.session.queue.as_ref();
-        self.client.set_paused(true);
-        let waited = tokio::select! {
-            biased;
-            () = self.client.closed() => Err(CloseReason::ByNode),
-            ended = self.io.wait_for_disconnect() => Err(ended),
-            () = self.server.pause.wait(spec, queue, &*self.server.clock) => Ok(()),
-        };
-        self.client.set_paused(false);
-        waited
     }
 
     /// Returns the request's spec if this connection may run the request now.
@@ -805,7 +695,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     port: self.port,
                     session: &mut self.session,
                     replies: &mut self.replies,
-                    order: &self.order,
+                    shared: &self.shared,
                     readings: &mut self.readings,
                     key_position: self.requests.key_position(at),
                     bundles: &self.bundles,

@@ -26,7 +26,7 @@ use chickadee_command::{Flags, Id};
 use crate::limits::{SLOW_QUEUED_MAX, SLOW_QUEUED_PER_NAME_MAX};
 use crate::server::clients::Client;
 use crate::server::slow_log::ShownArgs;
-use crate::server::{Bundles, CommandOrder, Queued, Server};
+use crate::server::{Bundles, ConnectionState, Queued, Server};
 
 /// The commands that the slow log shows for a request.
 pub(super) enum ShownRequest {
@@ -107,11 +107,11 @@ impl ReplyTimer {
         &mut self,
         stopwatch: &mut Option<Stopwatch>,
         is_ready: bool,
-        order: &CommandOrder,
+        shared: &ConnectionState,
         server: &Server,
         client: &Client,
     ) {
-        if let Some((stopwatch, resumed)) = stopwatch.as_mut().zip(order.take_resumed()) {
+        if let Some((stopwatch, resumed)) = stopwatch.as_mut().zip(shared.take_resumed()) {
             stopwatch.resumed = Some(resumed);
             self.last_turn = Some(resumed);
         }
@@ -147,8 +147,8 @@ impl Server {
     }
 
     /// Adds a connection's commands that waited long for a key lock to the slow log.
-    pub(super) fn log_lock_waits(&self, turns: &CommandOrder, client: &Client) {
-        for wait in turns.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
+    pub(super) fn log_lock_waits(&self, shared: &ConnectionState, client: &Client) {
+        for wait in shared.take_lock_waits().iter().filter(|wait| self.slow.is_slow(wait.waited)) {
             let args = ShownArgs::of(&wait.args).with_remark("(waited for a lock)");
             self.log_slow(&args, wait.waited, client);
         }

@@ -141,8 +141,8 @@ impl<B: Backend> RequestContext<'_, B> {
         let proto = self.session.proto;
         let port = self.port;
         let stopwatch = Stopwatch::new(ShownRequest::of_transaction(&commands), self.readings.lap);
-        let turns = Arc::clone(self.order);
-        let transaction = Transaction { commands, watched, proto, port, reply_limit, order: turns };
+        let order = Arc::clone(self.shared);
+        let transaction = Transaction { commands, watched, proto, port, reply_limit, order };
         let mut reply = self.backend.transact_with(transaction, contexts);
         if after == AfterCommand::CloseSlowly {
             let delay = self.server.delay_reply(self.client, Vec::new());

@@ -1,0 +1,282 @@
+//! The state that a connection shares with its commands in flight: their order, the copies that may
+//! answer a read, the signals of a blocking command, and waits for the slow log.
+//!
+//! The library exports the type as `CommandOrder`, and has it in fields named `order`.
+
+use std::mem;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use chickadee_base::types::Slot;
+use chickadee_command::deletion::WriteOrder;
+use chickadee_command::{CommandSpec, Id};
+use chickadee_system::runtime::tasks::lock;
+use tokio::sync::Notify;
+
+use super::backlog::Backlog;
+use super::class::RequestClass;
+use super::ordering::{CommandOrder, OrderGuard, Route};
+
+/// The copies that may answer a connection's read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadScope {
+    /// Only the primary. This is the default.
+    Primary,
+    /// Any copy, and no command follows the read.
+    Single,
+    /// Any copy, and other commands may follow.
+    Pipelined,
+}
+
+/// The number of pipelined reads without two commands on one slot, after which a connection is
+/// expected to continue like that.
+const UNCHAINED_READS_MIN: u8 = 64;
+
+/// The state that a connection shares with its commands in flight.
+#[derive(Debug, Default)]
+pub struct ConnectionState {
+    pub(crate) commands: CommandOrder,
+    pub(crate) backlog: Backlog,
+    /// Whether the connection watches keys.
+    watches: AtomicBool,
+    /// The [`ReadScope`] of the current command.
+    read_scope: AtomicU8,
+    /// The number of reads since a command last followed another one on its slot.
+    unchained_reads: AtomicU8,
+    /// Whether a blocking command has found no data and is blocked.
+    is_blocked: AtomicBool,
+    /// Whether the blocked command has been asked to end.
+    unblock_requested: AtomicBool,
+    /// Whether the caller of the blocking command has gone.
+    is_withdrawn: AtomicBool,
+    /// Whether waiting commands must not start, because the client has too many unread replies.
+    is_throttled: AtomicBool,
+    changed: Notify,
+    /// Commands that have waited for a lock, until the connection takes them for its slow log.
+    lock_waits: Mutex<Vec<LockWait>>,
+    /// Whether there are any. It is written under their lock.
+    has_lock_waits: AtomicBool,
+    /// The time of [`Self::note_resumed`] in microseconds, or 0 once it was taken.
+    resumed_at: AtomicU64,
+}
+
+/// A command that has waited for a lock.
+#[derive(Debug)]
+pub struct LockWait {
+    /// How long it waited.
+    pub waited: Duration,
+    /// Its name and its first arguments, truncated.
+    pub args: Vec<Vec<u8>>,
+}
+
+/// The shortest wait that is recorded.
+const LOCK_WAIT_MIN: Duration = Duration::from_millis(1);
+/// Limits on recorded waits, on the arguments of each, and on the bytes of each argument.
+const LOCK_WAITS_MAX: usize = 32;
+const LOCK_WAIT_ARGS_MAX: usize = 16;
+const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
+
+impl ConnectionState {
+    /// Returns the number of commands, or parts of commands, in flight.
+    pub fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    /// Returns whether no command is in flight.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Frees the memory that a long pipeline has used, if no command is in flight.
+    #[doc(hidden)]
+    pub fn shrink(&self) {
+        self.commands.shrink();
+    }
+
+    /// Queues a command behind all others on `slot`. If `route` is given, the caller sends the
+    /// command immediately, which is correct only if all earlier commands took the same route.
+    pub(crate) fn join(self: &Arc<Self>, slot: Slot, route: Option<Route>) -> OrderGuard {
+        self.join_as(slot, route, false)
+    }
+
+    /// Like [`Self::join`], for a command that may be a write.
+    pub(crate) fn join_as(
+        self: &Arc<Self>,
+        slot: Slot,
+        route: Option<Route>,
+        is_write: bool,
+    ) -> OrderGuard {
+        let (index, is_first) = self.commands.push(slot, route, is_write);
+        if !is_first {
+            self.unchained_reads.store(0, Ordering::Relaxed);
+        }
+        OrderGuard::new(Arc::clone(self), index)
+    }
+
+    /// Returns whether a program or a message is in flight, and new commands on keys would be
+    /// queued behind it.
+    #[inline]
+    #[doc(hidden)]
+    pub fn has_backlog(&self) -> bool {
+        self.backlog.is_open()
+    }
+
+    /// Queues the commands that `start` starts in the backlog, where they may run as group commits.
+    #[doc(hidden)]
+    pub fn with_backlog(&self, start: impl FnOnce()) {
+        let placeholder = self.backlog.push(RequestClass::Global);
+        start();
+        self.backlog.end(placeholder);
+    }
+
+    /// Sets the order that the backlog keeps among writes.
+    #[doc(hidden)]
+    pub fn set_write_order(&self, order: WriteOrder) {
+        self.backlog.set_order(order);
+    }
+
+    /// Records whether the connection watches keys. If so, only primaries answer its reads: a
+    /// replica may have an older value than the watched one.
+    pub fn set_watching(&self, watches: bool) {
+        self.watches.store(watches, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_watching(&self) -> bool {
+        self.watches.load(Ordering::Relaxed)
+    }
+
+    /// Records which copies may answer the connection's next command, if it is a read.
+    #[doc(hidden)]
+    pub fn set_read_scope(&self, scope: ReadScope) {
+        self.read_scope.store(scope as u8, Ordering::Relaxed);
+    }
+
+    pub(crate) fn accepts_replicas(&self) -> bool {
+        self.read_scope.load(Ordering::Relaxed) != ReadScope::Primary as u8
+    }
+
+    /// Counts a read, and returns whether it is unlikely that a command on its slot follows it. A
+    /// replica on another node refuses such commands, and they are then retried one at a time.
+    pub(crate) fn expects_no_follower(&self) -> bool {
+        let reads = self.unchained_reads.load(Ordering::Relaxed);
+        self.unchained_reads.store(reads.saturating_add(1), Ordering::Relaxed);
+        reads >= UNCHAINED_READS_MIN
+            || self.read_scope.load(Ordering::Relaxed) == ReadScope::Single as u8
+    }
+
+    /// Ends a blocked command as if it had timed out. If the command is already being executed and
+    /// finds an item, it completes normally.
+    pub fn unblock(&self) {
+        self.unblock_requested.store(true, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Like [`Self::unblock`], but the command makes no further attempt.
+    #[doc(hidden)]
+    pub fn withdraw(&self) {
+        self.is_withdrawn.store(true, Ordering::SeqCst);
+        self.unblock();
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Ordering::SeqCst)
+    }
+
+    /// Resets the blocking state at the start of a blocking command.
+    pub(crate) fn reset_blocking(&self) {
+        self.is_blocked.store(false, Ordering::SeqCst);
+        self.unblock_requested.store(self.is_withdrawn(), Ordering::SeqCst);
+    }
+
+    /// Marks the command as blocked.
+    pub(crate) fn set_blocked(&self) {
+        self.is_blocked.store(true, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until the command is blocked.
+    pub async fn until_blocked(&self) {
+        self.until(&self.is_blocked, true).await;
+    }
+
+    pub(crate) fn is_unblock_requested(&self) -> bool {
+        self.unblock_requested.load(Ordering::SeqCst)
+    }
+
+    /// Waits until the blocked command is asked to end.
+    pub(crate) async fn until_unblock_requested(&self) {
+        self.until(&self.unblock_requested, true).await;
+    }
+
+    /// Stops or resumes the start of waiting commands. Those that have started go on, because they
+    /// may hold locks.
+    #[doc(hidden)]
+    pub fn set_throttled(&self, is_throttled: bool) {
+        self.is_throttled.store(is_throttled, Ordering::SeqCst);
+        if !is_throttled {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Waits while the connection is throttled. Returns whether it was.
+    pub(crate) async fn wait_while_throttled(&self) -> bool {
+        let is_throttled = self.is_throttled.load(Ordering::SeqCst);
+        if is_throttled {
+            Box::pin(self.until(&self.is_throttled, false)).await;
+        }
+        is_throttled
+    }
+
+    async fn until(&self, flag: &AtomicBool, value: bool) {
+        loop {
+            // The future receives `notify_waiters` from now on, even before it is polled.
+            let changed = self.changed.notified();
+            if flag.load(Ordering::SeqCst) == value {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Records that a command has waited for a lock.
+    pub(crate) fn note_lock_wait(&self, waited: Duration, spec: &CommandSpec, args: &[&[u8]]) {
+        if waited < LOCK_WAIT_MIN {
+            return;
+        }
+        // Omit the arguments of `EXEC`, which are encoded commands.
+        let shown = args.iter().skip(1).take(LOCK_WAIT_ARGS_MAX).filter(|_| spec.id != Id::Exec);
+        let shown = shown.map(|arg| arg[..arg.len().min(LOCK_WAIT_ARG_BYTES_MAX)].to_vec());
+        let mut waits = lock(&self.lock_waits);
+        if waits.len() < LOCK_WAITS_MAX {
+            let args = std::iter::once(spec.name.as_bytes().to_vec()).chain(shown).collect();
+            waits.push(LockWait { waited, args });
+            self.has_lock_waits.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the commands that have waited for a lock since the last call.
+    #[inline]
+    pub fn take_lock_waits(&self) -> Vec<LockWait> {
+        if !self.has_lock_waits.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
+        let mut waits = lock(&self.lock_waits);
+        self.has_lock_waits.store(false, Ordering::Relaxed);
+        mem::take(&mut waits)
+    }
+
+    /// Records the end of a wait that does not make a command slow: for data, or for the earlier
+    /// requests of its connection. `now` is a reading of `Clock::roughly`.
+    pub(crate) fn note_resumed(&self, now: Duration) {
+        let micros = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+        self.resumed_at.store(micros, Ordering::Relaxed);
+    }
+
+    /// Returns when a command has resumed after such a wait, if one has since the last call.
+    #[doc(hidden)]
+    pub fn take_resumed(&self) -> Option<Duration> {
+        (self.resumed_at.load(Ordering::Relaxed) != 0)
+            .then(|| Duration::from_micros(self.resumed_at.swap(0, Ordering::Relaxed)))
+    }
+}
