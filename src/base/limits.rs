@@ -54,6 +54,10 @@ pub const UNIX_PATH_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103
 /// memory for 16 requests at once, and a larger number gained nothing.
 pub const READ_AHEAD_MAX: usize = 16;
 
+/// The size in bytes from which `GET` sends a value from the store, without a copy.
+#[doc(hidden)]
+pub const LENT_VALUE_MIN: usize = 256 * 1024;
+
 /// Connection buffers that have grown beyond this size are freed after use.
 pub const BUFFER_KEPT_MAX: usize = 64 * 1024;
 

@@ -1005,6 +1005,18 @@ impl ClusterHandle {
         self.services.dispatcher.start_in_order(call, context, out)
     }
 
+    /// Like [`Self::start_with`], for a `GET` that may borrow its value.
+    #[doc(hidden)]
+    pub fn start_get(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        lent: &mut Option<Bytes>,
+    ) -> StartResult {
+        self.services.dispatcher.start_get(call, context, out, lent)
+    }
+
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
     /// appended to `out`, its details are stored in `details`.
     #[doc(hidden)]

@@ -288,10 +288,7 @@ impl Shard {
         let slot = place.slot();
         let hash = place.hash();
         let Head { kind, target, uses, version, expires_at } = fields;
-        let length = match &kept {
-            OutsideValue::Blocks(blocks) => blocks.bytes(),
-            OutsideValue::Whole(extent) => large_values::parts(extent).1.len(),
-        };
+        let length = kept.view().value_len();
         let share = self.seeds.share_with(hash, version, expires_at, Some((kind, length)));
         let shape = self.log.head_shape(kind, version, expires_at, kept.charged());
         self.sweep.note(expires_at);

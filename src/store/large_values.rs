@@ -14,9 +14,13 @@
 //! A value above an eighth of a page (8 KiB if `memory.limit` is at least 512 MiB) is rounded up to
 //! a multiple of 32 bytes, and above 2 MiB of 4 KiB. A large string grows by at least 3 %, and that
 //! spare capacity counts as used.
+//!
+//! A reader may *borrow* a contiguous value beyond the shard's lock. If the value changes or moves
+//! meanwhile, the store goes on with a copy, and the last borrower frees the old extent.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chickadee_base::types::{Blocks, BlocksMut, BlocksRef, BodyRef, RecordRef};
 
 use super::arrival::Arrival;
@@ -47,6 +51,30 @@ pub(super) enum OutsideRef<'a> {
 pub(super) enum OutsideValue {
     Whole(Extent),
     Blocks(Box<Collection>),
+    /// A contiguous value that has been borrowed. It is read-only.
+    Lent(Arc<LentExtent>),
+}
+
+/// An extent that returns to its pool when it is dropped.
+#[derive(Debug)]
+pub(super) struct LentExtent {
+    extent: Extent,
+    pool: Arc<SlabPool>,
+}
+
+impl Drop for LentExtent {
+    fn drop(&mut self) {
+        self.pool.deallocate(std::mem::take(&mut self.extent));
+    }
+}
+
+/// A borrower's share of a value.
+struct Loan(Arc<LentExtent>);
+
+impl AsRef<[u8]> for Loan {
+    fn as_ref(&self) -> &[u8] {
+        parts(&self.0.extent).1
+    }
 }
 
 impl<'a> OutsideRef<'a> {
@@ -85,28 +113,52 @@ impl Default for OutsideValue {
 }
 
 impl OutsideValue {
+    pub(super) fn view(&self) -> OutsideRef<'_> {
+        match self {
+            Self::Whole(extent) => OutsideRef::Whole(extent),
+            Self::Blocks(collection) => OutsideRef::Blocks(collection),
+            Self::Lent(lent) => OutsideRef::Whole(&lent.extent),
+        }
+    }
+
     /// Returns the bytes charged for the value.
     pub(super) fn charged(&self) -> usize {
+        self.view().charged()
+    }
+
+    /// Makes a lent value writable again. It is copied if it still has a borrower.
+    fn reclaim(&mut self) {
+        let Self::Lent(lent) = self else { return };
+        let extent = match Arc::get_mut(lent) {
+            Some(LentExtent { extent, .. }) => std::mem::take(extent),
+            None => lent.pool.duplicate(&lent.extent),
+        };
+        *self = Self::Whole(extent);
+    }
+
+    /// Returns the extent of a contiguous value for a change, or else the collection.
+    fn writable(&mut self) -> Result<&mut Extent, &mut Collection> {
+        self.reclaim();
         match self {
-            Self::Whole(extent) => charged_extent(extent.len()),
-            Self::Blocks(collection) => collection.charged() + LIST_OVERHEAD,
+            Self::Whole(extent) => Ok(extent),
+            Self::Blocks(collection) => Err(collection),
+            Self::Lent(_) => unreachable!("BUG: a value is still lent after it was reclaimed"),
         }
     }
 
     /// Replaces the key. The value is copied only if its extent cannot hold the new key.
     pub(super) fn set_key(&mut self, pool: &SlabPool, key: &[u8]) {
-        match self {
-            Self::Blocks(collection) => collection.set_key(key),
-            Self::Whole(extent) => {
-                let (_, value) = parts(extent);
-                let needed = HEAD_LEN + value.len() + key.len();
-                if needed <= extent.len() {
-                    return write_key(extent, key);
-                }
-                let longer = filled(pool.allocate(with_spare(needed)), (key, value));
-                pool.deallocate(std::mem::replace(extent, longer));
-            }
+        let extent = match self.writable() {
+            Ok(extent) => extent,
+            Err(collection) => return collection.set_key(key),
+        };
+        let (_, value) = parts(extent);
+        let needed = HEAD_LEN + value.len() + key.len();
+        if needed <= extent.len() {
+            return write_key(extent, key);
         }
+        let longer = filled(pool.allocate(with_spare(needed)), (key, value));
+        pool.deallocate(std::mem::replace(extent, longer));
     }
 }
 
@@ -295,7 +347,7 @@ impl OutsideValues {
 
     /// Copies a contiguous record over the value with this number, whose extent must fit it.
     pub(super) fn refill(&mut self, number: u32, record: &RecordRef<'_>) {
-        let OutsideValue::Whole(extent) = &mut self.values[number as usize] else {
+        let Ok(extent) = self.values[number as usize].writable() else {
             unreachable!("BUG: a collection of several blocks was overwritten in place");
         };
         let value = record.body.whole().unwrap_or_default();
@@ -319,10 +371,22 @@ impl OutsideValues {
 
     /// Returns the value with this number.
     pub(super) fn get(&self, number: u32) -> OutsideRef<'_> {
-        match &self.values[number as usize] {
-            OutsideValue::Whole(extent) => OutsideRef::Whole(extent),
-            OutsideValue::Blocks(collection) => OutsideRef::Blocks(collection),
-        }
+        self.values[number as usize].view()
+    }
+
+    /// Lends the value with this number; `None` if it is not contiguous.
+    pub(super) fn lend(&mut self, number: u32) -> Option<Bytes> {
+        let value = &mut self.values[number as usize];
+        let lent = match value {
+            OutsideValue::Whole(extent) => {
+                let extent = std::mem::take(extent);
+                Arc::new(LentExtent { extent, pool: Arc::clone(&self.pool) })
+            }
+            OutsideValue::Blocks(_) => return None,
+            OutsideValue::Lent(lent) => Arc::clone(lent),
+        };
+        *value = OutsideValue::Lent(Arc::clone(&lent));
+        Some(Bytes::from_owner(Loan(lent)))
     }
 
     /// Returns the key of the value with this number.
@@ -355,7 +419,8 @@ impl OutsideValues {
 
     /// Removes a value. The caller must free it or store it again.
     pub(super) fn take(&mut self, number: u32) -> OutsideValue {
-        let kept = std::mem::take(&mut self.values[number as usize]);
+        let mut kept = std::mem::take(&mut self.values[number as usize]);
+        kept.reclaim();
         self.bytes -= kept.charged();
         self.vacant.push(number);
         self.largest.take_if(|(_, largest)| *largest == number);
@@ -367,6 +432,7 @@ impl OutsideValues {
     pub(super) fn deallocate(&mut self, kept: OutsideValue) {
         match kept {
             OutsideValue::Whole(extent) => self.pool.deallocate(extent),
+            OutsideValue::Lent(lent) => drop(lent),
             OutsideValue::Blocks(collection) => {
                 self.bytes += collection.charged();
                 self.freeing.push(*collection);
@@ -397,9 +463,9 @@ impl OutsideValues {
     /// Iterates over the extents of all values, so that the caller can move them to another slab.
     pub(super) fn extents_mut(&mut self) -> impl Iterator<Item = &mut Extent> {
         self.values.iter_mut().flat_map(|kept| {
-            let (whole, collection) = match kept {
-                OutsideValue::Whole(extent) => (Some(extent), None),
-                OutsideValue::Blocks(collection) => (None, Some(collection.extents_mut())),
+            let (whole, collection) = match kept.writable() {
+                Ok(extent) => (Some(extent), None),
+                Err(collection) => (None, Some(collection.extents_mut())),
             };
             whole.into_iter().chain(collection.into_iter().flatten())
         })
@@ -417,6 +483,7 @@ impl OutsideValues {
         let all = self.values.into_iter().chain(going);
         let extents = all.flat_map(|kept| match kept {
             OutsideValue::Whole(extent) => vec![extent],
+            OutsideValue::Lent(_) => Vec::new(),
             OutsideValue::Blocks(mut collection) => {
                 std::iter::from_fn(|| collection.pop_extent()).collect()
             }

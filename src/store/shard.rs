@@ -10,6 +10,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chickadee_base::hlc::{self, Hlc};
 use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{
@@ -85,6 +86,7 @@ pub struct Shard {
     pub receipts: ReceiptLog,
     clock: Hlc,
     reads: Reads,
+    has_had_loader_key: bool,
     /// The number of expired values that a write has replaced before the sweep found them.
     replaced_expired: u64,
     draws: Draws,
@@ -135,6 +137,7 @@ impl Shard {
             receipts: ReceiptLog::default(),
             clock: Hlc::default(),
             reads: Reads::default(),
+            has_had_loader_key: false,
             replaced_expired: 0,
             draws: Draws::new(layout.index as u64),
             budget,
@@ -224,6 +227,22 @@ impl Shard {
     #[inline]
     pub fn look(&self, place: &KeyPlace) -> Option<EntryRef<'_>> {
         self.find_at(place).map(|handle| self.log.entry(handle))
+    }
+
+    /// Returns the value of a key for use after the shard is unlocked; `None` unless it is a string.
+    /// A large one is not copied. Until the result is dropped, its memory cannot be compacted.
+    #[doc(hidden)]
+    pub fn lend(&mut self, place: &KeyPlace) -> Option<Bytes> {
+        let handle = self.find_at(place)?;
+        let BodyRef::String(_) = self.log.entry(handle).body() else { return None };
+        let lent = self.log.lend(handle);
+        lent.or_else(|| self.log.entry(handle).body().whole().map(Bytes::copy_from_slice))
+    }
+
+    /// Returns whether the shard has ever had a key that coordinates loaders.
+    #[doc(hidden)]
+    pub const fn has_had_loader_key(&self) -> bool {
+        self.has_had_loader_key
     }
 
     pub(super) fn find_at(&self, place: &KeyPlace) -> Option<Handle> {
@@ -319,8 +338,10 @@ impl Shard {
         table.insert(keys, hash, handle);
         self.table_bytes = self.table_bytes + table.bytes() - before;
         self.entry_count += 1;
+        let key = self.log.entry(handle).key();
+        self.has_had_loader_key |= key.get(1..).is_some_and(is_loader_key);
         if header.sums.is_mixed() {
-            self.regroup(slot, db_of(self.log.entry(handle).key()));
+            self.regroup(slot, db_of(key));
         }
     }
 

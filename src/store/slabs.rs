@@ -305,6 +305,13 @@ impl SlabPool {
         self.lock().allocate(length)
     }
 
+    /// Allocates a copy of an extent.
+    pub(super) fn duplicate(&self, extent: &Extent) -> Extent {
+        let mut copy = self.allocate(extent.len());
+        copy.copy_from_slice(extent);
+        copy
+    }
+
     pub(super) fn deallocate(&self, extent: Extent) {
         if extent.slab != STANDALONE && !extent.bytes.is_empty() {
             self.lock().deallocate(extent);

@@ -227,3 +227,29 @@ fn a_pipeline_that_exceeds_the_read_ahead_ends_whenever_its_client_reads() {
         assert!((0..=30).all(|_| !client.receive().unwrap().is_error()));
     }
 }
+
+#[test]
+fn a_large_value_keeps_its_place_and_contents_when_later_commands_change_it() {
+    let cluster = Cluster::started(3, &[]);
+    let mut client = cluster.client(0);
+    let [old, new] = ["o", "n"].map(|letter| letter.repeat(600_000));
+    for key in (0..12).map(|number| format!("page:{number}")) {
+        let steps: [(&[&str], Reply); 10] = [
+            (&["set", &key, &old], ok()),
+            (&["get", &key], bulk(&old)),
+            (&["set", &key, &new], ok()),
+            (&["exists", "a", "b", "c"], Reply::Int(0)),
+            (&["get", &key], bulk(&new)),
+            (&["append", &key, "!"], Reply::Int(600_001)),
+            (&["get", &key], bulk(&format!("{new}!"))),
+            (&["del", &key], Reply::Int(1)),
+            (&["set", "other", &old], ok()),
+            (&["ping"], Reply::Simple("PONG".into())),
+        ];
+        let (commands, expected): (Vec<_>, Vec<_>) =
+            steps.into_iter().map(|(args, reply)| (args.to_vec(), reply)).unzip();
+        assert!(client.pipeline(&commands) == expected, "{key}");
+    }
+    let stats = client.run(&["info", "stats"]).text().unwrap();
+    assert!(stats.contains("keyspace_hits:36\r\n"), "{stats}");
+}

@@ -177,6 +177,17 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Writes the header of a bulk string whose bytes and line break the caller sends. Returns
+    /// whether the whole string fits.
+    #[doc(hidden)]
+    pub fn bulk_header(&mut self, length: usize) -> bool {
+        let fits = self.fits(length.saturating_add(FRAME));
+        if fits {
+            self.put_number(b'$', length);
+        }
+        fits
+    }
+
     /// Writes a bulk string, or null.
     pub fn optional(&mut self, value: Option<&[u8]>) {
         match value {

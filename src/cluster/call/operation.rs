@@ -1,5 +1,6 @@
 //! An operation as a primary receives it, and the result of executing it.
 
+use bytes::Bytes;
 use chickadee_base::resp::GrowthCheck;
 use chickadee_base::types::WallMillis;
 use chickadee_command::CommandSpec;
@@ -55,6 +56,8 @@ pub(crate) struct ReplyTo<'a> {
     pub(crate) grows: Option<GrowthCheck<'a>>,
     /// The place for the reply's details, if the caller needs them.
     pub(crate) details: Option<&'a mut ReplyDetails>,
+    /// The place for a large value of `GET`. If it is filled, `out` has only the value's header.
+    pub(crate) lent: Option<&'a mut Option<Bytes>>,
     /// Whether the reply goes to another node.
     pub(crate) is_for_peer: bool,
 }
@@ -62,7 +65,7 @@ pub(crate) struct ReplyTo<'a> {
 impl<'a> ReplyTo<'a> {
     /// Creates a destination for a reply and its details.
     pub(crate) const fn detailed(out: &'a mut Vec<u8>, details: &'a mut ReplyDetails) -> Self {
-        Self { out, grows: None, details: Some(details), is_for_peer: false }
+        Self { out, grows: None, details: Some(details), lent: None, is_for_peer: false }
     }
 
     /// Appends an encoded reply, and stores its details.
@@ -78,6 +81,13 @@ impl<'a> ReplyTo<'a> {
         self.append(&reply.bytes, reply.details);
     }
 
+    /// Returns the size of the reply that begins at offset `start` of `out`.
+    #[inline]
+    pub(crate) fn len_from(&self, start: usize) -> usize {
+        let lent = self.lent.as_deref().and_then(Option::as_ref);
+        self.out.len() - start + lent.map_or(0, Bytes::len)
+    }
+
     /// Reborrows the destination.
     pub(crate) fn reborrow(&mut self) -> ReplyTo<'_> {
         let grows = self.grows.as_deref_mut().map(|grows| grows as GrowthCheck<'_>);
@@ -85,6 +95,7 @@ impl<'a> ReplyTo<'a> {
             out: self.out,
             grows,
             details: self.details.as_deref_mut(),
+            lent: self.lent.as_deref_mut(),
             is_for_peer: self.is_for_peer,
         }
     }
@@ -92,6 +103,6 @@ impl<'a> ReplyTo<'a> {
 
 impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
     fn from(out: &'a mut Vec<u8>) -> Self {
-        Self { out, grows: None, details: None, is_for_peer: false }
+        Self { out, grows: None, details: None, lent: None, is_for_peer: false }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::errors;
 use chickadee_base::ring::slot_of;
-use chickadee_base::types::Db;
+use chickadee_base::types::{Db, Slot};
 use chickadee_command::table::parse::{has_one_key, keys};
 use chickadee_command::table::spec::Group;
 use chickadee_command::transaction::has_script;
@@ -31,6 +31,12 @@ use crate::transient_memory::MEMORY_BUSY;
 
 /// The interval at which a waiting command checks for free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+#[inline]
+fn slot_of_only_key(call: &CommandCall<'_>, name: &[u8]) -> Slot {
+    let place = call.place.filter(|place| place.is_of(call.db, name));
+    place.map_or_else(|| slot_of(name), KeyPlace::slot)
+}
 
 impl Dispatcher {
     /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
@@ -101,6 +107,23 @@ impl Dispatcher {
         }
     }
 
+    /// Like [`Self::start_in_order`], for a `GET` that may borrow its value: see [`ReplyTo::lent`].
+    pub(crate) fn start_get(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        lent: &mut Option<Bytes>,
+    ) -> StartResult {
+        match call.args {
+            [_, name] if !call.order.has_backlog() && !self.is_busy() => {
+                let reply = ReplyTo { lent: Some(lent), ..out.into() };
+                self.coordinator.route_operation(call, context, slot_of_only_key(call, name), reply)
+            }
+            _ => self.start_in_order(call, context, out),
+        }
+    }
+
     /// Starts a command on keys that does not fan out. One with a single key needs no plan.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
@@ -111,8 +134,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
     ) -> StartResult {
         if let Some(name) = call.args.get(1).filter(|_| has_one_key(call.row)) {
-            let place = call.place.filter(|place| place.is_of(call.db, name));
-            let slot = place.map_or_else(|| slot_of(name), KeyPlace::slot);
+            let slot = slot_of_only_key(call, name);
             return self.coordinator.route_operation(call, context, slot, out.into());
         }
         let span = KeySpan::of_command(call.row, call.args);

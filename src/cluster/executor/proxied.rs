@@ -77,7 +77,8 @@ impl SlotExecutor {
             !is_busy
         };
 
-        let mut reply = ReplyTo { out, grows: Some(&mut grows), details, is_for_peer: true };
+        let mut reply =
+            ReplyTo { out, grows: Some(&mut grows), details, lent: None, is_for_peer: true };
         let executed = if operation.context.accepts_replica
             && self.replica_reader.try_read(operation, reply.reborrow())
         {

@@ -92,11 +92,11 @@ impl Primary {
         }
         SlotKeyspace::new(self, &mut shard, operation).run(spec, slot_op, reply.reborrow());
         if operation.context.wants_ledger_age
-            && let Some(details) = reply.details
+            && let Some(details) = &mut reply.details
         {
             details.ledger_age = SlotKeyspace::new(self, &mut shard, operation).ledger_age();
         }
-        self.usage.observe_operation(&mut shard, operation, reply.out.len() - start);
+        self.usage.observe_operation(&mut shard, operation, reply.len_from(start));
         self.end_without_writes(&mut shard, operation, &reply.out[start..], to_drive)
     }
 

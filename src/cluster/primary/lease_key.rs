@@ -5,7 +5,7 @@
 //!
 //! A key is missing while it is loaded, and `WATCH` ignores the deletion of a missing key. Without
 //! its lease, the loader cannot store a value that it has read before that deletion. The price: a
-//! second lookup for each deletion of a string or a missing key.
+//! second lookup for each deletion of a string or a missing key, once a loader has run.
 //!
 //! *Rejected:* a placeholder under the key itself, which other clients would take for a value.
 

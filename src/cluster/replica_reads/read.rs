@@ -193,14 +193,14 @@ impl ReplicaReader {
             slot_op,
             reply.reborrow(),
         );
-        if let Some(details) = reply.details {
+        if let Some(details) = &mut reply.details {
             details.ledger_age = age;
         }
         // Commands such as `TTL` do not count as a use.
         let has_used = shard.reads().hits != hits;
         for &InspectedKey { name, hash, is_hit, is_reported } in &inspected {
             let sample = self.usage.sample_weight(&mut shard, now).map(|weight| {
-                let bytes = (args_len(&slot_op.args) + reply.out.len() - start) / inspected.len();
+                let bytes = (args_len(&slot_op.args) + reply.len_from(start)) / inspected.len();
                 let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
                 let name = name[..name.len().min(NAME_MAX + 1)].to_vec();
                 Box::new(ReadSample { db: slot_op.db, name, is_hit, weight, bytes })

@@ -63,6 +63,16 @@ impl Backend for NodeBackend {
         self.cluster.start_with(call, context, out)
     }
 
+    fn start_get(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        lent: &mut Option<Bytes>,
+    ) -> StartResult {
+        self.cluster.start_get(call, context, out, lent)
+    }
+
     fn start_script(
         &self,
         call: &CommandCall<'_>,

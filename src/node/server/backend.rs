@@ -50,6 +50,19 @@ pub trait Backend: Send + Sync + 'static {
         self.start(call, out)
     }
 
+    /// Like [`Backend::start_with`], for `GET`. A large value may be stored in `lent`, and `out`
+    /// then gets only its header. The default implementation lends nothing.
+    #[doc(hidden)]
+    fn start_get(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        out: &mut Vec<u8>,
+        _lent: &mut Option<Bytes>,
+    ) -> StartResult {
+        self.start_with(call, context, out)
+    }
+
     /// Like [`Backend::start`], for a script. If the reply is appended to `out`, its details are
     /// stored in `details`. The default implementation refuses a script with limited rights.
     fn start_script(

@@ -42,6 +42,7 @@ mod segments;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chickadee_base::types::{BlocksMut, Kind, RecordRef, Version, WallMillis};
 pub(super) use segments::Segment;
 use segments::{Position, Segments};
@@ -276,6 +277,12 @@ impl Log {
         let number = entry::outside_number(self.bytes_from(handle)).expect("the value is outside");
         self.side_tables.outside.refill(number, record);
         self.overwrite(handle, record, shape);
+    }
+
+    /// Lends an entry's value, if that is outside and contiguous.
+    pub(super) fn lend(&mut self, handle: Handle) -> Option<Bytes> {
+        let number = entry::outside_number(self.bytes_from(handle))?;
+        self.side_tables.outside.lend(number)
     }
 
     /// Returns the outside values.
@@ -602,8 +609,7 @@ impl Log {
                 return;
             }
             moved += extent.len();
-            let mut copy = self.pool.allocate(extent.len());
-            copy.copy_from_slice(extent);
+            let copy = self.pool.duplicate(extent);
             self.pool.deallocate(std::mem::replace(extent, copy));
         }
     }

@@ -7,6 +7,7 @@ mod databases;
 mod edits;
 mod exemptions;
 mod growth;
+mod loans;
 mod memory;
 mod order;
 mod parts;

@@ -3,9 +3,10 @@
 //! It stamps versions, reserves memory, and records writes for replication. An edit reports how
 //! much memory it needs. If that is not available and the operation has written nothing yet, the
 //! operation runs again after eviction, provided that `may_repeat` is set. The submodule `change`
-//! edits collections, and `rename` moves values.
+//! edits collections, `rename` moves values, and `lend` spares the copy of a large one.
 
 pub(crate) mod change;
+mod lend;
 mod provisional;
 mod receipt;
 mod redundant;
@@ -199,7 +200,7 @@ impl<'a> SlotKeyspace<'a> {
         &mut self,
         spec: &CommandSpec,
         slot_op: &SlotOperation<'_>,
-        ReplyTo { out, grows, .. }: ReplyTo<'_>,
+        ReplyTo { out, grows, lent, .. }: ReplyTo<'_>,
     ) {
         if !spec.id.has(Property::Plain) {
             begin_stage(Stage::Locked);
@@ -215,7 +216,10 @@ impl<'a> SlotKeyspace<'a> {
         if !self.wants_lookup {
             command::execute(spec, &slot_op.args, self, &mut reply);
         } else if spec.flags.has(Flags::LOOKS_UP_ONCE) {
-            command::execute(spec, &slot_op.args, self, &mut reply);
+            match (lent, &*slot_op.args) {
+                (Some(lent), [_, name]) => self.get_or_lend(name, &mut reply, lent),
+                _ => command::execute(spec, &slot_op.args, self, &mut reply),
+            }
             self.lookups.put_trailer(out);
         } else {
             self.count_lookups(spec, &slot_op.args);
@@ -811,7 +815,7 @@ impl Keyspace for SlotKeyspace<'_> {
             }
             self.notify(self.command.removal_event(), name);
         }
-        if !is_collection && !is_loader_key(name) {
+        if self.shard.has_had_loader_key() && !is_collection && !is_loader_key(name) {
             let lease = lease_key_in(self.slot, name);
             if self.live(&lease).is_some() {
                 self.remove(&lease)?;

@@ -13,6 +13,7 @@ use chickadee_command::{CommandSpec, Flags, Id, Runs, blocking};
 use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
+use crate::server::connection::replies::Replies;
 use crate::server::connection::review::{Review, ScriptReview};
 use crate::server::connection::timing::{ShownRequest, Stopwatch};
 use crate::server::monitor::has_secrets;
@@ -186,6 +187,10 @@ impl<B: Backend> RequestContext<'_, B> {
             Some(context) => {
                 let context = OperationContext { wants_lookup, ..context };
                 self.backend.start_with(&call, &context, &mut self.replies.ready)
+            }
+            None if wants_lookup && spec.id == Id::Get && target.wanted => {
+                let Replies { ready, lent, .. } = self.replies;
+                self.backend.start_get(&call, &READ_CONTEXT, ready, lent)
             }
             None if wants_lookup => {
                 self.backend.start_with(&call, &READ_CONTEXT, &mut self.replies.ready)

@@ -83,7 +83,7 @@ use crate::server::connection::requests::{
     ParsedRequest, ReadAheadEnd, Requests, is_http, request_limits,
 };
 use crate::server::connection::signals::{messages_arrived, unblock_requested, until_messages};
-use crate::server::connection::wait::{Candidate, Wait};
+use crate::server::connection::wait::Wait;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
 use crate::server::stats::{BatchCounts, ReplyAuthor, Route};
@@ -486,6 +486,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Returns whether the batch has reached its limit of replies.
     fn is_full(&self) -> bool {
         self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
+            || self.replies.lent.is_some()
             || self.replies.deferred_count() >= self.in_flight_max
             || self.shared.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX
     }
@@ -493,6 +494,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Returns whether the batch has occupied the thread for too long.
     fn is_overdue(&self) -> bool {
         self.server.clock.now().saturating_since(self.batch_start) >= BATCH_TIME
+    }
+
+    /// Returns whether no more requests may start after one with this spec.
+    #[inline]
+    fn ends_read_ahead(&self, spec: Option<&CommandSpec>) -> bool {
+        self.blocked.is_some()
+            || self.is_full()
+            || spec.is_some_and(|spec| ends_batch(spec) || spec.lengthens() && self.is_overdue())
     }
 
     /// Runs the requests of the read-ahead, and stores the last command that ran in `last`.
@@ -516,21 +525,15 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let prerequisite = self.prerequisite(request);
             let pauses = self.is_paused(request);
             let class = self.class_of(request);
-            let position =
-                self.barrier.position(&ahead[at..], class, &self.io.input, self.readings.now);
-            let is_delayed = pauses || prerequisite.is_some();
-            let is_last_parsed = at + 1 == READ_AHEAD_MAX;
-            let candidate =
-                Candidate { request, class, wave: position.wave, is_delayed, is_last_parsed };
-            let position = match self.choose_wait(candidate) {
-                Wait::Wave => position,
-                Wait::Slot | Wait::Backlog => position.in_first_wave(),
+            let (wait, position) =
+                self.choose_wait(&ahead, at, class, pauses || prerequisite.is_some());
+            match wait {
+                Wait::Slot | Wait::Backlog | Wait::Wave => {}
                 Wait::Replies => {
                     if let Err(ended) = self.wait_to_start(request, pauses, prerequisite).await {
                         return ReadAheadProgress::End(ended);
                     }
                     has_stalled = self.has_stalled(self.server.clock.now());
-                    position.in_first_wave()
                 }
                 Wait::Output => {
                     ran = ReadAheadProgress::WriteFirst(request.range.start);
@@ -540,7 +543,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     ran = ReadAheadProgress::UpTo(request.range.start);
                     break;
                 }
-            };
+            }
             if has_stalled {
                 Encoder::new(&mut self.replies.ready, self.session.proto)
                     .error(errors::NODE_STALLED);
@@ -553,19 +556,12 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 // rights.
                 self.refresh_rights();
             }
-            // An authenticated client may send larger requests, so if this request changed the
-            // authentication, the rest of the read-ahead is parsed again. The same holds after a
-            // pause, during which more input may have been read.
-            let other_limits = self.session.authenticated != authenticated;
+            let has_other_limits = self.session.authenticated != authenticated;
             if after == AfterCommand::Close {
                 ran = ReadAheadProgress::End(CloseReason::Quit);
-            } else if other_limits
-                || pauses
-                || self.blocked.is_some()
-                || self.is_full()
-                || spec
-                    .is_some_and(|spec| ends_batch(spec) || spec.lengthens() && self.is_overdue())
-            {
+            } else if has_other_limits || pauses || self.ends_read_ahead(spec) {
+                // An authenticated client may send larger requests, and more input may have been
+                // read during a pause. So the rest is parsed again.
                 ran = ReadAheadProgress::UpTo(request.range.end);
             }
         }

@@ -24,6 +24,8 @@ pub(super) struct Outbox {
     sent: u64,
     /// Whether the stream may still buffer written bytes, as TLS does.
     must_flush: bool,
+    /// Whether a part may be lent.
+    has_loans: bool,
     /// A small buffer kept for reuse.
     spare: Vec<u8>,
 }
@@ -33,6 +35,8 @@ enum Part {
     Own(Vec<u8>),
     /// A buffer, and the number of its bytes that are sent. Truncating it could allocate.
     Shared(Bytes, usize),
+    /// A value in the store.
+    Lent(Bytes),
 }
 
 impl Part {
@@ -40,6 +44,7 @@ impl Part {
         match self {
             Self::Own(bytes) => bytes,
             Self::Shared(bytes, length) => &bytes[..*length],
+            Self::Lent(value) => value,
         }
     }
 }
@@ -89,6 +94,28 @@ impl Outbox {
         let length = reply.len() - trailer;
         self.length += length;
         self.parts.push_back(Part::Shared(reply, length));
+    }
+
+    /// Appends a value that the store has lent, and the line break that ends it.
+    #[cold]
+    pub(super) fn push_lent(&mut self, value: Bytes) {
+        self.has_loans = true;
+        self.length += value.len();
+        self.parts.push_back(Part::Lent(value));
+        self.push(Bytes::from_static(b"\r\n"));
+    }
+
+    /// Copies the unwritten bytes of the lent values. Otherwise a client that does not read could
+    /// keep the store from compacting its memory.
+    #[cold]
+    fn end_loans(&mut self) {
+        self.has_loans = false;
+        for (index, part) in self.parts.iter_mut().enumerate() {
+            if let Part::Lent(value) = part {
+                let written = if index == 0 { mem::take(&mut self.written) } else { 0 };
+                *part = Part::Own(value[written..].to_vec());
+            }
+        }
     }
 
     /// Appends pub/sub messages and invalidations. A client that caches values must receive the
@@ -141,10 +168,14 @@ impl Outbox {
             let length = bytes.len();
             if self.written < length {
                 let rest = &bytes[self.written..];
-                let count = ready!(match self.parts.len() {
+                let polled = match self.parts.len() {
                     1 => Pin::new(&mut *stream).poll_write(context, rest),
                     _ => self.poll_write_parts(rest, stream, context),
-                })?;
+                };
+                if polled.is_pending() && self.has_loans {
+                    self.end_loans();
+                }
+                let count = ready!(polled)?;
                 if count == 0 {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
@@ -217,6 +248,22 @@ mod tests {
         assert!(written.is_ok() && got.is_ok());
         assert_eq!(read, b"onelargetwo");
         assert!(outbox.is_empty() && outbox.sent() == 11);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_keeps_no_lent_value() {
+        let (mut near, mut far) = tokio::io::duplex(3);
+        let value = Bytes::from(b"value".to_vec());
+        let mut outbox = Outbox::default();
+        outbox.push_lent(value.clone());
+        outbox.push_lent(value.clone());
+        let polled = poll_fn(|context| Poll::Ready(outbox.poll_write(&mut near, context))).await;
+        assert!(polled.is_pending() && value.is_unique());
+        let mut read = vec![0; 14];
+        let written = poll_fn(|context| outbox.poll_write(&mut near, context));
+        let (written, got) = tokio::join!(written, far.read_exact(&mut read));
+        assert!(written.is_ok() && got.is_ok() && outbox.is_empty());
+        assert_eq!(read, b"value\r\nvalue\r\n");
     }
 
     #[tokio::test]

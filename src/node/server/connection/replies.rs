@@ -36,6 +36,8 @@ pub(super) struct OutputLimitExceeded;
 pub(super) struct Replies {
     /// The immediate replies, concatenated.
     pub(super) ready: Vec<u8>,
+    /// A value in the store, whose header ends `ready`. No request may follow it in the batch.
+    pub(super) lent: Option<Bytes>,
     /// The length that `ready` had at the end of the last batch.
     last_length: usize,
     /// The author of the last immediate reply to a script.
@@ -492,7 +494,7 @@ impl Replies {
 
     /// Returns the size of the available replies in bytes.
     pub(super) fn len(&self) -> usize {
-        self.ready.len() + self.arrived().map(Bytes::len).sum::<usize>()
+        self.ready.len() + self.arrived().chain(&self.lent).map(Bytes::len).sum::<usize>()
     }
 
     /// Moves the replies to the outbox, joined into one buffer unless some are large.
@@ -502,6 +504,9 @@ impl Replies {
             outbox.append(&mut self.ready);
         } else {
             self.move_deferred(outbox);
+        }
+        if let Some(value) = self.lent.take() {
+            outbox.push_lent(value);
         }
         buffer_pool::release(&mut self.ready);
     }
@@ -559,6 +564,7 @@ impl Replies {
     /// Discards all replies. Commands in flight are no longer awaited, but may still take effect.
     pub(super) fn clear(&mut self) {
         self.ready.clear();
+        self.lent = None;
         self.waiting.clear();
         self.stopwatches.clear();
 
