@@ -1002,7 +1002,7 @@ impl ClusterHandle {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        self.services.dispatcher.start_in_order(call, context, out)
+        self.services.dispatcher.start_in_order(call, context, out, None)
     }
 
     /// Like [`Self::start_with`], for a `GET` that may borrow its value.
@@ -1014,7 +1014,7 @@ impl ClusterHandle {
         out: &mut Vec<u8>,
         lent: &mut Option<Bytes>,
     ) -> StartResult {
-        self.services.dispatcher.start_get(call, context, out, lent)
+        self.services.dispatcher.start_in_order(call, context, out, Some(lent))
     }
 
     /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is

@@ -70,13 +70,14 @@ impl Seeds {
         expires_at: Option<WallMillis>,
         value: Option<(Option<Kind>, usize)>,
     ) -> EntryShare {
+        let intent_table = key_hash == INTENT_TABLE_HASH;
         let Some((kind, length)) = value else {
             return EntryShare {
                 version,
                 digest: 0,
                 tombstone: true,
                 expiring: false,
-                intent_table: false,
+                intent_table,
             };
         };
         let mut bytes = [0; 37];
@@ -88,7 +89,6 @@ impl Seeds {
         bytes[28] = kind.map_or(KIND_STRING, Kind::number);
         bytes[29..].copy_from_slice(&(length as u64).to_le_bytes());
         let digest = xxh3_64_with_seed(&bytes, self.digest);
-        let intent_table = key_hash == INTENT_TABLE_HASH;
         EntryShare {
             version,
             digest,
@@ -107,7 +107,7 @@ pub(super) struct EntryShare {
     pub(super) digest: u64,
     pub(super) tombstone: bool,
     pub(super) expiring: bool,
-    /// Whether it is the slot's intent table, which does not count as a key.
+    /// Whether it is the slot's intent table, which does not count as a key, or its tombstone.
     pub(super) intent_table: bool,
 }
 

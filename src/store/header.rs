@@ -46,6 +46,8 @@ pub struct SlotHeader {
     /// The number of stored entries that are this slot's intent table: 0 or 1, or 2 while a new
     /// version replaces the old one.
     intent_tables: u8,
+    /// Whether an intent table, or the tombstone of one, has ever been stored.
+    has_had_intent_table: bool,
     floors: Floors,
     pub(super) sums: SlotSums,
     /// The result of `list_bytes` that the shard has counted.
@@ -86,6 +88,13 @@ impl SlotHeader {
     #[doc(hidden)]
     pub const fn has_intent_table(&self) -> bool {
         self.intent_tables > 0
+    }
+
+    /// Returns whether the slot may have an intent table, or the tombstone of one. The answer needs
+    /// no memory outside the header.
+    #[doc(hidden)]
+    pub const fn has_had_intent_table(&self) -> bool {
+        self.has_had_intent_table
     }
 
     /// The released name of [`Self::has_intent_table`].
@@ -246,8 +255,9 @@ impl SlotHeader {
     #[inline]
     pub(super) fn add(&mut self, db: Db, share: &EntryShare, bytes: usize) {
         self.sums.add(db, share, bytes);
-        if !share.tombstone && share.intent_table {
-            self.intent_tables += 1;
+        if share.intent_table {
+            self.has_had_intent_table = true;
+            self.intent_tables += u8::from(!share.tombstone);
         }
     }
 

@@ -11,14 +11,16 @@ use chickadee_base::resp::{Proto, errors};
 use chickadee_command::deletion::Deletes;
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse::keys;
-use chickadee_command::{OwnedCommand, Runs};
+use chickadee_command::{OwnedCommand, Property, Runs};
 use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use chickadee_system::runtime::tasks;
 
 use super::Dispatcher;
+use super::start::slot_of_only_key;
 use crate::call::backlog::Offer;
 use crate::call::class::RequestClass;
 use crate::call::connection::ConnectionState;
+use crate::call::operation::ReplyTo;
 use crate::call::outcome::{acknowledged, run_to_reply};
 use crate::call::owned_call::OwnedCall;
 use crate::call::plan::{KeySpan, Port};
@@ -54,14 +56,26 @@ fn span_of(call: &CommandCall<'_>) -> KeySpan {
 }
 
 impl Dispatcher {
-    /// Like [`Self::start_with`], after the requests in the connection's backlog.
+    /// Like [`Self::start_with`], after the requests in the connection's backlog. A `GET` may borrow
+    /// its value: see [`ReplyTo::lent`].
     #[inline]
     pub(crate) fn start_in_order(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         out: &mut Vec<u8>,
+        lent: Option<&mut Option<Bytes>>,
     ) -> StartResult {
+        // `GET` and `SET` need no plan, and usually no admission.
+        if let [_, name, ..] = call.args
+            && call.row.id.has(Property::Plain)
+            && !call.order.has_backlog()
+            && !self.is_busy()
+        {
+            let slot = slot_of_only_key(call, name);
+            let reply = ReplyTo { lent, ..out.into() };
+            return self.coordinator.route_operation(call, context, slot, reply);
+        }
         // A command under key locks opens the backlog before it starts, so it can lead a group
         // commit.
         let is_locked = call.row.runs == Runs::Slot && class_of(call) == RequestClass::Program;

@@ -33,7 +33,7 @@ use crate::transient_memory::MEMORY_BUSY;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[inline]
-fn slot_of_only_key(call: &CommandCall<'_>, name: &[u8]) -> Slot {
+pub(super) fn slot_of_only_key(call: &CommandCall<'_>, name: &[u8]) -> Slot {
     let place = call.place.filter(|place| place.is_of(call.db, name));
     place.map_or_else(|| slot_of(name), KeyPlace::slot)
 }
@@ -104,23 +104,6 @@ impl Dispatcher {
             Runs::Connection | Runs::Node | Runs::Transaction => {
                 call.refuse("ERR BUG: command does not run on keys", out)
             }
-        }
-    }
-
-    /// Like [`Self::start_in_order`], for a `GET` that may borrow its value: see [`ReplyTo::lent`].
-    pub(crate) fn start_get(
-        self: &Arc<Self>,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-        lent: &mut Option<Bytes>,
-    ) -> StartResult {
-        match call.args {
-            [_, name] if !call.order.has_backlog() && !self.is_busy() => {
-                let reply = ReplyTo { lent: Some(lent), ..out.into() };
-                self.coordinator.route_operation(call, context, slot_of_only_key(call, name), reply)
-            }
-            _ => self.start_in_order(call, context, out),
         }
     }
 

@@ -33,8 +33,7 @@ pub(crate) fn ledger_age(
     slot: Slot,
     now: WallMillis,
 ) -> Option<u64> {
-    let header = shard.header(slot);
-    if !header.has_intent_table() && header.tombstones() == 0 {
+    if !shard.header(slot).has_had_intent_table() {
         return None;
     }
     let version = shard.find(slot, &intent_table_key(slot))?.version();

@@ -517,6 +517,19 @@ fn the_cluster_state_in_a_header_outlives_its_data() {
 /// Removals leave deletion marks in a hash table. If the table doubled whenever these marks fill
 /// it, a slot's table would take twice the bytes under churn: about 5% of a full store.
 #[test]
+fn a_merged_tombstone_shows_that_a_slot_has_had_an_intent_table() {
+    let (store, of) = (store(1, 4 << 20, Policy::Evict), slot(7));
+    let mut shard = store.lock(of);
+    shard.put(of, tombstone(&key(0, "other"), version(1)).as_ref());
+    assert!(!shard.header(of).has_had_intent_table());
+    let key = &chickadee_base::types::intent_table_key(of);
+    let body = BodyRef::Tombstone;
+    let record = RecordRef { key, version: version(2), expires_at: None, body };
+    assert_eq!(shard.merge(of, record), MergeOutcome::Applied);
+    assert!(shard.header(of).has_had_intent_table() && !shard.header(of).has_intent_table());
+}
+
+#[test]
 fn a_table_does_not_grow_under_churn() {
     for entries in [80, 700] {
         let store = store(1, 64 << 20, Policy::Refuse);
