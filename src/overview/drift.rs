@@ -112,7 +112,8 @@ impl Disagreement<'_> {
             level: Level::Care,
             said: format!("`{key}` on {} differs from that on {}.", named(rest), named(most)),
             cost: "Keys and clients are treated differently from node to node.".to_owned(),
-            advice: "Give all nodes the same value, and run `chickadee reload`.".to_owned(),
+            advice: "Give all nodes the same value; then reload them, or restart them if need be."
+                .to_owned(),
         }
     }
 }

@@ -121,6 +121,26 @@ fn a_cluster_that_boots_with_wrong_clocks_follows_their_correction() {
 }
 
 #[test]
+fn one_wrong_clock_of_two_expires_nothing_in_a_restart() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, defaults);
+        stage.expect(0, "SET session# v EX 1800", "OK");
+        for skews in [[2 * HOUR, 0], [0, 2 * HOUR], [-2 * HOUR, 0], [0, -2 * HOUR]] {
+            stage.run_for(REACTION);
+            stage.stop_together(&[0, 1]);
+            for (host, skew) in skews.into_iter().enumerate() {
+                stage.set_skew(host, skew);
+                stage.restart(host);
+            }
+            stage.settle();
+            stage.expect_true_time(2);
+            stage.expect(0, "GET session#", "v");
+            (0..2).for_each(|host| stage.set_skew(host, 0));
+        }
+    });
+}
+
+#[test]
 fn a_host_that_stays_down_does_not_delay_the_correction() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, small_cache);

@@ -194,7 +194,7 @@ pub(super) fn equal_settings(facts: &Facts) -> Vec<Finding> {
         Finding::warn(
             "equal settings",
             format!("{key} on {} differs from that on the other nodes", members.join(", ")),
-            "give all nodes the same value, and run `chickadee reload`",
+            "give all nodes the same value; then reload them, or restart them if need be",
         )
     };
     facts.node.iter().flat_map(|node| &node.differing_settings).map(finding).collect()

@@ -10,7 +10,9 @@
 //!   clock at once if those of all members that answer agree with it, and they are a majority. The
 //!   hosts have then booted with a wrong time. A node that has not joined yet has no rounds, and
 //!   always follows its system clock.
-//! - Otherwise, a node that is not serving adopts the time of the serving nodes.
+//! - Otherwise, a node that is not serving adopts the time of the serving nodes, or else the median
+//!   of all node clocks. If that is a tie, a restarted node takes the earlier time, under which its
+//!   snapshot loses no entry, unless its previous run was past that time.
 //! - A serving node follows the median of all members' system clocks, so all nodes have one time
 //!   even if their hosts do not (module `alignment`). It follows a step of a second or more only
 //!   after the step has persisted for [`STEP_DELAY`].
@@ -161,21 +163,35 @@ impl Clocks {
     /// Returns the milliseconds to add to this node's clock, judging by the peers' clocks. If this
     /// node `serves`, it uses the system clocks of itself and of `placed`, the peers on the ring.
     /// If not, it uses the node clocks of the `serving` peers if any of them answered, and
-    /// otherwise all node clocks, including its own.
-    fn correction(&self, serves: bool, placed: &[NodeId], serving: &[NodeId]) -> i64 {
+    /// otherwise all node clocks, including its own. Its previous run has reached `ran_until`.
+    fn correction(
+        &self,
+        serves: bool,
+        placed: &[NodeId],
+        serving: &[NodeId],
+        ran_until: Option<WallMillis>,
+    ) -> i64 {
         let samples = lock(&self.samples);
         let offsets_of = |node: &NodeId| samples.get(node).filter(|sample| sample.fresh)?.clocks;
         let lead = self.lead();
         let middle = if serves {
             let system = |node| offsets_of(node).map_or(0, |clocks| clocks.system);
-            median_offset(placed.iter().map(system).chain([lead]).collect())
+            let (earlier, later) =
+                middle_offsets(placed.iter().map(system).chain([lead]).collect());
+            0.clamp(earlier, later)
         } else {
             let mut own: Vec<i64> =
                 serving.iter().filter_map(offsets_of).map(|it| it.own).collect();
             if own.is_empty() {
                 own = samples.keys().filter_map(offsets_of).map(|it| it.own).chain([0]).collect();
             }
-            median_offset(own)
+            let (earlier, later) = middle_offsets(own);
+            let earlier_time = WallMillis(self.own.wall().0.saturating_add_signed(earlier));
+            match ran_until.filter(|_| !self.is_set()) {
+                Some(ran_until) if ran_until.saturating_since(earlier_time) >= STEP_MILLIS => later,
+                Some(_) => earlier,
+                None => 0.clamp(earlier, later),
+            }
         };
         drop(samples);
         if middle.unsigned_abs() < STEP_MILLIS {
@@ -264,12 +280,12 @@ impl Clocks {
     }
 }
 
-/// Returns the value closest to 0 that lies between the two middle values of `clocks`.
-fn median_offset(mut clocks: Vec<i64>) -> i64 {
+/// Returns the two middle values of `clocks`, which are the same for an odd number.
+fn middle_offsets(mut clocks: Vec<i64>) -> (i64, i64) {
     clocks.sort_unstable();
     let lower = clocks.get(clocks.len().saturating_sub(1) / 2);
     let upper = clocks.get(clocks.len() / 2);
-    lower.zip(upper).map_or(0, |(lower, upper)| 0.clamp(*lower, *upper))
+    lower.copied().zip(upper.copied()).unwrap_or_default()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "milliseconds of a wrong clock")]
@@ -346,7 +362,8 @@ impl Ownership {
         let serving: Vec<NodeId> = placed.iter().filter(serving).copied().collect();
         let is_sure = self.roles.fenced().is_none() && self.roles.warm_restart().until() == 0;
         let serves = is_active(view.me) && is_sure;
-        let wanted = clocks.correction(serves, &placed, &serving);
+        let wanted =
+            clocks.correction(serves, &placed, &serving, self.roles.warm_restart().ran_until());
         let is_step = wanted.unsigned_abs() >= STEP_MILLIS;
         let lead = clocks.lead();
         let is_off = is_step || lead.unsigned_abs() >= STEP_MILLIS;
@@ -434,7 +451,7 @@ mod tests {
         /// Returns the correction of the node clock after the system clock has stepped by `step`.
         fn correction_after(&self, step: i64, serves: bool) -> i64 {
             self.system.set_skew(step);
-            self.clocks.correction(serves, &self.others, &self.others)
+            self.clocks.correction(serves, &self.others, &self.others, None)
         }
     }
 
@@ -504,6 +521,18 @@ mod tests {
         assert_eq!(fixture.correction_after(0, false), -HOUR);
         fixture.others.clear();
         assert_eq!(fixture.correction_after(0, false), 0, "no node serves: keep the local time");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn of_two_times_a_restarted_node_takes_the_earlier_that_is_possible() {
+        // The peer's offset, the hours since the previous run by this node's clock, and the step.
+        for (peer, hours_off, expected) in [(2, 0, 0), (-2, 2, -2), (-2, 1, 0), (2, -2, 2)] {
+            let Fixture { clocks, others, .. } = Fixture::new(&[Some((peer * HOUR, peer * HOUR))]);
+            let ran_until =
+                WallMillis(clocks.own.wall().0.saturating_add_signed(-hours_off * HOUR));
+            assert_eq!(clocks.correction(false, &others, &[], Some(ran_until)), expected * HOUR);
+            assert_eq!(clocks.correction(false, &others, &[], None), 0);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use chickadee_base::hlc;
-use chickadee_base::types::{Instant, Phase, Slot, SlotSet};
+use chickadee_base::types::{Instant, Phase, Slot, SlotSet, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
@@ -93,6 +93,12 @@ impl WarmRestart {
     /// which its last run ended. The peers need that until every slot has a primary.
     pub(crate) fn reported_clock(&self) -> u64 {
         lock(&self.state).reported_clock()
+    }
+
+    /// Returns a time that this node's previous run has reached; `None` for a new node.
+    pub(crate) fn ran_until(&self) -> Option<WallMillis> {
+        let last_run = lock(&self.state).last_run;
+        (last_run != 0).then(|| hlc::wall_of(last_run.saturating_sub(clock_span(CLOCK_RESERVE))))
     }
 
     /// Returns whether this node has restarted, and some slot has had no primary since.
