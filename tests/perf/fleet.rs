@@ -23,7 +23,8 @@ use harness::{median, sleep};
 use support::resp::ok;
 use support::{Cluster, now};
 
-const DEFAULT_SIZES: [u32; 3] = [3, 12, 48];
+/// Two cores cannot serve the load of more nodes in time.
+const DEFAULT_SIZES: [u32; 3] = [3, 12, 24];
 /// The short grace period lets the others replace a dead node's copies at once.
 const SETTINGS: [&str; 2] = ["memory.limit=128MiB", "cluster.ring_grace=3s"];
 /// The pipelined load of each node. Three nodes together get that of the other benchmarks.
