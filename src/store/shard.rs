@@ -229,8 +229,8 @@ impl Shard {
         self.find_at(place).map(|handle| self.log.entry(handle))
     }
 
-    /// Returns the value of a key for use after the shard is unlocked; `None` unless it is a string.
-    /// A large one is not copied. Until the result is dropped, its memory cannot be compacted.
+    /// Returns the value of a key for use after the shard is unlocked; `None` unless it is a
+    /// string. A large one is not copied, and cannot be compacted until the result is dropped.
     #[doc(hidden)]
     pub fn lend(&mut self, place: &KeyPlace) -> Option<Bytes> {
         let handle = self.find_at(place)?;

@@ -56,8 +56,8 @@ fn span_of(call: &CommandCall<'_>) -> KeySpan {
 }
 
 impl Dispatcher {
-    /// Like [`Self::start_with`], after the requests in the connection's backlog. A `GET` may borrow
-    /// its value: see [`ReplyTo::lent`].
+    /// Like [`Self::start_with`], after the requests in the connection's backlog. A `GET` may
+    /// borrow its value: see [`ReplyTo::lent`].
     #[inline]
     pub(crate) fn start_in_order(
         self: &Arc<Self>,

@@ -39,8 +39,8 @@ pub(super) enum Wait {
 }
 
 impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
-    /// Chooses the wait after which a request can neither observe, nor reveal to other clients, that
-    /// an earlier request has not finished.
+    /// Chooses the wait after which a request can neither observe, nor reveal to other clients,
+    /// that an earlier request has not finished.
     ///
     /// The request is at index `at` of the read-ahead, and `is_delayed` says that it is paused or
     /// has a prerequisite. Also returns its position among the waves.

@@ -661,8 +661,8 @@ impl Membership {
             .table
             .iter()
             .filter(|member| member.is_gone() && now.saturating_since(member.since) > REMEMBERED)
-// Forgetting the others would turn a minority into a majority.
-.filter(|_| self.quorum != Quorum::Lost)
+            // Forgetting the others would turn a minority into a majority.
+            .filter(|_| self.quorum != Quorum::Lost)
             .map(|member| member.identity.clone())
             .collect();
         // These members are alive but off the ring, and have not yet taken the higher generation
