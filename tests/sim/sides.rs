@@ -164,3 +164,64 @@ fn a_majority_that_has_accepted_no_write_drops_none_of_the_minority() {
         stage.expect(0, "GET page#", "nil");
     });
 }
+
+/// Cuts n2 off while both sides write, and lets `hours` pass.
+fn long_split(seed: u64, hours: u64) -> Stage {
+    let mut stage = Stage::start(seed, 3, short_grace);
+    stage.expect(0, "MSET both# old session# old", "OK");
+    stage.cut_off(&[2]);
+    stage.await_takeover(&[2]);
+    stage.await_takeover(&[0, 1]);
+    stage.expect(2, "SET both# minority", "OK");
+    stage.expect(0, "SET both# majority", "OK");
+    stage.expect(0, "DEL session#", "1");
+    stage.skip(Duration::from_hours(hours));
+    stage.run_for(Duration::from_secs(20));
+    stage
+}
+
+fn reunite(stage: &mut Stage) {
+    stage.heal();
+    stage.run_within(Duration::from_mins(3), "the sides meet", |stage| {
+        (0..3).all(|node| stage.node(node).view().placement.members().len() == 3)
+    });
+    stage.settle();
+}
+
+#[test]
+fn the_majority_wins_a_split_of_less_than_a_day() {
+    check(|seed| {
+        let mut stage = long_split(seed, 23);
+        reunite(&mut stage);
+        stage.expect(2, "GET both#", "majority");
+        stage.expect(2, "GET session#", "nil");
+    });
+}
+
+#[test]
+fn the_merge_after_a_split_of_over_a_day_is_reported() {
+    check(|seed| {
+        let mut stage = long_split(seed, 25);
+        assert!(stage.node(2).minority().is_none(), "n2 has given up the others");
+        reunite(&mut stage);
+        stage.expect_verdict("writes were dropped");
+    });
+}
+
+#[test]
+fn hosts_that_return_to_a_survivor_after_a_day_cause_no_merge() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, short_grace);
+        stage.crash(0);
+        stage.crash(1);
+        stage.await_takeover(&[2]);
+        stage.expect(2, "SET key# survivor", "OK");
+        stage.skip(Duration::from_hours(25));
+        stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
+        stage.restart(0);
+        stage.restart(1);
+        stage.settle();
+        stage.expect(0, "GET key#", "survivor");
+        assert!(stage.verdicts().iter().all(|verdict| !verdict.contains("dropped")));
+    });
+}

@@ -85,6 +85,7 @@ struct Processes {
     cancellations: RefCell<BTreeMap<usize, Option<bool>>>,
     /// The nodes that have ended, on hosts that are still switched on.
     exits: RefCell<BTreeMap<usize, Exit>>,
+    clocks: RefCell<BTreeMap<usize, Arc<SimulatedClock>>>,
     operator: Operator,
 }
 
@@ -203,6 +204,7 @@ impl Stage {
                 let elapsed =
                     u64::try_from(turmoil::sim_elapsed().unwrap_or_default().as_millis())?;
                 let clock = Arc::new(SimulatedClock::new(EPOCH.saturating_add(elapsed)));
+                processes.clocks.borrow_mut().insert(index, Arc::clone(&clock));
                 let system = Arc::clone(&clock);
                 let apply_skew =
                     || system.set_skew(skews.borrow().get(&index).copied().unwrap_or(0));
@@ -321,6 +323,11 @@ impl Stage {
     /// Sets the clock offset of a node's host, within a second.
     pub(crate) fn set_skew(&self, node: usize, millis: i64) {
         self.skews.borrow_mut().insert(node, millis);
+    }
+
+    /// Advances the monotonic clocks of all nodes, which each of them takes for a stall.
+    pub(crate) fn skip(&self, span: Duration) {
+        self.processes.clocks.borrow().values().for_each(|clock| clock.skip(span));
     }
 
     pub(crate) fn heal(&self) {

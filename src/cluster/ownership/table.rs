@@ -27,6 +27,9 @@ impl Ownership {
             self.roles.begin_reunion();
             self.roles.fence_off(FenceReason::Alone);
         }
+        for node in active_members(&table).filter(|node| last.table.get(*node).is_none()) {
+            self.roles.handle_unknown_member(node);
+        }
         let links = self.update_links(&table);
         let view = Arc::new(View::build(table, &links, Some(&last)));
         let has_moved = view.placement.id() != last.placement.id();
@@ -102,11 +105,15 @@ impl Ownership {
     }
 }
 
+fn active_members(table: &MemberTable) -> impl Iterator<Item = NodeId> {
+    let is_active =
+        |member: &&MemberInfo| !member.is_gone() && member.identity.phase == Phase::Active;
+    table.members.iter().filter(is_active).map(|member| member.identity.node)
+}
+
 /// Returns whether a dead or unknown member is active, and so may have served meanwhile.
 fn has_revived_member(last: &MemberTable, next: &MemberTable) -> bool {
-    let mut active =
-        next.members.iter().filter(|it| !it.is_gone() && it.identity.phase == Phase::Active);
-    active.any(|member| last.get(member.identity.node).is_none_or(MemberInfo::is_gone))
+    active_members(next).any(|node| last.get(node).is_none_or(MemberInfo::is_gone))
 }
 
 /// Marks this primary's slots as dirty for members that are new in the replica set and were not

@@ -212,6 +212,13 @@ impl Roles {
         lock(&self.quorum_state.machine).begin_reunion(self.context.clock.now());
     }
 
+    /// Handles an active member that was not in the member table.
+    pub(crate) fn handle_unknown_member(&self, node: NodeId) {
+        let quorum_state = &mut *lock(&self.quorum_state.machine);
+        quorum_state.handle_unknown_member(node, self.context.clock.now().since_origin());
+        self.run_quorum_effects(quorum_state, None);
+    }
+
     pub(crate) fn begin_vote(&self) -> VoteStart {
         let notices = lock(&self.quorum_state.machine).notices();
         VoteStart { at: self.context.clock.now(), fences: self.fence.count(), notices }

@@ -405,8 +405,7 @@ impl QuorumState {
             Some(Ruling::Rebut | Ruling::Defer) => return false,
             Some(Ruling::Yield(kind)) => Some(kind),
             Some(Ruling::Merge) => {
-                self.rivals.clear();
-                self.effects.push_back(QuorumEffect::ReportMerge(notice.duration));
+                self.begin_merge(notice.duration);
                 None
             }
             None => None,
@@ -444,6 +443,20 @@ impl QuorumState {
             self.concede(kind, &notice.by, defeat.is_some());
         }
         true
+    }
+
+    /// Handles an active member that was not in the member table. If this node has run for a day,
+    /// a rival has been apart for that long. Both sides have then dropped their exclusions, so no
+    /// notice announces their merge.
+    pub(crate) fn handle_unknown_member(&mut self, node: NodeId, uptime: Duration) {
+        if self.is_rival(node) && uptime >= ABSENCE_MAX {
+            self.begin_merge(uptime);
+        }
+    }
+
+    fn begin_merge(&mut self, time_apart: Duration) {
+        self.rivals.clear();
+        self.effects.push_back(QuorumEffect::ReportMerge(time_apart));
     }
 
     /// Returns the answer to an obsolete notice, if this node has had a majority all along. It
