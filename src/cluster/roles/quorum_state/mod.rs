@@ -261,7 +261,8 @@ impl QuorumState {
     ) -> Option<Tally> {
         let revision = self.voters.revision();
         self.voters.update(census, attendance, &self.tally);
-        if self.voters.revision() != revision {
+        // A new node may be the first to see a minority become a majority, and drop its rivals.
+        if self.voters.revision() != revision && !self.is_undefeated_minority() {
             self.mandate = self.voters.counted().collect();
         }
         if self.tally.quorum != Quorum::Majority
@@ -280,6 +281,13 @@ impl QuorumState {
             && !attendance.alive_elsewhere.is_empty();
         let awaits_reunion = self.awaits_reunion(census, attendance, &tally, now);
         (!is_premature && !awaits_reunion).then_some(tally)
+    }
+
+    /// Returns whether this process has served and lacks a majority, but has met no other side.
+    fn is_undefeated_minority(&self) -> bool {
+        matches!(self.state, ServiceState::Waiting | ServiceState::Provisional)
+            && (self.confirmed_at.is_some() || self.has_journal)
+            && !self.exclusions.is_pending
     }
 
     /// Records that this node, which serves without a majority, has met another side.

@@ -226,6 +226,20 @@ fn a_minority_that_has_grown_yields_unless_the_others_were_forgotten() {
     }
 }
 
+#[test]
+fn a_minority_knows_its_rivals_although_a_new_node_has_dropped_them_first() {
+    for policy in [MinorityPolicy::Serve, MinorityPolicy::Refuse] {
+        let mut node = Subject::among(0, 3, policy);
+        node.write_off(&[1, 2]);
+        assert_ne!(node.round(&[], &[]), Some(Quorum::Majority));
+        node.member(3);
+        node.member(4);
+        node.peers = Some(VoterReport { revision: 1, ..VoterReport::default() });
+        assert_eq!(node.round(&[3, 4], &[]), Some(Quorum::Majority));
+        assert!(node.is_rebutted_by(&[1, 2]));
+    }
+}
+
 impl Subject {
     /// Delivers the notice of a second majority that has been apart for a minute. Returns the
     /// defeat, and whether this node sends a rebuttal.
