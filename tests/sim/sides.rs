@@ -147,6 +147,34 @@ fn a_minority_that_new_nodes_make_a_majority_still_yields() {
     });
 }
 
+/// n1 and n2 are the first majority, and new nodes make n0 a second one.
+fn restart_of_two_majorities(seed: u64, loser: &[usize], winner: &[usize]) {
+    let mut stage = Stage::start(seed, 3, short_grace);
+    stage.cut_off(&[0]);
+    stage.await_takeover(&[0]);
+    stage.add_node();
+    stage.add_node();
+    stage.cut_off(&[1, 2]);
+    stage.run_for(Duration::from_secs(12));
+    stage.await_takeover(&[0, 3, 4]);
+    stage.expect(loser[0], "SET key# loser", "OK");
+    stage.expect(winner[0], "SET key# winner", "OK");
+    stage.run_for(Duration::from_secs(5));
+    stage.stop_together(loser);
+    stage.stop_together(winner);
+    stage.heal();
+    (0..5).for_each(|node| stage.restart(node));
+    stage.settle();
+    stage.expect(0, "GET key#", "winner");
+    loser.iter().for_each(|node| stage.expect_set_aside(*node, &["loser"]));
+}
+
+#[test]
+fn a_restart_of_two_majorities_sets_the_earlier_one_aside() {
+    check(|seed| restart_of_two_majorities(seed + 80, &[1, 2], &[0, 3, 4]));
+    check(|seed| restart_of_two_majorities(seed, &[0, 3, 4], &[1, 2]));
+}
+
 #[test]
 fn a_majority_that_has_accepted_no_write_drops_none_of_the_minority() {
     check(|seed| {

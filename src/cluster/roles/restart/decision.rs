@@ -35,7 +35,7 @@ use chickadee_base::hlc;
 use chickadee_base::types::{NodeId, SLOTS, SlotSet};
 use chickadee_peer::wire::split::Resumption;
 
-use super::warm_restart::UNKNOWN_CLOCK;
+use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
 use crate::fault_injection::Rule;
 use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, RESIGN_WAIT, TOMBSTONE_AGE_MIN};
 
@@ -165,7 +165,7 @@ pub(crate) struct Evidence {
     pub(super) snapshot: Option<OwnSnapshot>,
     /// While the snapshot is being loaded, the duration of a stall; zero without one.
     pub(super) load_stall: Option<Duration>,
-    /// Whether all slots are served by members that have never had the snapshot's data.
+    /// Whether members that have never had the snapshot's data serve all slots, or are about to.
     pub(super) is_served_apart: bool,
     /// Whether a slot is about to start from the snapshot, because no node has a better copy.
     pub(super) is_needed: bool,
@@ -321,6 +321,19 @@ impl Evidence {
         }
         former.subtract(current);
         former
+    }
+
+    /// Returns the peer that was the last to stop in order with a majority, if it did so after the
+    /// snapshot and outside its ring. If either has started slots without the other, that peer's
+    /// side prevails.
+    pub(super) fn later_outsider(&self) -> Option<NodeId> {
+        let clock = self.snapshot.as_ref()?.facts.clock;
+        let has_stopped_later = |peer: &Witness| {
+            peer.clock > clock && peer.clock != LOADING && !peer.has_crashed() && !peer.was_isolated
+        };
+        let later = self.peers.iter().filter(|(_, peer)| has_stopped_later(peer));
+        let (last, _) = later.max_by_key(|(_, peer)| peer.clock)?;
+        (!self.ring.contains(last)).then_some(*last)
     }
 
     /// Returns the clock of the newest write that was certainly accepted without the snapshot.

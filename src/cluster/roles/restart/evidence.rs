@@ -139,8 +139,10 @@ impl Roles {
         let late_members = if is_outlived { BTreeMap::new() } else { self.late_members() };
         let lacks_own_data =
             |node| self.context.options.former.is_empty() || late_members.contains_key(&node);
+        let has_lost_split = evidence.own.lag == Some(SnapshotLag::Complete)
+            && evidence.later_outsider().is_some_and(|node| late_members.contains_key(&node));
         evidence.is_served_apart = evidence.own.in_sync.is_empty()
-            && self.reports.cover_all_among(&SlotSet::new(), lacks_own_data);
+            && (has_lost_split || self.reports.cover_all_among(&SlotSet::new(), lacks_own_data));
         evidence
     }
 
@@ -285,9 +287,10 @@ impl Roles {
         self.review_own_records(evidence, facts);
         let is_served = self.reports.cover_all(&SlotSet::new());
         // A node that has been down may have stored a record from before this snapshot.
-        let records = evidence.peers.values().filter_map(|peer| {
-            peer.resumption
-                .filter(|record| record.at > clock || is_served && !peer.in_sync.is_empty())
+        let outsider = evidence.later_outsider();
+        let records = evidence.peers.iter().filter_map(|(node, peer)| {
+            let is_current = outsider == Some(*node) || is_served && !peer.in_sync.is_empty();
+            peer.resumption.filter(|record| record.at > clock || is_current)
         });
         let record = records.min_by_key(|record| record.complete_until);
         let has_resumed = with_copies()
