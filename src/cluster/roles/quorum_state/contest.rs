@@ -71,8 +71,9 @@ impl QuorumState {
         }
         let is_contest = is_of_other_side && !is_forgotten;
         let Some(rival) = notice.by.iter().filter_map(|node| self.rivals.get(node)).max() else {
-            // This is the original side.
-            let was_member = own.severity.is_some() || !notice.by.is_disjoint(&self.mandate);
+            // This is the original side. Without an exclusion of its own, the authors are
+            // strangers, or it has prevailed and has readmitted the first of them.
+            let was_member = own.severity.is_some();
             let is_challenger =
                 was_member && !is_known && !has_forgotten && !notice.by.is_subset(&self.mandate);
             let was_away =

@@ -315,6 +315,13 @@ fn a_node_that_is_cut_off_yields_only_for_a_day() {
 }
 
 #[test]
+fn the_winner_rebuts_the_rest_of_a_side_after_readmitting_its_first_node() {
+    let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+    assert_eq!(node.round(&[1], &[2]), Some(Quorum::Majority));
+    assert_eq!(node.contests(&[2, 3, 4], Severity::Removed, UNAWARE), (None, true));
+}
+
+#[test]
 fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
     let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
     assert_eq!(node.contests(&[7, 8], Severity::Removed, UNAWARE), (None, true));
