@@ -193,8 +193,8 @@ fn a_majority_that_has_accepted_no_write_drops_none_of_the_minority() {
     });
 }
 
-/// Cuts n2 off while both sides write, and lets `hours` pass.
-fn long_split(seed: u64, hours: u64) -> Stage {
+/// Cuts n2 off until each side has taken the other off the ring, and lets both write.
+fn diverged_sides(seed: u64) -> Stage {
     let mut stage = Stage::start(seed, 3, short_grace);
     stage.expect(0, "MSET both# old session# old", "OK");
     stage.cut_off(&[2]);
@@ -203,6 +203,11 @@ fn long_split(seed: u64, hours: u64) -> Stage {
     stage.expect(2, "SET both# minority", "OK");
     stage.expect(0, "SET both# majority", "OK");
     stage.expect(0, "DEL session#", "1");
+    stage
+}
+
+fn long_split(seed: u64, hours: u64) -> Stage {
+    let mut stage = diverged_sides(seed);
     stage.skip(Duration::from_hours(hours));
     stage.run_for(Duration::from_secs(20));
     stage
@@ -251,5 +256,40 @@ fn hosts_that_return_to_a_survivor_after_a_day_cause_no_merge() {
         stage.settle();
         stage.expect(0, "GET key#", "survivor");
         assert!(stage.verdicts().iter().all(|verdict| !verdict.contains("dropped")));
+    });
+}
+
+#[test]
+fn a_majority_that_restarts_during_the_split_still_wins() {
+    check(|seed| {
+        let mut stage = diverged_sides(seed);
+        stage.expect(2, "SET own# minority", "OK");
+        stage.stop_together(&[0, 1]);
+        stage.restart(0);
+        stage.restart(1);
+        stage.await_roles(&[0, 1]);
+        reunite(&mut stage);
+        stage.expect(2, "GET both#", "majority");
+        stage.expect(2, "GET session#", "nil");
+        stage.expect(0, "GET own#", "minority");
+    });
+}
+
+#[test]
+fn the_merge_with_a_second_majority_that_has_restarted_is_reported() {
+    check(|seed| {
+        let mut stage = diverged_sides(seed);
+        stage.stop(2);
+        stage.restart(2);
+        stage.run_for(Duration::from_secs(7));
+        stage.form(2);
+        stage.await_roles(&[2]);
+        stage.expect(2, "SET both# minority", "OK");
+        stage.run_for(Duration::from_secs(5));
+        stage.stop(2);
+        stage.restart(2);
+        stage.await_roles(&[2]);
+        reunite(&mut stage);
+        stage.await_verdict("writes were dropped");
     });
 }

@@ -236,6 +236,13 @@ impl Roles {
         start: VoteStart,
     ) -> Option<Tally> {
         let census = self.census(view);
+        let implied =
+            lock(&self.quorum_state.machine).implied_exclusion(&census, attendance, start.at);
+        if let Some(notice) = implied
+            && let Some(sender) = notice.by.first()
+        {
+            self.handle_exclusion(*sender, &notice);
+        }
         let quorum_state = &mut *lock(&self.quorum_state.machine);
         if self.is_void(quorum_state, start) {
             return None;
@@ -335,6 +342,10 @@ impl Roles {
     pub(crate) fn handle_rebuttal(&self, sender: NodeId, notice: &ExclusionNotice) {
         if self.is_rival(sender) {
             self.handle_exclusion(sender, notice);
+        } else {
+            let quorum_state = &mut *lock(&self.quorum_state.machine);
+            quorum_state.handle_unexpected_rebuttal(notice, self.fenced().is_some());
+            self.run_quorum_effects(quorum_state, None);
         }
     }
 

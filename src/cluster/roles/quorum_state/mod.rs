@@ -15,11 +15,13 @@
 //! With `cluster.minority = "refuse"`, a waiting node does not become provisional.
 //!
 //! `voters` holds the set that is counted, and `contest` decides between two majorities.
-//! `roles::quorum` feeds the machine and carries out its effects.
+//! `unannounced` covers the sides that have forgotten each other. `roles::quorum` feeds the machine
+//! and carries out its effects.
 
 pub(crate) mod contest;
 #[cfg(test)]
 mod tests;
+mod unannounced;
 pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -453,20 +455,6 @@ impl QuorumState {
         true
     }
 
-    /// Handles an active member that was not in the member table. If this node has run for a day,
-    /// a rival has been apart for that long. Both sides have then dropped their exclusions, so no
-    /// notice announces their merge.
-    pub(crate) fn handle_unknown_member(&mut self, node: NodeId, uptime: Duration) {
-        if self.is_rival(node) && uptime >= ABSENCE_MAX {
-            self.begin_merge(uptime);
-        }
-    }
-
-    fn begin_merge(&mut self, time_apart: Duration) {
-        self.rivals.clear();
-        self.effects.push_back(QuorumEffect::ReportMerge(time_apart));
-    }
-
     /// Returns the answer to an obsolete notice, if this node has had a majority all along. It
     /// makes a rival yield, even one that this node has never seen.
     pub(crate) fn rebuttal(
@@ -487,6 +475,11 @@ impl QuorumState {
     /// Returns whether a node may be in another majority.
     pub(crate) fn is_rival(&self, node: NodeId) -> bool {
         self.rivals.contains_key(&node)
+    }
+
+    fn begin_merge(&mut self, time_apart: Duration) {
+        self.rivals.clear();
+        self.effects.push_back(QuorumEffect::ReportMerge(time_apart));
     }
 
     fn is_obsolete(&self, notice: &ExclusionNotice, context: NoticeContext, now: Instant) -> bool {
