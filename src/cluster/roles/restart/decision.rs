@@ -35,7 +35,7 @@ use chickadee_base::hlc;
 use chickadee_base::types::{NodeId, SLOTS, SlotSet};
 use chickadee_peer::wire::split::Resumption;
 
-use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
+use super::warm_restart::UNKNOWN_CLOCK;
 use crate::fault_injection::Rule;
 use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, RESIGN_WAIT, TOMBSTONE_AGE_MIN};
 
@@ -323,17 +323,16 @@ impl Evidence {
         former
     }
 
-    /// Returns the peer that was the last to stop in order with a majority, if it did so after the
-    /// snapshot and outside its ring. If either has started slots without the other, that peer's
-    /// side prevails.
-    pub(super) fn later_outsider(&self) -> Option<NodeId> {
-        let clock = self.snapshot.as_ref()?.facts.clock;
-        let has_stopped_later = |peer: &Witness| {
-            peer.clock > clock && peer.clock != LOADING && !peer.has_crashed() && !peer.was_isolated
+    /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring
+    /// until the same stop or a later one. A record that either has of the other is then current.
+    pub(super) fn has_resumed_apart(&self, node: NodeId) -> bool {
+        let (Some(snapshot), Some(peer)) = (&self.snapshot, self.peers.get(&node)) else {
+            return false;
         };
-        let later = self.peers.iter().filter(|(_, peer)| has_stopped_later(peer));
-        let (last, _) = later.max_by_key(|(_, peer)| peer.clock)?;
-        (!self.ring.contains(last)).then_some(*last)
+        let has_run_as_long =
+            peer.clock.saturating_add(clock_span(RESIGN_WAIT)) >= snapshot.facts.clock;
+        let had_majority = peer.lag.is_some() && !peer.has_crashed() && !peer.was_isolated;
+        had_majority && has_run_as_long && !peer.in_sync.is_empty() && !self.ring.contains(&node)
     }
 
     /// Returns the clock of the newest write that was certainly accepted without the snapshot.

@@ -140,7 +140,7 @@ impl Roles {
         let lacks_own_data =
             |node| self.context.options.former.is_empty() || late_members.contains_key(&node);
         let has_lost_split = evidence.own.lag == Some(SnapshotLag::Complete)
-            && evidence.later_outsider().is_some_and(|node| late_members.contains_key(&node));
+            && late_members.keys().any(|node| evidence.has_resumed_apart(*node));
         evidence.is_served_apart = evidence.own.in_sync.is_empty()
             && (has_lost_split || self.reports.cover_all_among(&SlotSet::new(), lacks_own_data));
         evidence
@@ -287,9 +287,9 @@ impl Roles {
         self.review_own_records(evidence, facts);
         let is_served = self.reports.cover_all(&SlotSet::new());
         // A node that has been down may have stored a record from before this snapshot.
-        let outsider = evidence.later_outsider();
         let records = evidence.peers.iter().filter_map(|(node, peer)| {
-            let is_current = outsider == Some(*node) || is_served && !peer.in_sync.is_empty();
+            let is_current =
+                evidence.has_resumed_apart(*node) || is_served && !peer.in_sync.is_empty();
             peer.resumption.filter(|record| record.at > clock || is_current)
         });
         let record = records.min_by_key(|record| record.complete_until);
