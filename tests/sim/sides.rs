@@ -172,7 +172,9 @@ fn restart_of_two_majorities(seed: u64, early: &[usize], late: &[usize]) {
         "late" => (early, "early"),
         other => panic!("neither side has won: {other}"),
     };
-    loser.iter().for_each(|node| stage.expect_set_aside(*node, &[value]));
+    for node in loser {
+        stage.expect_set_aside(*node, &[value]);
+    }
 }
 
 #[test]
