@@ -12,8 +12,8 @@ fn filled(key: &Key, clock: u64, byte: u8) -> Record {
 fn a_borrowed_value_outlives_each_change_of_its_key() {
     let (of, key) = (slot(7), key(0, "page"));
     let changes: [&dyn Fn(&mut Shard); 4] = [
-        &|shard| _ = shard.put(of, filled(&key, 2, 2).as_ref()),
-        &|shard| _ = shard.put(of, sized(&key, 2, 10).as_ref()),
+        &|shard| shard.put(of, filled(&key, 2, 2).as_ref()),
+        &|shard| shard.put(of, sized(&key, 2, 10).as_ref()),
         &|shard| _ = shard.remove(of, key.stored(), Version::MAX),
         &|shard| {
             let edit = Edit { at: 5, part: b"new", expires_at: None };
