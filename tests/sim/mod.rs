@@ -109,18 +109,20 @@ const BROKEN_RULE_SEEDS: u64 = 50;
 /// The seeds that are tried first for a disabled rule, where seed 0 does not notice it. An outdated
 /// entry costs only time. `a_broken_rule_is_found` prints the current seeds.
 const LAST_KNOWN_SEEDS: &[(Rule, u64)] = &[
+    (Rule::Acks, 1),
     (Rule::DirtyBits, 7),
     (Rule::FailoverPings, 7),
     (Rule::Fence, 1),
-    (Rule::FormerReplicaKeeps, 5),
-    (Rule::HeldReads, 2),
+    (Rule::FormerReplicaKeeps, 17),
+    (Rule::Groups, 3),
+    (Rule::HeldReads, 5),
     (Rule::InvalidateAfterGap, 13),
     (Rule::PartsFollowChanges, 1),
     (Rule::PrimaryRole, 2),
     (Rule::Receipts, 5),
     (Rule::RedirectBlocked, 1),
     (Rule::RepeatOnlyHarmless, 7),
-    (Rule::StaleCommands, 6),
+    (Rule::StaleCommands, 1),
     (Rule::UnknownIsReported, 4),
     (Rule::WakeBlocked, 1),
 ];

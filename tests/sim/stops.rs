@@ -1,5 +1,4 @@
-//! Worlds whose only faults are graceful stops. They overlap, in any number and order, among up to
-//! seven nodes.
+//! Worlds of graceful stops. They overlap, in any number and order, among up to seven nodes.
 //!
 //! No acknowledged write may be lost as long as one node keeps running, or all nodes restart before
 //! they are removed from the ring. Writes are accepted with one copy, so a stopping node often has
@@ -70,9 +69,10 @@ pub(crate) fn script_for_rule(rule: Rule) -> Script {
         let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
         return Script { short_grace: true, ..world(3, faults) };
     }
-    // The first node returns with its older copies before the second is declared dead.
-    let faults = vec![stop(0, 0, 2_600), stop(2, 2_000, 5_000)];
-    world(3, faults)
+    // The first node crashes, and returns without copies before the second is declared dead. With
+    // a snapshot, it would wait for any silent member, paused or not.
+    let crash = Fault { kind: Kind::Crash, node: 0, after: 0, lasts: 8_000 };
+    world(3, vec![crash, stop(2, 6_000, 8_000)])
 }
 
 fn run(worlds: &[(u64, Script)]) {
@@ -92,8 +92,13 @@ fn overlapping_stops_lose_nothing() {
 
 #[test]
 fn the_last_copy_outlives_its_node_and_an_older_one_waits_for_it() {
-    run(&[(0, script_for_rule(Rule::Custody)), (1, script_for_rule(Rule::PausedIsAwaited))]);
+    // The first node returns with its older copies before the second is declared dead.
+    let older_copy = world(3, vec![stop(0, 0, 2_600), stop(2, 2_000, 5_000)]);
+    let no_copy = script_for_rule(Rule::PausedIsAwaited);
+    run(&[(0, script_for_rule(Rule::Custody)), (1, older_copy.clone()), (2, no_copy.clone())]);
     // Without a custodian, the newest copy is only in the snapshot of a paused node.
-    let spec = WorldSpec::from_seed(1).with_script(script_for_rule(Rule::PausedIsAwaited));
-    assert!(spec.without(Rule::Custody).run(true).is_some());
+    for script in [older_copy, no_copy] {
+        let spec = WorldSpec::from_seed(1).with_script(script);
+        assert!(spec.without(Rule::Custody).run(true).is_some());
+    }
 }
