@@ -71,14 +71,15 @@ impl QuorumState {
         }
         let is_contest = is_of_other_side && !is_forgotten;
         let Some(rival) = notice.by.iter().filter_map(|node| self.rivals.get(node)).max() else {
-            // This is the original side. Without an exclusion of its own, the authors are
-            // strangers, or it has prevailed and has readmitted the first of them.
-            let was_member = own.severity.is_some();
+            // This is the original side. It has no exclusion of its own if it has just resumed, or
+            // has prevailed and has readmitted the first author. It is not idle in either case.
+            let has_excluded = own.severity.is_some();
+            let was_member = has_excluded || !notice.by.is_disjoint(&self.mandate);
             let is_challenger =
                 was_member && !is_known && !has_forgotten && !notice.by.is_subset(&self.mandate);
             let was_away =
                 own.was_suspended && notice.duration > own.duration.saturating_add(NOTICED_WITHIN);
-            let is_idle = notice.severity == Severity::Removed && !own.has_written;
+            let is_idle = has_excluded && notice.severity == Severity::Removed && !own.has_written;
             let yields = is_challenger && (was_away || is_idle);
             let ruling = if yields { Ruling::Yield(DefeatKind::Rival) } else { Ruling::Rebut };
             return (is_contest && is_obsolete).then_some(ruling);

@@ -322,6 +322,16 @@ fn the_winner_rebuts_the_rest_of_a_side_after_readmitting_its_first_node() {
 }
 
 #[test]
+fn a_suspended_majority_yields_before_it_has_excluded_anybody() {
+    let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
+    assert_eq!(node.round(&[1, 2], &[]), Some(Quorum::Majority));
+    // The first round after the suspension finds only its companion.
+    assert_eq!(node.round(&[1], &[2]), Some(Quorum::Majority));
+    let own = OwnSide { was_suspended: true, ..UNAWARE };
+    assert_eq!(node.contests(&[2, 3, 4], Severity::Removed, own), (Some(DefeatKind::Rival), false));
+}
+
+#[test]
 fn an_idle_cluster_rebuts_nodes_that_it_has_long_forgotten() {
     let mut node = Subject::among(0, 3, MinorityPolicy::Serve);
     assert_eq!(node.contests(&[7, 8], Severity::Removed, UNAWARE), (None, true));
