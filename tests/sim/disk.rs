@@ -62,6 +62,11 @@ impl SimulatedDisk {
         !lock(&self.0).delay.is_zero()
     }
 
+    /// Returns whether an access takes no time.
+    pub(crate) fn is_instant(&self) -> bool {
+        !self.is_slow() && lock(&self.0).latency.is_zero()
+    }
+
     pub(crate) fn is_stalled(&self, now: Duration) -> bool {
         now < lock(&self.0).stalled_until
     }

@@ -31,6 +31,8 @@ pub(super) struct KeyCopy {
 pub(super) struct NodeView {
     pub(super) copies: Vec<KeyCopy>,
     pub(super) primary_slots: SlotSet,
+    /// Whether it has any slot in sync. Most slots have no watched key.
+    pub(super) has_copies: bool,
     pub(super) ring_size: usize,
     pub(super) ring_id: u64,
     pub(super) is_active: bool,
@@ -54,7 +56,8 @@ impl FileView {
 pub(super) struct HostView {
     pub(super) node: Option<NodeView>,
     pub(super) files: BTreeMap<String, FileView>,
-    pub(super) is_disk_slow: bool,
+    pub(super) is_disk_instant: bool,
+    is_disk_slow: bool,
     pub(super) is_disk_stalled: bool,
 }
 
@@ -135,6 +138,7 @@ impl Observer {
             HostView {
                 node: stage.running_node(host).map(|node| self.node_view(&node)),
                 files: files.collect(),
+                is_disk_instant: disk.is_instant(),
                 is_disk_slow: disk.is_slow(),
                 is_disk_stalled: disk.is_stalled(now),
             }
@@ -162,6 +166,7 @@ impl Observer {
         NodeView {
             copies: self.keys.iter().map(copy_of).collect(),
             primary_slots,
+            has_copies: cluster.own_held() > 0,
             ring_size: view.placement.members().len(),
             ring_id: view.placement.id().get(),
             is_active: view.phase == Phase::Active,

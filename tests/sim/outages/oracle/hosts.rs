@@ -49,8 +49,9 @@ pub(super) struct Host {
     /// The writes in the snapshot at the last boot, and the last era before that boot.
     pub(super) boot_writes: Rc<BTreeSet<WriteId>>,
     pub(super) boot_era: u32,
-    /// The last era in which the node was live, and the size of its ring then.
+    /// The last era in which the node had a copy in sync, if only of a slot without keys.
     live_era: u32,
+    /// The size of its ring when it was last live.
     ring_size: usize,
     /// Whether its last live process has ended without a snapshot, or its disk was replaced.
     pub(super) has_crashed: bool,
@@ -77,6 +78,8 @@ pub(super) struct Hosts {
     troubled_at: Duration,
     /// Whether nodes serve without the data of an absent host, so that two histories may meet.
     pub(super) is_forked: bool,
+    /// Whether those nodes have all begun with empty disks, and so are another cluster.
+    pub(super) is_rebuilt: bool,
     /// Whether the operator has asked for snapshots, and so accepts that a crash rolls keys back.
     pub(super) keeps_snapshots: bool,
     /// The last time at which a host that has been active was not running, or was leaving.
@@ -95,6 +98,7 @@ impl Hosts {
             waiting_since: Duration::ZERO,
             troubled_at: Duration::ZERO,
             is_forked: false,
+            is_rebuilt: false,
             keeps_snapshots: false,
             member_missed_at: Duration::ZERO,
         }
@@ -188,6 +192,7 @@ impl Hosts {
                 let has_other_history = |host: usize| self.view(host).snapshot().is_some();
                 let is_fork = self.those(|host| host.power == Power::Off).any(has_other_history);
                 self.is_forked |= is_fork;
+                self.is_rebuilt |= is_fork && !self.any(|it| it.power.is_on() && it.live_era > 0);
             }
             Event::Ended(host, Exit::Left) => {
                 assert!(self.all[host].is_leaving, "n{host} has left after a cancellation");
@@ -235,12 +240,16 @@ impl Hosts {
             }
         }
         let has_era = self.any(|it| it.is_live) && self.since(self.era_began) >= CONTACT_TIME * 2;
+        let has_live_node = self.any(|it| it.is_live);
         for (host, view) in self.all.iter_mut().zip(&self.seen.hosts) {
             if view.is_disk_stalled {
                 host.usable_since = now;
             }
             let Some(node) = &view.node else { continue };
             host.was_active |= node.is_active;
+            if has_live_node && node.has_copies {
+                host.live_era = self.era;
+            }
             if host.is_live {
                 host.ring_size = node.ring_size;
             }
@@ -262,6 +271,7 @@ impl Hosts {
             self.waiting_since = now;
         }
         self.is_forked &= !self.is_whole_for(MERGE_TIME);
+        self.is_rebuilt &= self.is_forked;
         let is_missed = |it: &Host| it.is_leaving || it.power != Power::Running || !it.is_live;
         if self.any(|it| it.was_active && is_missed(it)) {
             self.member_missed_at = now;

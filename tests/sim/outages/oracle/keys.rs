@@ -2,8 +2,8 @@
 //!
 //! A host becomes a holder when it has the current value in sync. It stays one while it is down,
 //! until the key changes, or others resume the slot or serve it for `cluster.ring_grace`. A node
-//! that discards its copy stays a holder, because that excuses nothing. A key may be wrong only
-//! after one of these:
+//! that discards its copy stays a holder, because that excuses nothing, unless the copy was surplus
+//! and its dismissal was in flight at a crash. A key may be wrong only after one of these:
 //!
 //! - crashes and empty disks have destroyed the copies of all holders;
 //! - the holders were absent from a running cluster for `cluster.ring_grace`, or at the end of
@@ -11,7 +11,9 @@
 //! - in their absence, a crashed majority has gone back to kept snapshots, empty nodes have
 //!   accepted a write, or nodes that cannot know of the value have served their own data;
 //! - the holders' snapshots are two days old, and a host that may have served later cannot tell;
-//! - a minority has written the value, while another history of the cluster was absent.
+//! - a minority has written the value, while another history of the cluster was absent;
+//! - a cluster that was rebuilt on new disks is down to one host, while a host of the old cluster
+//!   is absent. The manual lets a single node join the other cluster with its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,6 +24,9 @@ use crate::outages::observation::{HostView, KeyCopy};
 use crate::outages::story::host_names;
 use crate::outages::workload::{Write, WriteId};
 use crate::stage::Exit;
+
+/// The time within which a message of a crashed node has arrived, and its effect is observed.
+const IN_FLIGHT_TIME: Duration = Duration::from_millis(250);
 
 /// A wrong value in a primary's memory. It is a violation once a client reads it.
 #[derive(Clone)]
@@ -44,6 +49,8 @@ pub(super) struct KeyRecord {
     holders: BTreeMap<usize, Duration>,
     /// The replicas that may have begun their last snapshots before that write arrived.
     stopping_replicas: Vec<usize>,
+    /// The time of a crash at which more nodes than configured had the value in sync.
+    surplus_at: Option<Duration>,
     /// The last hosts that had the current value in sync, and the era of that.
     pub(super) last_in_sync: Vec<usize>,
     synced_era: u32,
@@ -143,13 +150,17 @@ impl KeyRecord {
         let index = self.index;
         match event {
             Event::Crashed(crashed) => {
+                let copies = hosts.seen.hosts.iter().filter(|view| self.is_in_sync_at(view));
+                if copies.count() > usize::from(hosts.settings.copies) {
+                    self.surplus_at = Some(hosts.seen.now);
+                }
                 for host in crashed {
                     self.lose_memory(*host, hosts, findings);
                 }
             }
             // A slow save may happen to include a later write, but its clock does not promise that.
             Event::Ended(host, Exit::Stopped)
-                if self.stopping_replicas.contains(&host) && hosts.view(host).is_disk_slow =>
+                if self.stopping_replicas.contains(&host) && !hosts.view(host).is_disk_instant =>
             {
                 self.destroy_copy(host, findings);
             }
@@ -166,7 +177,12 @@ impl KeyRecord {
                 self.stopping_replicas.extend(joiners);
             }
             Event::Booted(host) => self.stopping_replicas.retain(|replica| *replica != host),
-            Event::Wiped(host) | Event::Retired(host) => self.destroy_copy(host, findings),
+            Event::Wiped(host) | Event::Retired(host) => {
+                self.destroy_copy(host, findings);
+                let members = hosts.those(|it| it.eras.contains(&self.write_era));
+                self.is_contested |=
+                    hosts.is_rebuilt && members.filter(|member| *member != host).count() == 1;
+            }
             Event::WritesSent(writes) => {
                 if let Some(write) = writes.iter().find(|write| write.key == index) {
                     self.writes.push(*write);
@@ -238,7 +254,19 @@ impl KeyRecord {
         }
     }
 
+    /// Releases the running holders that a primary has dismissed just before its crash.
+    fn release_dismissed(&mut self, hosts: &Hosts, findings: &mut Findings) {
+        if self.surplus_at.is_some_and(|crash| hosts.since(crash) <= IN_FLIGHT_TIME) {
+            for host in hosts.those(|host| host.is_live) {
+                if !self.is_in_memory(hosts.view(host).copy(self.index)) {
+                    self.destroy_copy(host, findings);
+                }
+            }
+        }
+    }
+
     pub(super) fn observe(&mut self, hosts: &Hosts, findings: &mut Findings) {
+        self.release_dismissed(hosts, findings);
         let in_sync: Vec<_> =
             (0..hosts.all.len()).filter(|host| self.is_in_sync_at(hosts.view(*host))).collect();
         // A replica may keep an excused value until the repair that follows its sync.
@@ -263,10 +291,11 @@ impl KeyRecord {
             self.is_contested |= self.holders.is_empty() && hosts.is_forked && hosts.is_minority();
             self.holders.clear();
         }
+        let has_primary = hosts.seen.primaries(self.index).next().is_some();
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain(|host, missed| {
             let view = hosts.view(*host);
-            *missed += if is_served { hosts.step } else { Duration::ZERO };
+            *missed += if is_served && has_primary { hosts.step } else { Duration::ZERO };
             *missed + CONTACT_TIME < hosts.settings.ring_grace
                 && (self.is_in_memory(view.copy(self.index)) || self.is_in_snapshot(view))
         });
