@@ -9,6 +9,9 @@ use bytes::Bytes;
 use chickadee_base::types::{NodeId, WallMillis};
 use chickadee_command::{CommandSpec, Runs};
 use chickadee_peer::Call;
+use chickadee_peer::wire::envelope::PART_CONTEXT_MAX;
+use chickadee_peer::wire::key_list::LIST_OVERHEAD_MAX;
+use chickadee_peer::wire::message::HEAD_MAX;
 use chickadee_system::runtime::buffer_pool::PooledBuffer;
 use chickadee_system::runtime::tasks::{BoxFuture, lock};
 use smallvec::SmallVec;
@@ -18,6 +21,9 @@ use crate::call::identity::OpenCall;
 
 /// The initial capacity of a request or an answer, in bytes: enough for a typical pipeline.
 pub(crate) const INITIAL_CAPACITY: usize = 2048;
+/// The most bytes that a bundle of one operation adds to it: a header, a context, a call's id and
+/// the fields of a key list.
+pub(crate) const OVERHEAD_MAX: usize = HEAD_MAX + PART_CONTEXT_MAX + 32 + LIST_OVERHEAD_MAX;
 /// The bundles for which an idle connection keeps memory.
 const IDLE_BUNDLES_MAX: usize = 4;
 
@@ -26,7 +32,7 @@ pub(crate) const fn may_be_bundled(spec: &CommandSpec) -> bool {
     matches!(spec.runs, Runs::Slot | Runs::FanOut(_)) && !spec.lengthens()
 }
 
-/// The bundles of one connection, or of one command that is split by slot.
+/// The bundles of one connection.
 #[derive(Default)]
 pub struct Bundles(pub(crate) Mutex<BundleList>);
 
@@ -78,7 +84,7 @@ pub(crate) struct BundleList {
     pub(crate) futures: Vec<SentBundle>,
     /// The number of the next bundle.
     pub(crate) next: u32,
-    /// The slow log, if these are the bundles of a connection.
+    /// The connection's slow log.
     pub(crate) slow_log: Option<RunTimeSink>,
 }
 
@@ -94,6 +100,18 @@ pub(crate) struct Bundle {
     pub(crate) has_long_part: bool,
     /// The call, once the bundle is sent.
     pub(crate) sent: Option<BundleCall>,
+}
+
+impl Bundle {
+    /// Opens a bundle with space for `capacity` bytes.
+    #[inline]
+    pub(crate) fn new(number: u32, to: NodeId, opened_at: WallMillis, capacity: usize) -> Self {
+        let mut request =
+            PooledBuffer::with_capacity(INITIAL_CAPACITY.max(capacity + OVERHEAD_MAX));
+        request.extend_from_slice(&[0; HEAD_MAX]);
+        let members = SmallVec::new();
+        Self { number, to, opened_at, request, members, has_long_part: false, sent: None }
+    }
 }
 
 /// A command of a bundle.

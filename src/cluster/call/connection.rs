@@ -107,7 +107,22 @@ impl ConnectionState {
         route: Option<Route>,
         is_write: bool,
     ) -> OrderGuard {
-        let (index, is_first) = self.commands.push(slot, route, is_write);
+        self.guard(self.commands.push(slot, route, is_write))
+    }
+
+    /// Like [`Self::join_as`], for many commands that are sent at once. `joined` must keep each
+    /// guard, because the order is locked.
+    pub(crate) fn join_all(
+        self: &Arc<Self>,
+        commands: &[(Slot, Route)],
+        is_write: bool,
+        mut joined: impl FnMut(OrderGuard),
+    ) {
+        self.commands.push_all(commands, is_write, |pushed| joined(self.guard(pushed)));
+    }
+
+    #[inline]
+    fn guard(self: &Arc<Self>, (index, is_first): (u32, bool)) -> OrderGuard {
         if !is_first {
             self.unchained_reads.store(0, Ordering::Relaxed);
         }

@@ -35,7 +35,7 @@ use std::future::poll_fn;
 use std::iter::successors;
 use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use chickadee_base::limits::READ_AHEAD_MAX;
@@ -218,12 +218,46 @@ impl CommandOrder {
     /// finished.
     #[inline]
     pub(super) fn push(&self, slot: Slot, route: Option<Route>, is_write: bool) -> (u32, bool) {
+        self.append(&mut self.lock_for_push(), slot, route, is_write)
+    }
+
+    /// Like [`Self::push`], for many commands that are sent at once. `pushed` gets each result.
+    pub(super) fn push_all(
+        &self,
+        commands: &[(Slot, Route)],
+        is_write: bool,
+        mut pushed: impl FnMut((u32, bool)),
+    ) {
+        let mut places = self.lock_for_push();
+        let OrderEntries { all, last, .. } = &mut *places;
+        all.reserve(commands.len());
+        last.reserve(commands.len(), |known| hash(all[*known as usize].slot));
+        for (slot, route) in commands {
+            pushed(self.append(&mut places, *slot, Some(*route), is_write));
+        }
+    }
+
+    /// Locks the entries, and removes them if all have finished.
+    #[inline]
+    fn lock_for_push(&self) -> MutexGuard<'_, OrderEntries> {
         let mut places = lock(&self.entries);
         if self.is_empty() {
             places.all.clear();
             places.last.clear();
             places.mixed_batches = places.mixed_batches.saturating_sub(1);
         }
+        places
+    }
+
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every proxied command would pay for a call")]
+    fn append(
+        &self,
+        places: &mut OrderEntries,
+        slot: Slot,
+        route: Option<Route>,
+        is_write: bool,
+    ) -> (u32, bool) {
         let at = u32::try_from(places.all.len()).unwrap_or(u32::MAX);
         let previous = places.last_of(slot);
         let mut is_first = true;

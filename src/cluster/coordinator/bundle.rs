@@ -18,31 +18,27 @@ use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::resp::Proto;
 use chickadee_peer::Answer;
 use chickadee_peer::wire::bundle::{parts, put, run_times, take_answers, take_part};
-use chickadee_peer::wire::envelope::{Envelope, PART_CONTEXT_MAX, RESPONSE, part_reply, put_part};
+use chickadee_peer::wire::envelope::{Envelope, RESPONSE, part_reply, put_part};
+use chickadee_peer::wire::key_list;
 use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Request, Response, SlotOperation};
 use chickadee_peer::wire::operation::{OperationContext, ReplyForm};
-use chickadee_system::runtime::buffer_pool::PooledBuffer;
 use chickadee_system::runtime::tasks::{BoxFuture, lock};
 use futures_util::FutureExt;
-use smallvec::SmallVec;
 
 use super::Coordinator;
 use super::retry::AttemptResult;
 use crate::call::CommandCall;
 use crate::call::bundle::{
     Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
-    INITIAL_CAPACITY, ReplySink, RunTimeSink, SentBundle, may_be_bundled,
+    OVERHEAD_MAX, ReplySink, RunTimeSink, SentBundle, may_be_bundled,
 };
-use crate::call::ordering::{CommandOutcome, OrderGuard, Route};
+use crate::call::ordering::{CommandOutcome, Route};
 use crate::call::outcome::not_sent;
 use crate::limits::{BUNDLE_MAX, BUNDLE_PART_MAX, REFERENCED_VALUE_MIN};
 use crate::roles::route::Target;
 
-/// The most bytes that a request for receipts adds: two for each operation of at least twenty.
-const RECEIPTS_MAX: usize = BUNDLE_MAX / 8;
-
-/// The most bytes that a bundle of one operation adds to it: a header, a context and a call's id.
-const OVERHEAD_MAX: usize = HEAD_MAX + PART_CONTEXT_MAX + 32;
+/// The most bytes that a request for receipts adds: two for each operation of at least twelve.
+const RECEIPTS_MAX: usize = BUNDLE_MAX / 6;
 
 // A bundle must fit the ordered lane. Otherwise it would be sent separately, and later commands
 // could overtake it.
@@ -51,14 +47,13 @@ const _: () = assert!(BUNDLE_PART_MAX + OVERHEAD_MAX <= LANE_PAYLOAD_MAX);
 
 impl Coordinator {
     /// Adds an operation to the bundle for its primary. Returns `None` if it must be sent alone.
-    /// Otherwise it takes `reserved`, or a new position in the command order.
+    #[inline]
     pub(super) fn add_to_bundle(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot_op: &SlotOperation<'_>,
         route: Option<Route>,
-        reserved: &mut Option<OrderGuard>,
     ) -> Option<BundlePosition> {
         let bundles = call.bundles?;
         let route = route?;
@@ -66,8 +61,7 @@ impl Coordinator {
         if !may_be_bundled(call.row) || length > BUNDLE_PART_MAX {
             return None;
         }
-        let join = || call.order.join_as(slot_op.slot, Some(route), call.row.is_write());
-        let turn = reserved.take().unwrap_or_else(join);
+        let turn = call.order.join_as(slot_op.slot, Some(route), call.row.is_write());
         let mut gathered = lock(&bundles.0);
         let BundleList { all, next, .. } = &mut *gathered;
         let mut open = all.iter_mut().rfind(|it| it.to == route.node && it.sent.is_none());
@@ -78,18 +72,7 @@ impl Coordinator {
             open
         } else {
             let number = mem::replace(next, next.wrapping_add(1));
-            let mut request =
-                PooledBuffer::with_capacity(INITIAL_CAPACITY.max(length + OVERHEAD_MAX));
-            request.extend_from_slice(&[0; HEAD_MAX]);
-            all.push_mut(Bundle {
-                number,
-                to: route.node,
-                opened_at: call.now,
-                request,
-                members: SmallVec::new(),
-                has_long_part: false,
-                sent: None,
-            })
+            all.push_mut(Bundle::new(number, route.node, call.now, length))
         };
         put(&mut bundle.request, |out| put_part(out, slot_op, context));
         bundle.has_long_part |= length >= REFERENCED_VALUE_MIN;
@@ -108,7 +91,7 @@ impl Coordinator {
     /// Sends the connection's open bundles, and returns all bundles that were sent since the last
     /// call.
     pub(crate) fn send_bundles(self: &Arc<Self>, bundles: &Bundles) -> Vec<SentBundle> {
-        self.send_bundles_as(bundles)
+        lock(&bundles.0).all.drain(..).map(|bundle| self.await_bundle(bundle)).collect()
     }
 
     /// Sends the connection's open bundles, and passes on the replies that have arrived. Is ready
@@ -129,18 +112,10 @@ impl Coordinator {
         if all.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Like [`Self::send_bundles`], for replies of any form.
-    pub(super) fn send_bundles_as<R: ReplyForm>(
-        self: &Arc<Self>,
-        bundles: &Bundles,
-    ) -> Vec<SentBundle<R>> {
-        lock(&bundles.0).all.drain(..).map(|bundle| self.await_bundle(bundle)).collect()
-    }
-
     /// Sends a bundle if it is open. `is_early` says that its connection may pipeline more commands
     /// behind it.
     #[inline]
-    fn send_bundle(&self, bundle: &mut Bundle, is_early: bool) {
+    pub(super) fn send_bundle(&self, bundle: &mut Bundle, is_early: bool) {
         let Bundle { to, ref mut request, ref members, sent: None, .. } = *bundle else { return };
         let turns = members.iter().map(|member| (member.spec, &member.turn));
         let chained = members
@@ -161,7 +136,7 @@ impl Coordinator {
         if bundle.has_long_part
             && let Some(open) = &mut identity
         {
-            let operations = parts(&request[operations.clone()]).map_while(Envelope::of_part);
+            let operations = key_list::operations(&request[operations.clone()]).map_while(|it| it);
             self.calls.retain_arguments(open, &request, operations);
         }
         let answers =
@@ -170,7 +145,7 @@ impl Coordinator {
         bundle.sent = Some(BundleCall { request, operations, chained, answers, call, identity });
     }
 
-    fn await_bundle<R: ReplyForm>(self: &Arc<Self>, mut bundle: Bundle) -> SentBundle<R> {
+    fn await_bundle(self: &Arc<Self>, mut bundle: Bundle) -> SentBundle {
         self.send_bundle(&mut bundle, false);
         let number = bundle.number;
         let coordinator = Arc::clone(self);
@@ -186,12 +161,12 @@ impl Coordinator {
     /// Polls the call of a bundle that was sent. Splits its answer into one result per command: its
     /// reply, or a retry if it got none.
     #[inline]
-    fn poll_bundle<R: ReplyForm>(
+    pub(super) fn poll_bundle<R: ReplyForm>(
         self: &Arc<Self>,
         bundle: &mut Bundle,
         context: &mut Context<'_>,
         slow_log: Option<&RunTimeSink>,
-        sink: &mut dyn FnMut(BundlePosition, BundleReply<R>),
+        sink: &mut (impl FnMut(BundlePosition, BundleReply<R>) + ?Sized),
     ) -> Poll<()> {
         let sent = bundle.sent.as_mut().expect("a bundle is sent before it is polled");
         let mut answer = ready!(sent.call.poll_unpin(context));
@@ -199,7 +174,7 @@ impl Coordinator {
         self.calls.note_call(to, sent.answers, &answer);
         let mut answers = answer.as_mut().ok().and_then(take_answers).unwrap_or_default();
         let operations = &sent.request[sent.operations.clone()];
-        let mut runs = parts(operations).zip(0_u16..);
+        let mut decoded = None;
         let mut shared_identity = None;
         let mut served = 0;
         for (mut member, index) in bundle.members.drain(..).zip(0_u16..) {
@@ -217,8 +192,9 @@ impl Coordinator {
                     continue;
                 }
             };
-            let (encoded_op, _) = runs.find(|(_, at)| *at == index).unwrap_or_default();
-            let Some(envelope) = Envelope::of_part(encoded_op) else {
+            let decoded =
+                decoded.get_or_insert_with(|| key_list::operations(operations).zip(0_u16..));
+            let Some((Some(envelope), _)) = decoded.find(|(_, at)| *at == index) else {
                 sink(position, BundleReply::Reply(not_sent(Proto::Resp2).into()));
                 continue;
             };
@@ -231,7 +207,7 @@ impl Coordinator {
             // A wait for a lock has its own entry in the slow log.
             let slow_log = slow_log.filter(|_| !matches!(tried, AttemptResult::Parked(_)));
             let retry = Box::pin(command.retry(Some((target, tried))).map(R::from));
-            sink(position, BundleReply::Retry(self.timed(retry, encoded_op, slow_log)));
+            sink(position, BundleReply::Retry(self.timed(retry, &envelope, slow_log)));
         }
         if let Some((times, slow_log)) = parts(&answers).next().zip(slow_log) {
             log_run_times(times, operations, slow_log);
@@ -240,20 +216,21 @@ impl Coordinator {
         Poll::Ready(())
     }
 
-    /// Makes the retry of the operation in `part` report its duration.
+    /// Makes the retry of an operation report its duration.
     fn timed<R: ReplyForm>(
         &self,
         retry: BoxFuture<'static, R>,
-        part: &[u8],
+        envelope: &Envelope<'_>,
         slow_log: Option<&RunTimeSink>,
     ) -> BoxFuture<'static, R> {
         let Some(slow_log) = slow_log.cloned() else { return retry };
-        let part = part.to_vec();
+        let request = envelope.encode();
         let clock = Arc::clone(&self.context.clock);
         let began = clock.roughly();
         Box::pin(async move {
             let reply = retry.await;
-            log_part(&part, clock.roughly().saturating_sub(began), &slow_log);
+            let took = clock.roughly().saturating_sub(began);
+            log_operation(Envelope::decode(&request), took, &slow_log);
             reply
         })
     }
@@ -265,13 +242,13 @@ fn log_run_times(times: &[u8], operations: &[u8], slow_log: &RunTimeSink) {
     let mut operations = parts(operations).enumerate();
     for (position, took) in run_times(times) {
         if let Some((_, part)) = operations.find(|(at, _)| *at == position) {
-            log_part(part, took, slow_log);
+            log_operation(Envelope::of_part(part), took, slow_log);
         }
     }
 }
 
-fn log_part(part: &[u8], took: Duration, slow_log: &RunTimeSink) {
-    if let Some(envelope) = Envelope::of_part(part).filter(|_| !took.is_zero()) {
+fn log_operation(operation: Option<Envelope<'_>>, took: Duration, slow_log: &RunTimeSink) {
+    if let Some(envelope) = operation.filter(|_| !took.is_zero()) {
         slow_log(&envelope.slot_op.args, took);
     }
 }

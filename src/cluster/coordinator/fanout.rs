@@ -1,32 +1,35 @@
-//! Runs a command over many slots: splits it into parts, and merges their replies. A *part* is the
-//! command with only keys of one slot.
+//! Runs a command over many slots: gives each node its share of the keys, and merges the replies.
 //!
-//! The parts start in *steps*. A step runs this node's parts at once, and sends those of each other
-//! node in bundles. Only a part that is refused, or must wait for an earlier command, gets a call
-//! of its own.
+//! The slots start in *steps*. A step runs this node's slots at once, and sends those of each other
+//! node as one part (`pending_parts`). Only a slot that is refused, or must wait for an earlier
+//! command, becomes a command of its own.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use chickadee_base::limits::READ_AHEAD_MAX;
-use chickadee_base::types::Instant;
+use chickadee_base::types::level::LEVEL_SEVEN;
+use chickadee_base::types::{Instant, Slot};
 use chickadee_command::{CommandSpec, Merge, OwnedCommand, Property};
+use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::operation::{OperationContext, ReplyDetails};
 use chickadee_store::Access;
 
 use super::Coordinator;
 use super::merge::ReplyMerger;
-use super::pending_parts::PendingParts;
-use super::split::{CommandPart, CommandSplitter, OwnedArgs, Positions};
-use crate::call::bundle::Bundles;
+use super::pending_parts::{PendingParts, RemoteOperation};
+use super::send::Routed;
+use super::split::{CommandPart, CommandSplitter, OwnedArgs};
 use crate::call::operation::{Operation, ReplyTo};
 use crate::call::ordering::{CommandOutcome, OrderGuard, Predecessors};
 use crate::call::outcome::unknown_outcome;
 use crate::call::program::Program;
 use crate::call::{CommandCall, StartResult, args_len, operation_of};
-use crate::limits::{FAN_OUT_MAX, FAN_OUT_STEP};
+use crate::limits::{BUNDLE_PART_MAX, FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::link::quorum::{PendingWrite, acknowledgements};
 use crate::locks::snapshot_read::may_be_torn;
+use crate::primary::execute::Disposition;
+use crate::roles::route::Target;
 
 /// A split command whose first parts have been started.
 struct FanOut {
@@ -38,6 +41,8 @@ struct FanOut {
     in_flight: PendingParts,
     /// Local writes that await acknowledgements.
     written: Vec<PendingWrite>,
+    /// The likely number of slots that a step sends to one node.
+    node_share: usize,
     /// The context of each part.
     context: OperationContext,
     /// The start time, if the command is a read that must see either all of a transaction's writes
@@ -46,7 +51,7 @@ struct FanOut {
 }
 
 impl Coordinator {
-    /// Splits a command by slot and starts its parts. Those for one node travel in one bundle.
+    /// Splits a command by slot and starts its parts.
     ///
     /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
     /// [`FAN_OUT_STEP`] keys. Every part has its position in the connection's command order before
@@ -68,24 +73,23 @@ impl Coordinator {
         }
         let total = parts.total();
         let wants_ledger_age = call.row.id.has(Property::SnapshotRead) && total > 1;
+        let nodes = self.context.view.load().placement.members().len();
+        let node_share = total.min(FAN_OUT_MAX) / nodes.max(1);
         let mut fan_out = FanOut {
             parts,
             guards: VecDeque::new(),
             merged: ReplyMerger::new(merge, total, call.proto, call.reply_limit),
-            in_flight: PendingParts::default(),
+            in_flight: PendingParts::new(self.context.level() >= LEVEL_SEVEN),
             written: Vec::new(),
+            node_share: node_share + node_share / 4 + 1,
             context: OperationContext { wants_ledger_age, ..context.clone() },
             began: wants_ledger_age.then(|| self.context.clock.now()),
         };
         if !context.wants_lookup {
             fan_out.merged.omit_lookups();
         }
-        let bundles = Bundles::default();
-        self.start_step(&CommandCall { bundles: Some(&bundles), ..*call }, &mut fan_out);
+        self.start_step(call, &mut fan_out);
         let FanOut { parts, guards, merged, in_flight, written, began, .. } = &mut fan_out;
-        // Later commands of the connection may follow these parts.
-        self.send_open(&bundles);
-        self.send_bundles_as(&bundles).into_iter().for_each(|sent| in_flight.add_bundle(sent));
         let slots = parts.slots().filter(|_| !can_skip_rest(call.row, merged));
         guards.extend(slots.map(|slot| call.order.join(slot, None)));
         if in_flight.is_empty()
@@ -96,11 +100,11 @@ impl Coordinator {
             fan_out.merged.encode(out);
             return StartResult::Done;
         }
-        self.end_fan_out(call, fan_out, bundles)
+        self.end_fan_out(call, fan_out)
     }
 
     /// Starts as many parts as may be in flight, up to [`FAN_OUT_STEP`] keys. The first keys of
-    /// several parts are prefetched together.
+    /// several parts are prefetched together. No slot has two parts in one step.
     fn start_step(self: &Arc<Self>, call: &CommandCall<'_>, fan_out: &mut FanOut) {
         let end = fan_out.parts.consumed() + FAN_OUT_STEP;
         let mut next = Vec::with_capacity(READ_AHEAD_MAX);
@@ -129,6 +133,7 @@ impl Coordinator {
                 }
             }
         }
+        fan_out.in_flight.send(self, call);
     }
 
     /// Runs a part that reads one key of this node, without a reply in between. Returns `false` for
@@ -172,27 +177,71 @@ impl Coordinator {
         fan_out: &mut FanOut,
         reply: &mut Vec<u8>,
     ) {
-        let FanOut { parts, guards, merged, in_flight, written, context, .. } = fan_out;
-        let positions = parts.positions(part);
+        let FanOut { parts, guards, merged, in_flight, written, node_share, context, .. } = fan_out;
         reply.clear();
         let mut details = ReplyDetails::default();
         let to = ReplyTo::detailed(reply, &mut details);
-        let started = match guards.pop_front() {
-            None => self.route_operation(call, context, part.slot, to),
-            Some(turn) => self.start_in_turn(call, context, part.slot, turn, to),
+        let mut send =
+            |context: &OperationContext, target: Target, before, turn: Option<OrderGuard>| {
+                let mut slot_op = operation_of(call, part.slot);
+                let fits = slot_op.part_len() <= BUNDLE_PART_MAX;
+                if let Some(route) = target.route().filter(|_| fits) {
+                    slot_op.term = route.term;
+                    let operation = RemoteOperation { slot_op: &slot_op, context, route, turn };
+                    in_flight.add_to_node(self, call, (*part, *node_share), operation);
+                } else if let Some(turn) = turn {
+                    let command =
+                        self.proxied_command(&Envelope::new(call.row, slot_op, context), |_| turn);
+                    in_flight.add_single(*part, Box::pin(command.retry(None)));
+                } else {
+                    (slot_op.failover, slot_op.term) = (target.failover, target.term);
+                    let envelope = Envelope::new(call.row, slot_op, context);
+                    in_flight
+                        .add_single(*part, self.send_alone(call, envelope, target, before, true));
+                }
+            };
+        let awaited = if let Some(turn) = guards.pop_front() {
+            match self.run_in_turn(call, context, part.slot, turn, to) {
+                Ok(awaited) => awaited,
+                Err((target, turn)) => {
+                    return send(context, target, Predecessors::Nothing, Some(turn));
+                }
+            }
+        } else {
+            let send = |context: &_, target, before| send(context, target, before, None);
+            let Routed::Ran(awaited) = self.run_or_send(call, context, part.slot, to, send) else {
+                return;
+            };
+            awaited
         };
-        match started {
-            StartResult::Done => {}
-            StartResult::Written(awaited) => written.push(awaited),
-            StartResult::Waiting(reply) => {
-                return in_flight.push(Positions::from_slice(positions), reply);
-            }
-            StartResult::Bundled(place) => {
-                return in_flight.push_bundled(Positions::from_slice(positions), place);
-            }
-        }
+        written.extend(awaited);
         merged.add_ledger_age(details.ledger_age);
-        merged.add_local(positions, reply);
+        merged.add_local(parts.positions(part), reply);
+    }
+
+    /// Runs an operation whose position in the command order was reserved earlier, or returns its
+    /// target with that position. No later command on its slot starts before it has finished.
+    fn run_in_turn(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        slot: Slot,
+        mut turn: OrderGuard,
+        reply: ReplyTo<'_>,
+    ) -> Result<Option<PendingWrite>, (Target, OrderGuard)> {
+        let CommandCall { row: spec, now, place, .. } = *call;
+        let target = if turn.is_first() { self.roles.route(slot) } else { Target::default() };
+        if target.node != Some(self.context.options.me) {
+            return Err((target, turn));
+        }
+        let operation = Operation { spec, slot_op: &operation_of(call, slot), context, now, place };
+        let Disposition::Reply(awaited) = self.executor.execute_locally(operation, reply).into()
+        else {
+            return Err((Target::default(), turn));
+        };
+        let outcome = if spec.is_write() { CommandOutcome::Served } else { CommandOutcome::Read };
+        turn.set_outcome(outcome);
+        Ok(awaited)
     }
 
     /// Returns whether the parts of a read may have seen only some of a transaction's writes.
@@ -204,12 +253,7 @@ impl Coordinator {
 
     /// Starts the remaining parts as earlier ones finish, and waits for all. If the command is a
     /// read that may have seen only some of a transaction's writes, runs it again as a transaction.
-    fn end_fan_out(
-        self: &Arc<Self>,
-        call: &CommandCall<'_>,
-        mut fan_out: FanOut,
-        bundles: Bundles,
-    ) -> StartResult {
+    fn end_fan_out(self: &Arc<Self>, call: &CommandCall<'_>, mut fan_out: FanOut) -> StartResult {
         let (coordinator, CommandCall { row: spec, db, proto, port, reply_limit: room, .. }) =
             (Arc::clone(self), *call);
         let has_steps = !fan_out.guards.is_empty();
@@ -228,16 +272,16 @@ impl Coordinator {
                     let from = fan_out.parts.consumed();
                     let now = coordinator.context.clock.wall();
                     let alone = CommandCall::standalone(spec, &args, &connection, now);
-                    let call = CommandCall { db, proto, port, bundles: Some(&bundles), ..alone };
-                    coordinator.start_step(&call, &mut fan_out);
-                    for sent in coordinator.send_bundles_as(&bundles) {
-                        fan_out.in_flight.add_bundle(sent);
-                    }
+                    coordinator.start_step(&CommandCall { db, proto, port, ..alone }, &mut fan_out);
                     // A part's arguments stay charged to the transient memory until it starts.
                     if let Some(held) = &mut permit {
                         held.release(fan_out.parts.bytes_since(from, &args));
                     }
-                } else if let Some(keys) = fan_out.in_flight.merge_next(&mut fan_out.merged).await {
+                } else if let Some(keys) = fan_out
+                    .in_flight
+                    .merge_next(&coordinator, &fan_out.parts, &mut fan_out.merged)
+                    .await
+                {
                     looked_at += keys;
                     if looked_at >= FAN_OUT_STEP {
                         looked_at = 0;

@@ -1,35 +1,83 @@
-//! The parts in flight of a command that was split by slot, such as `MGET`. A part is sent alone or
-//! in a bundle.
+//! The parts in flight of a command over many slots, such as `MGET`.
+//!
+//! The slots for one node make one *node part*, which travels as one key list. It is cut only at
+//! the size of a bundle. A slot that the node refuses gets a call of its own.
+//!
+//! # Decision: a slot remains the unit of execution
+//!
+//! Each slot of a list has its own term, receipt and position in the connection's order, so a
+//! failover or a key lock affects no other slot. The price: a key costs more than in one slot.
 
-use std::mem;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use chickadee_base::limits::READ_AHEAD_MAX;
-use chickadee_peer::wire::operation::OperationReply;
+use chickadee_base::types::Slot;
+use chickadee_peer::wire::bundle::put;
+use chickadee_peer::wire::envelope::put_part;
+use chickadee_peer::wire::key_list;
+use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::{OperationContext, OperationReply};
 use chickadee_system::runtime::tasks::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
+use super::Coordinator;
 use super::merge::ReplyMerger;
-use super::split::Positions;
-use crate::call::bundle::{BundlePosition, BundleReply, SentBundle};
+use super::split::{CommandPart, CommandSplitter};
+use crate::call::CommandCall;
+use crate::call::bundle::{Bundle, BundlePosition, BundleReply, BundledCommand};
+use crate::call::ordering::{OrderGuard, Route};
+use crate::limits::{BUNDLE_MAX, REFERENCED_VALUE_MIN};
 
 /// The parts whose replies are awaited.
-#[derive(Default)]
 pub(super) struct PendingParts {
-    calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
-    /// The parts that were added to a bundle, each with the positions of its values in the merged
-    /// reply.
-    bundled: Vec<(BundlePosition, Positions)>,
+    nodes: Vec<NodePart>,
+    singles: FuturesUnordered<BoxFuture<'static, (CommandPart, OperationReply)>>,
+    /// The number of slots in both.
     count: usize,
+    /// Whether the peers understand key lists. If not, each operation repeats the command.
+    has_lists: bool,
 }
 
-enum CallResult {
-    Part { positions: Positions, reply: OperationReply },
-    Bundle { number: u32, replies: Vec<BundleReply<OperationReply>> },
+/// The slots of a command that go to one node in one call.
+struct NodePart {
+    bundle: Bundle,
+    /// Whether the node is asked as a replica.
+    accepts_replica: bool,
+    parts: Vec<CommandPart>,
+    /// The slots that enter the connection's command order when the call is made. Until then the
+    /// order can stay empty, which makes the lookups of the other slots cheap.
+    unordered: Vec<(Slot, Route)>,
+}
+
+/// An operation for a node part.
+pub(super) struct RemoteOperation<'o, 'a> {
+    pub(super) slot_op: &'o SlotOperation<'a>,
+    pub(super) context: &'o OperationContext,
+    pub(super) route: Route,
+    /// Its position in the command order, if that is reserved.
+    pub(super) turn: Option<OrderGuard>,
+}
+
+impl NodePart {
+    fn send(&mut self, coordinator: &Coordinator, call: &CommandCall<'_>) {
+        let is_early = !self.unordered.is_empty();
+        let members = &mut self.bundle.members;
+        members.reserve_exact(self.unordered.len());
+        call.order.join_all(&self.unordered, call.row.is_write(), |turn| {
+            members.push(BundledCommand { spec: call.row, turn });
+        });
+        coordinator.send_bundle(&mut self.bundle, is_early);
+    }
 }
 
 impl PendingParts {
-    /// Returns the number of parts.
+    pub(super) fn new(has_lists: bool) -> Self {
+        Self { nodes: Vec::new(), singles: FuturesUnordered::new(), count: 0, has_lists }
+    }
+
+    /// Returns the number of slots.
     pub(super) const fn len(&self) -> usize {
         self.count
     }
@@ -38,106 +86,124 @@ impl PendingParts {
         self.count == 0
     }
 
-    /// Adds a part that has its own call.
-    pub(super) fn push(&mut self, positions: Positions, reply: BoxFuture<'static, OperationReply>) {
-        self.count += 1;
-        self.calls.push(Box::pin(reply.map(|reply| CallResult::Part { positions, reply })));
-    }
-
-    /// Adds a part of a bundle. The bundle must later be passed to [`Self::add_bundle`].
-    pub(super) fn push_bundled(&mut self, positions: Positions, place: BundlePosition) {
-        self.count += 1;
-        if self.bundled.is_empty() {
-            self.bundled.reserve(READ_AHEAD_MAX);
-        }
-        self.bundled.push((place, positions));
-    }
-
-    /// Adds the call that answers the parts of a bundle.
-    pub(super) fn add_bundle(
+    /// Adds a slot that has its own call.
+    pub(super) fn add_single(
         &mut self,
-        SentBundle { number, replies }: SentBundle<OperationReply>,
+        part: CommandPart,
+        reply: BoxFuture<'static, OperationReply>,
     ) {
-        let result = replies.map(move |replies| CallResult::Bundle { number, replies });
-        self.calls.push(Box::pin(result));
+        self.count += 1;
+        self.singles.push(Box::pin(reply.map(move |reply| (part, reply))));
+    }
+
+    /// Adds a slot to the part of its node. `expected` is the likely number of slots in that part.
+    #[inline]
+    pub(super) fn add_to_node(
+        &mut self,
+        coordinator: &Coordinator,
+        call: &CommandCall<'_>,
+        (part, expected): (CommandPart, usize),
+        RemoteOperation { slot_op, context, route, turn }: RemoteOperation<'_, '_>,
+    ) {
+        let length = slot_op.part_len();
+        let mut open = self.nodes.iter_mut().rfind(|node| {
+            node.bundle.to == route.node
+                && node.accepts_replica == context.accepts_replica
+                && node.bundle.sent.is_none()
+        });
+        if let Some(full) = open.take_if(|node| node.bundle.request.len() + length > BUNDLE_MAX) {
+            full.send(coordinator, call);
+        }
+        let node = if let Some(open) = open {
+            open
+        } else {
+            let capacity = BUNDLE_MAX.min(length * expected).max(length);
+            let mut bundle = Bundle::new(0, route.node, call.now, capacity);
+            if self.has_lists {
+                key_list::put_head(&mut bundle.request, slot_op, context);
+            }
+            self.nodes.push_mut(NodePart {
+                bundle,
+                accepts_replica: context.accepts_replica,
+                parts: Vec::with_capacity(expected),
+                unordered: Vec::with_capacity(if turn.is_none() { expected } else { 0 }),
+            })
+        };
+        if self.has_lists {
+            key_list::put_entry(&mut node.bundle.request, slot_op);
+        } else {
+            put(&mut node.bundle.request, |out| put_part(out, slot_op, context));
+        }
+        node.bundle.has_long_part |= length >= REFERENCED_VALUE_MIN;
+        match turn {
+            Some(turn) => node.bundle.members.push(BundledCommand { spec: call.row, turn }),
+            None => node.unordered.push((part.slot, route)),
+        }
+        node.parts.push(part);
+        self.count += 1;
+    }
+
+    /// Sends the node parts that are open. `call` is the command.
+    pub(super) fn send(&mut self, coordinator: &Coordinator, call: &CommandCall<'_>) {
+        for node in self.nodes.iter_mut().filter(|node| node.bundle.sent.is_none()) {
+            node.send(coordinator, call);
+        }
     }
 
     /// Waits for the next call, and adds its replies to `merged`. Returns the number of keys that
     /// they cover, or `None` if no call is in flight.
-    pub(super) async fn merge_next(&mut self, merged: &mut ReplyMerger) -> Option<usize> {
-        match self.calls.next().await? {
-            CallResult::Part { positions, reply } => {
-                self.count -= 1;
-                merged.add_detailed(&positions, reply);
-                Some(positions.len())
-            }
-            CallResult::Bundle { number, replies } => {
-                Some(self.merge_bundle(number, replies, merged))
-            }
-        }
-    }
-
-    /// Merges the replies of a bundle. A part that must be retried stays in flight, and gets its
-    /// own call.
-    fn merge_bundle(
+    pub(super) async fn merge_next(
         &mut self,
-        number: u32,
-        replies: Vec<BundleReply<OperationReply>>,
+        coordinator: &Arc<Coordinator>,
+        splitter: &CommandSplitter,
         merged: &mut ReplyMerger,
-    ) -> usize {
-        let mut bundled = mem::take(&mut self.bundled);
-        let members = bundled.extract_if(.., |(place, _)| place.bundle == number);
-        let mut keys = 0;
-        // A bundle has one result for each part, in the order in which the parts were added.
-        for ((_, positions), result) in members.zip(replies) {
-            self.count -= 1;
-            match result {
-                BundleReply::Reply(reply) => {
-                    keys += positions.len();
-                    merged.add_detailed(&positions, reply);
-                }
-                BundleReply::Retry(reply) => self.push(positions, reply),
+    ) -> Option<usize> {
+        poll_fn(|context| {
+            if let Poll::Ready(keys) = self.poll_nodes(coordinator, context, splitter, merged) {
+                return Poll::Ready(Some(keys));
             }
-        }
-        self.bundled = bundled;
-        keys
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::future::ready;
-
-    use chickadee_base::resp::Proto;
-    use chickadee_command::Merge;
-
-    use super::*;
-
-    fn value(text: &str) -> OperationReply {
-        bytes::Bytes::from(format!("*1\r\n$1\r\n{text}\r\n")).into()
+            match self.singles.poll_next_unpin(context) {
+                Poll::Ready(Some((part, reply))) => {
+                    self.count -= 1;
+                    merged.add_detailed(splitter.positions(&part), reply);
+                    Poll::Ready(Some(splitter.positions(&part).len()))
+                }
+                Poll::Ready(None) if self.nodes.is_empty() => Poll::Ready(None),
+                Poll::Ready(None) | Poll::Pending => Poll::Pending,
+            }
+        })
+        .await
     }
 
-    #[tokio::test]
-    async fn bundled_single_and_retried_parts_keep_their_positions() {
-        let mut pending = PendingParts::default();
-        for (position, bundle, index) in [(3, 0, 0), (0, 1, 0), (1, 0, 1)] {
-            pending.push_bundled([position][..].into(), BundlePosition { bundle, index });
-        }
-        pending.push([2][..].into(), Box::pin(ready(value("c"))));
-        let retry = BundleReply::Retry(Box::pin(ready(value("d"))));
-        let first = vec![retry, BundleReply::Reply(value("b"))];
-        for (number, replies) in [(1, vec![BundleReply::Reply(value("a"))]), (0, first)] {
-            pending.add_bundle(SentBundle { number, replies: Box::pin(ready(replies)) });
-        }
-        assert_eq!(pending.len(), 4);
-        let mut merged = ReplyMerger::new(Merge::Array, 4, Proto::Resp2, 1024);
+    /// Merges the answer of the first node part that has one, and returns the number of its keys. A
+    /// slot that must be retried stays in flight.
+    fn poll_nodes(
+        &mut self,
+        coordinator: &Arc<Coordinator>,
+        context: &mut Context<'_>,
+        splitter: &CommandSplitter,
+        merged: &mut ReplyMerger,
+    ) -> Poll<usize> {
         let mut keys = 0;
-        while let Some(more) = pending.merge_next(&mut merged).await {
-            keys += more;
+        let mut retries = Vec::new();
+        let answered = self.nodes.iter_mut().position(|NodePart { bundle, parts, .. }| {
+            let mut sink = |position: BundlePosition, result| {
+                let part = parts[position.index];
+                match result {
+                    BundleReply::Reply(reply) => {
+                        keys += splitter.positions(&part).len();
+                        merged.add_detailed(splitter.positions(&part), reply);
+                    }
+                    BundleReply::Retry(reply) => retries.push((part, reply)),
+                }
+            };
+            coordinator.poll_bundle(bundle, context, None, &mut sink).is_ready()
+        });
+        let Some(answered) = answered else { return Poll::Pending };
+        self.count -= self.nodes.remove(answered).parts.len();
+        for (part, reply) in retries {
+            self.add_single(part, reply);
         }
-        assert_eq!((keys, pending.len()), (4, 0));
-        let mut out = Vec::new();
-        merged.encode(&mut out);
-        assert_eq!(out, b"*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$1\r\nd\r\n");
+        Poll::Ready(keys)
     }
 }

@@ -1,7 +1,6 @@
 //! Starts an operation on one slot: locally, at the slot's primary, or after earlier commands of
 //! the connection have finished.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,20 +10,38 @@ use chickadee_base::types::{Db, Slot};
 use chickadee_command::{Id, Runs};
 use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::message::SlotOperation;
-use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyForm};
+use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, ReplyForm};
 use chickadee_store::{Access, KeyPlace};
+use chickadee_system::runtime::tasks::BoxFuture;
 use futures_util::FutureExt;
 
 use super::Coordinator;
 use super::retry::identify;
 use crate::call::operation::{ExecutionResult, Operation, ReplyTo};
-use crate::call::ordering::{CommandOutcome, OrderGuard, Predecessors, Route};
+use crate::call::ordering::{Predecessors, Route};
 use crate::call::standalone::run_standalone;
 use crate::call::{CommandCall, ReplyOptions, StartResult, args_len, operation_of};
 use crate::fault_injection::Rule;
-use crate::primary::execute::Disposition;
+use crate::link::quorum::PendingWrite;
 use crate::roles::route::Target;
 use crate::transient_memory::MEMORY_BUSY;
+
+/// The start of an operation.
+pub(super) enum Routed<T> {
+    /// This node has appended the reply, which may have to wait for acknowledgements.
+    Ran(Option<PendingWrite>),
+    /// The result of sending it.
+    Sent(T),
+}
+
+/// The place of a read that any copy may answer.
+enum NearbyRead {
+    /// This node's replica has appended the reply.
+    Answered,
+    /// A replica in this node's zone.
+    AtReplica(Target),
+    AtPrimary(Target),
+}
 
 impl Coordinator {
     /// Prefetches the entries of those of the first [`READ_AHEAD_MAX`] keys that this node is
@@ -56,8 +73,29 @@ impl Coordinator {
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot: Slot,
-        mut reply: ReplyTo<'_>,
+        reply: ReplyTo<'_>,
     ) -> StartResult<R> {
+        let send = |context: &OperationContext, target, before| {
+            self.send_to_primary(call, context, slot, target, before)
+        };
+        match self.run_or_send(call, context, slot, reply, send) {
+            Routed::Ran(None) => StartResult::Done,
+            Routed::Ran(Some(awaited)) => StartResult::Written(awaited),
+            Routed::Sent(started) => started,
+        }
+    }
+
+    /// Like [`Self::route_operation`], but leaves an operation that does not run here to `send`.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
+    pub(super) fn run_or_send<T>(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        slot: Slot,
+        mut reply: ReplyTo<'_>,
+        send: impl FnOnce(&OperationContext, Target, Predecessors) -> T,
+    ) -> Routed<T> {
         let me = self.context.options.me;
         let mut slot_op = operation_of(call, slot);
         let spec = call.row;
@@ -72,8 +110,12 @@ impl Coordinator {
             }
             Predecessors::Nothing if !spec.is_write() && call.order.accepts_replicas() => {
                 match self.read_nearby(call, context, &slot_op, reply.reborrow()) {
-                    ControlFlow::Break(started) => return started,
-                    ControlFlow::Continue(primary) => primary,
+                    NearbyRead::Answered => return Routed::Ran(None),
+                    NearbyRead::AtReplica(replica) => {
+                        let context = OperationContext { accepts_replica: true, ..context.clone() };
+                        return Routed::Sent(send(&context, replica, before));
+                    }
+                    NearbyRead::AtPrimary(primary) => primary,
                 }
             }
             Predecessors::Nothing => self.roles.route(slot),
@@ -94,8 +136,8 @@ impl Coordinator {
                 .executor
                 .execute_locally(Operation { spec, slot_op, context, now, place }, reply)
             {
-                ExecutionResult::Done => return StartResult::Done,
-                ExecutionResult::Waiting(awaited) => return StartResult::Written(awaited),
+                ExecutionResult::Done => return Routed::Ran(None),
+                ExecutionResult::Waiting(awaited) => return Routed::Ran(Some(awaited)),
                 ExecutionResult::NotPrimary(_)
                 | ExecutionResult::MemoryBusy
                 | ExecutionResult::Long
@@ -104,35 +146,31 @@ impl Coordinator {
                 }
             }
         }
-        self.send_to_primary(call, context, slot, target, before)
+        Routed::Sent(send(context, target, before))
     }
 
-    /// Starts a read at this node's replica, or at one in its zone. Continues with the primary if
-    /// that has to answer.
+    /// Runs a read at this node's replica, or else chooses the node that answers it.
     #[inline(never)]
-    fn read_nearby<R: ReplyForm>(
+    fn read_nearby(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
         slot_op: &SlotOperation<'_>,
         reply: ReplyTo<'_>,
-    ) -> ControlFlow<StartResult<R>, Target> {
+    ) -> NearbyRead {
         let CommandCall { row: spec, now, place, .. } = *call;
         let reader = &self.executor.replica_reader;
         let operation = Operation { spec, slot_op, context, now, place };
         if reader.read_if_leased(operation, reply) {
-            return ControlFlow::Break(StartResult::Done);
+            return NearbyRead::Answered;
         }
         let view = self.context.view.load();
         reader.request_lease(&view, operation);
         let replica = reader.replica_in_zone(&view, spec, slot_op.slot);
-        let Some(target) = replica.filter(|_| call.order.expects_no_follower()) else {
-            return ControlFlow::Continue(self.roles.route_in(&view, slot_op.slot));
-        };
-        let context = OperationContext { accepts_replica: true, ..context.clone() };
-        let started =
-            self.send_to_primary(call, &context, slot_op.slot, target, Predecessors::Nothing);
-        ControlFlow::Break(started)
+        match replica.filter(|_| call.order.expects_no_follower()) {
+            Some(replica) => NearbyRead::AtReplica(replica),
+            None => NearbyRead::AtPrimary(self.roles.route_in(&view, slot_op.slot)),
+        }
     }
 
     /// Sends an operation to `target`, or makes it wait for `before`, the connection's earlier
@@ -147,20 +185,32 @@ impl Coordinator {
         before: Predecessors,
     ) -> StartResult<R> {
         let mut slot_op = operation_of(call, slot);
-        let spec = call.row;
         (slot_op.failover, slot_op.term) = (target.failover, target.term);
-        if let Some(place) = self.add_to_bundle(call, context, &slot_op, target.route(), &mut None)
-        {
+        if let Some(place) = self.add_to_bundle(call, context, &slot_op, target.route()) {
             return StartResult::Bundled(place);
         }
         if let Some(bundles) = call.bundles {
             self.send_open(bundles);
         }
-        let mut goes_now = before == Predecessors::Nothing;
-        let mut envelope = Envelope::new(spec, slot_op, context);
         // The connection pipelines nothing behind a script.
         let is_chained = (call.bundles.is_some() || call.order.has_backlog())
-            && !matches!(spec.runs, Runs::Script | Runs::Transaction);
+            && !matches!(call.row.runs, Runs::Script | Runs::Transaction);
+        let envelope = Envelope::new(call.row, slot_op, context);
+        StartResult::Waiting(self.send_alone(call, envelope, target, before, is_chained))
+    }
+
+    /// Like [`Self::send_to_primary`], outside any bundle. `is_chained` says whether commands may
+    /// be pipelined behind the operation.
+    pub(super) fn send_alone<R: ReplyForm>(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        mut envelope: Envelope<'_>,
+        target: Target,
+        before: Predecessors,
+        is_chained: bool,
+    ) -> BoxFuture<'static, R> {
+        let (spec, slot) = (call.row, envelope.slot_op.slot);
+        let mut goes_now = before == Predecessors::Nothing;
         let needs_receipt = spec.is_write() || before != Predecessors::Nothing;
         let receiver = target.node.filter(|_| !target.failover && needs_receipt);
         let identity = identify(
@@ -180,52 +230,13 @@ impl Coordinator {
         // which first checks that the replica to be asked answers a ping.
         let fails_over = target.failover && spec.is_write();
         let Some(node) = target.node.filter(|_| goes_now && !fails_over) else {
-            return StartResult::Waiting(Box::pin(command.retry(None).map(R::from)));
+            return Box::pin(command.retry(None).map(R::from));
         };
         command.identity = identity;
         command.retain_arguments();
         let answers = self.links.answers_of(node);
         let sent = self.calls.call(node, &command.request, false, command.transfer);
-        StartResult::Waiting(Box::pin(command.run(target, answers, sent)))
-    }
-
-    /// Starts an operation whose position in the command order was reserved earlier. No later
-    /// command on its slot starts before it has finished.
-    pub(super) fn start_in_turn(
-        self: &Arc<Self>,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        slot: Slot,
-        mut turn: OrderGuard,
-        reply: ReplyTo<'_>,
-    ) -> StartResult<OperationReply> {
-        let CommandCall { row: spec, now, place, .. } = *call;
-        let mut slot_op = operation_of(call, slot);
-        let target = if turn.is_first() { self.roles.route(slot) } else { Target::default() };
-        if target.node == Some(self.context.options.me) {
-            let operation = Operation { spec, slot_op: &slot_op, context, now, place };
-            if let Disposition::Reply(awaited) =
-                self.executor.execute_locally(operation, reply).into()
-            {
-                turn.set_outcome(if spec.is_write() {
-                    CommandOutcome::Served
-                } else {
-                    CommandOutcome::Read
-                });
-                return awaited.map_or(StartResult::Done, StartResult::Written);
-            }
-        } else {
-            slot_op.term = target.term;
-            let mut reserved = Some(turn);
-            if let Some(place) =
-                self.add_to_bundle(call, context, &slot_op, target.route(), &mut reserved)
-            {
-                return StartResult::Bundled(place);
-            }
-            turn = reserved.expect("only a bundle takes the turn");
-        }
-        let envelope = Envelope::new(spec, operation_of(call, slot), context);
-        StartResult::Waiting(Box::pin(self.proxied_command(&envelope, |_| turn).retry(None)))
+        Box::pin(command.run(target, answers, sent))
     }
 
     /// Runs an operation at the primary of `slot`. `db` does not apply to the commands inside an

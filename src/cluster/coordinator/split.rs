@@ -1,25 +1,21 @@
 //! Splits a multi-key command into parts. Each has a bounded number of keys, all of one slot.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::Slot;
 use chickadee_command::CommandSpec;
 use chickadee_command::table::parse::keys;
-use smallvec::SmallVec;
 
 use crate::call::args_len;
 use crate::limits::FAN_OUT_STEP;
 
-/// The positions of a part's values in the reply. Most parts have one key.
-pub(super) type Positions = SmallVec<[usize; 2]>;
-
-/// A part of a command.
+/// The keys of a command that are in one slot.
+#[derive(Clone, Copy)]
 pub(super) struct CommandPart {
     pub(super) slot: Slot,
     /// Its range in the splitter's list of keys.
-    keys: Range<usize>,
+    start: usize,
+    end: usize,
 }
 
 /// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
@@ -84,19 +80,19 @@ impl CommandSplitter {
         while self.slots.get(self.consumed) == Some(&slot) && self.consumed - start < FAN_OUT_STEP {
             self.consumed += 1;
         }
-        Some(CommandPart { slot, keys: start..self.consumed })
+        Some(CommandPart { slot, start, end: self.consumed })
     }
 
     /// Returns the positions of a part's values in the reply.
     #[inline]
     pub(super) fn positions(&self, part: &CommandPart) -> &[usize] {
-        &self.positions[part.keys.clone()]
+        &self.positions[part.start..part.end]
     }
 
     /// Returns a part's first key, given the arguments of the command.
     #[inline]
     pub(super) fn first_key<'a>(&self, part: &CommandPart, args: &[&'a [u8]]) -> &'a [u8] {
-        args[self.index_of(self.positions[part.keys.start])]
+        args[self.index_of(self.positions[part.start])]
     }
 
     /// Replaces the contents of `own` with the command's name and a part's share of `args`.

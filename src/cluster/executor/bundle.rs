@@ -11,6 +11,7 @@ use chickadee_command::table::parse;
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::bundle::{parts, put, put_run_time};
 use chickadee_peer::wire::envelope::{Envelope, REPLY, RESPONSE, add_details};
+use chickadee_peer::wire::key_list::KeyList;
 use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
 use chickadee_peer::wire::operation::{ReceiptRequest, ReplyDetails};
 use chickadee_store::{Access, KeyPlace};
@@ -92,6 +93,8 @@ impl SlotExecutor {
             let mut only = [Envelope::of_part(only)];
             let place = [self.first_place(only[0].as_ref())];
             self.execute_parts(&mut only, &place, &mut progress, &mut answering);
+        } else if let Some(list) = KeyList::of(bundle) {
+            self.execute_list(list, &mut progress, &mut answering);
         } else {
             self.execute_prefetched(bundle, &mut progress, &mut answering);
         }
@@ -138,6 +141,45 @@ impl SlotExecutor {
         }
     }
 
+    /// Executes the entries of a key list, which share one decoded operation.
+    #[inline(never)]
+    fn execute_list(
+        self: &Arc<Self>,
+        list: KeyList<'_>,
+        progress: &mut Progress<'_>,
+        answering: &mut BundleAnswer,
+    ) {
+        let count = list.entries().count();
+        let mut entries = list.entries().peekable();
+        let mut operation = list.head;
+        let (db, is_write) = (operation.slot_op.db, operation.spec.is_write());
+        if is_write {
+            answering.written.reserve(count);
+            answering.numbers.reserve(count);
+        }
+        let mut next: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
+        while entries.peek().is_some() {
+            next.clear();
+            for entry in entries.by_ref().take(READ_AHEAD_MAX) {
+                next.push(entry.and_then(|entry| {
+                    Some((entry, self.context.store.place_in(entry.slot, db, entry.first_key()?)))
+                }));
+            }
+            let spots = next.iter().flatten().map(|(_, place)| place.spot());
+            self.context.store.warm(spots, Access::of(is_write));
+            let mut readings = self.readings(progress.lane);
+            for placed in &next {
+                if progress.number == 1 {
+                    answering.reserve_like_first(count - 1);
+                }
+                let (entry, place) = placed.as_ref().map(|(entry, place)| (entry, place)).unzip();
+                let filled = entry.and_then(|entry| entry.fill(&mut operation.slot_op));
+                let one = filled.map(|()| &mut operation);
+                self.execute_next(one, place, &mut readings, progress, answering);
+            }
+        }
+    }
+
     fn execute_parts(
         self: &Arc<Self>,
         next: &mut [Option<Envelope<'_>>],
@@ -145,30 +187,51 @@ impl SlotExecutor {
         progress: &mut Progress<'_>,
         answering: &mut BundleAnswer,
     ) {
-        let clock = &self.context.clock;
-        let read = || BundleReadings { now: clock.wall(), began: clock.roughly() };
-        let BundleReadings { now, mut began } = *progress.lane.readings.get_or_insert_with(read);
+        let mut readings = self.readings(progress.lane);
         for (one, place) in next.iter_mut().zip(places) {
-            let number = progress.number;
-            if number == 1 {
+            if progress.number == 1 {
                 answering.reserve_like_first(places.len() - 1);
             }
-            if let Some((envelope, receipts)) = one.as_mut().zip(progress.receipts) {
-                envelope.context.receipt = receipt_request(receipts, number);
-            }
-            self.execute_part(now, one.as_ref(), place.as_ref(), progress, answering);
-            if let Some(envelope) = one {
-                let ended = self.log_if_slow(envelope, began);
-                if ended != began {
-                    put_run_time(&mut progress.run_times, number, ended.saturating_sub(began));
-                    began = ended;
-                    progress.lane.readings = None;
-                }
-            }
-            progress.number += 1;
+            self.execute_next(one.as_mut(), place.as_ref(), &mut readings, progress, answering);
         }
     }
 
+    #[inline]
+    fn readings(&self, lane: &mut LaneBundles) -> BundleReadings {
+        let clock = &self.context.clock;
+        let read = || BundleReadings { now: clock.wall(), began: clock.roughly() };
+        *lane.readings.get_or_insert_with(read)
+    }
+
+    /// Executes the next operation under its receipt, and measures its run time.
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every proxied command would pay for a call")]
+    fn execute_next(
+        self: &Arc<Self>,
+        mut one: Option<&mut Envelope<'_>>,
+        place: Option<&KeyPlace>,
+        BundleReadings { now, began }: &mut BundleReadings,
+        progress: &mut Progress<'_>,
+        answering: &mut BundleAnswer,
+    ) {
+        let number = progress.number;
+        if let Some((envelope, receipts)) = one.as_mut().zip(progress.receipts) {
+            envelope.context.receipt = receipt_request(receipts, number);
+        }
+        self.execute_part(*now, one.as_deref(), place, progress, answering);
+        if let Some(envelope) = one {
+            let ended = self.log_if_slow(envelope, *began);
+            if ended != *began {
+                put_run_time(&mut progress.run_times, number, ended.saturating_sub(*began));
+                *began = ended;
+                progress.lane.readings = None;
+            }
+        }
+        progress.number += 1;
+    }
+
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every proxied command would pay for a call")]
     fn execute_part(
         self: &Arc<Self>,
         now: WallMillis,

@@ -123,7 +123,7 @@ pub fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 #[inline]
-fn next_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn next_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, after) = rest.split_first_chunk::<HEAD>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
     let (part, after) = after.split_at_checked(length)?;

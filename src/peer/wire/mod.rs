@@ -5,7 +5,7 @@
 //! - `encoding`: the integers and byte strings of which messages consist.
 //! - `operation`: the context of an operation, and the details of its reply.
 //! - `envelope`: an operation with its context, as a request or as a part of a bundle.
-//! - `bundle`: several operations in one request.
+//! - `bundle`: several operations in one request. `key_list`: a bundle of one command's keys.
 //! - `snapshot`: the encoding of one record (not of a snapshot file), for replication, sync and
 //!   repair.
 //! - `replication`: the items of a replication queue and of a sync.
@@ -36,6 +36,7 @@ pub mod frame;
 #[cfg(test)]
 mod golden;
 pub mod hello;
+pub mod key_list;
 pub mod keys;
 pub mod member;
 pub mod message;

@@ -387,6 +387,7 @@ macro_rules! scenarios {
 mod finishes;
 mod forwarding;
 mod groups;
+mod key_lists;
 mod one_node;
 mod outages;
 mod reads;
