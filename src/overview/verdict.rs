@@ -289,7 +289,13 @@ fn lacks_data(input: &HealthInput, observations: Observations) -> Option<Verdict
     let at = time(silent(&gone));
     let slots = count(input.slots.gone);
     let paused = of(input, |it| it.phase == Phase::Paused && it.is_placed);
-    let (cost, advice) = if gone.is_empty() && !paused.is_empty() {
+    let stopping = of(input, |it| it.phase == Phase::Paused && it.is_placed && it.is_well());
+    let (cost, advice) = if input.slots.gone == 0 && !stopping.is_empty() {
+        let subjects = named(&stopping);
+        let cost =
+            format!("{} slots wait for the stop of {subjects}.", count(input.slots.unserved));
+        (cost, format!("Let it finish, and start {subjects} again. If it stalls, check the disk."))
+    } else if gone.is_empty() && !paused.is_empty() {
         let subjects = named(&paused);
         let slots = count(input.slots.unserved);
         let cost = format!("{subjects} stopped and could not hand over {slots} slots.");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chickadee_system::config::Config;
 
-use super::splits::{check, defaults, short_grace};
+use super::splits::{check, defaults, holds, short_grace};
 use super::stage::Stage;
 use super::world::name;
 
@@ -181,6 +181,11 @@ fn restart_of_two_majorities(seed: u64, early: &[usize], late: &[usize]) {
 fn a_restart_of_two_majorities_sets_the_loser_aside() {
     check(|seed| restart_of_two_majorities(seed + 80, &[1, 2], &[0, 3, 4]));
     check(|seed| restart_of_two_majorities(seed, &[0, 3, 4], &[1, 2]));
+}
+
+#[test]
+fn a_loser_that_finds_the_winners_in_a_handover_sets_its_snapshot_aside() {
+    assert!(holds(|seed| restart_of_two_majorities(seed + 80, &[1, 2], &[0, 3, 4]), 16_880, None));
 }
 
 #[test]

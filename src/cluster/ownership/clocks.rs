@@ -8,8 +8,9 @@
 //!
 //! - In a *young* cluster, where no member has run for [`STEP_DELAY`], a node follows its system
 //!   clock at once if those of all members that answer agree with it, and they are a majority. The
-//!   hosts have then booted with a wrong time. A node that has not joined yet has no rounds, and
-//!   always follows its system clock.
+//!   hosts have then booted with a wrong time. A minority suffices if the node's own time is before
+//!   the end of its previous run. A node that has not joined yet has no rounds, and always follows
+//!   its system clock.
 //! - Otherwise, a node that is not serving adopts the time of the serving nodes, or else the median
 //!   of all node clocks. If that is a tie, a restarted node takes the earlier time, under which its
 //!   snapshot loses no entry, unless its previous run was past that time.
@@ -324,7 +325,8 @@ impl Ownership {
 
     /// Returns whether the system clock is right without waiting: those of all members that have
     /// answered agree with it, and the cluster is young or a `serving` peer has that time already.
-    /// Those members must be a majority, because this node may be the one that is cut off.
+    /// Those members must be a majority, because this node may be the one that is cut off, unless
+    /// the step makes its time follow that of its previous run again.
     fn trusts_system_clock(&self, view: &View, serving: &[NodeId]) -> bool {
         let members = (view.table.members.iter())
             .filter(|member| member.state != MemberState::Left)
@@ -340,9 +342,13 @@ impl Ownership {
             members.clone().filter_map(uptime).all(|seconds| seconds < STEP_DELAY.as_secs());
         let agrees = |offset: i64| offset.abs_diff(self.clocks.lead()) < STEP_MILLIS;
         let has_followed = |node| answers.get(node).is_some_and(|offsets| agrees(offsets.own));
+        let own_time = self.context.clock.wall();
+        let system_time = WallMillis(own_time.0.saturating_add_signed(self.clocks.lead()));
+        let ran_until = self.roles.warm_restart().ran_until();
+        let restores_order = ran_until.is_some_and(|end| own_time < end && end <= system_time);
         // Nodes of a lower level would keep the old time meanwhile.
         view.table.level.current >= LEVEL_SEVEN
-            && present.count() * 2 > members.count()
+            && (present.count() * 2 > members.count() || restores_order)
             && answers.values().all(|offsets| agrees(offsets.system))
             && (is_young || serving.iter().any(has_followed))
     }

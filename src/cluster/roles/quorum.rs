@@ -144,8 +144,12 @@ impl Roles {
 
     /// Returns whether a caller may still be in a cluster that this node has abandoned.
     pub(crate) fn is_left_behind(&self, node: NodeId) -> bool {
+        self.has_started_over() && self.links.link(node).is_none()
+    }
+
+    /// Returns whether this node has abandoned a cluster since its start.
+    pub(super) fn has_started_over(&self) -> bool {
         self.quorum_state.has_started_over.load(Ordering::Relaxed)
-            && self.links.link(node).is_none()
     }
 
     pub(crate) fn voter_report(&self, view: &View) -> VoterReport {

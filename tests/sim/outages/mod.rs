@@ -152,12 +152,22 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (4240, "the newest copy yields after the last primary has resumed its own slots"),
         (4339, "a node restarts beside one whose stop has outlasted the wait"),
         (4486, "an empty node waits for the cluster that it has seen stop"),
+        (30_224, "a host crashes in the wait, before a booting node has its report"),
+        (40_146, "a host that had stopped first returns, and its only witness crashes"),
+        (40_290, "a crashed host joins a cluster that empty nodes have formed"),
+        (40_310, "a node returns beside one whose save has stalled, and another is dead"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);
         (!outcome.holds()).then(|| format!("{overlap}: {outcome}"))
     });
     assert_eq!(failures.into_iter().flatten().collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn a_survivor_that_booted_with_its_clock_behind_keeps_its_later_writes() {
+    let outcome = outcome_of(16_905, BootClocks::Wrong, None);
+    assert!(outcome.holds(), "{outcome}");
 }
 
 #[test]

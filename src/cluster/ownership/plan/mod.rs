@@ -183,8 +183,9 @@ impl<'a> ReportSummary<'a> {
     /// All of these must hold:
     ///
     /// - the slot has no primary, and no copy is in sync;
-    /// - no absent member might still have a copy: no member of the replica set is gone, no other
-    ///   member on the ring is paused and, if any node restored a copy, none on the ring is dead;
+    /// - no absent member might still have a copy: no member of the replica set is gone, or fell
+    ///   silent before its first report, no other member on the ring is paused and, if any node
+    ///   restored a copy, none on the ring is dead;
     /// - this node has the newest of the copies restored after a restart, even if it is outside the
     ///   replica set.
     ///
@@ -198,9 +199,14 @@ impl<'a> ReportSummary<'a> {
             None if view.phase == Phase::Joining => None,
             None => view.replica_set(slot).next().map(|first| first.node),
         };
+        let is_accounted_for = |member: &Placed| {
+            member.standing != Liveness::Gone
+                && (self.known.peers.contains_key(&member.node)
+                    || !self.known.unreachable.contains(&member.node))
+        };
         self.is_free(slot)
             && !self.awaits_paused
-            && set.all(|it| it.standing != Liveness::Gone || self.known.excused.contains(&it.node))
+            && set.all(|it| is_accounted_for(it) || self.known.excused.contains(&it.node))
             && first() == Some(view.me)
             && !(self.awaits_dead && self.newest_kept(slot).is_some())
             && !self.known.peers.values().any(|peer| peer.report.in_sync.contains(slot))

@@ -218,6 +218,16 @@ fn an_unreachable_copy_prevents_promotion() {
 }
 
 #[test]
+fn a_replica_that_fell_silent_before_its_first_report_prevents_promotion() {
+    let mut fixture = Fixture::new(0, &[Phase::Returning; 3]);
+    fixture.unreachable.insert(NodeId(1));
+    fixture.words.remove(&NodeId(1));
+    let (promotes, view) = (fixture.plan().promotes, fixture.view());
+    assert!(!promotes.is_empty(), "the other slots need not wait");
+    assert!(promotes.iter().all(|slot| !view.placement.holds(NodeId(1), slot)));
+}
+
+#[test]
 fn only_the_first_member_promotes_and_only_when_no_copy_can_be_left() {
     let fixture = |me| Fixture::new(me, &[Phase::Returning; 3]);
     let mut promoted: Vec<SlotSet> = (0..3).map(|me| fixture(me).plan().promotes).collect();

@@ -392,8 +392,14 @@ impl Evidence {
         let is_power_cut = self.witnesses().all(|node| node.lag.is_none() || node.has_crashed());
         // A node that has joined last follows the others at once, so that slots resume together.
         let has_begun = self.witnesses().any(|node| node.lag.is_some() && !node.in_sync.is_empty());
+        // A member that had stopped earlier may have returned to one that has crashed since.
+        let has_lost_successor = |node: &Witness| {
+            let ran_later = |other: &Witness| other.clock.max(other.ran_until) > node.clock;
+            node.lag == Some(SnapshotLag::Outlived)
+                && self.witnesses().any(|other| other.has_crashed() && ran_later(other))
+        };
         let counts = |node: &Witness| {
-            if node.is_current {
+            if node.is_current && !has_lost_successor(node) {
                 has_waited || self.has_majority && (has_begun || waited >= JOIN_DELAY)
             } else {
                 is_power_cut && self.has_majority && has_waited

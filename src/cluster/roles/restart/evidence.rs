@@ -142,7 +142,7 @@ impl Roles {
         let has_lost_split = evidence.own.lag == Some(SnapshotLag::Complete)
             && late_members.keys().any(|node| evidence.has_resumed_apart(*node));
         evidence.is_served_apart = evidence.own.in_sync.is_empty()
-            && (has_lost_split || self.reports.cover_all_among(&SlotSet::new(), lacks_own_data));
+            && (has_lost_split || self.reports.have_all_in_sync(lacks_own_data));
         evidence
     }
 
@@ -285,7 +285,7 @@ impl Roles {
         let Some(OwnSnapshot { facts, .. }) = &evidence.snapshot else { return };
         let clock = facts.clock;
         self.review_own_records(evidence, facts);
-        let is_served = self.reports.cover_all(&SlotSet::new());
+        let is_served = self.reports.have_all_in_sync(|_| true);
         // A node that has been down may have stored a record from before this snapshot.
         let records = evidence.peers.iter().filter_map(|(node, peer)| {
             let is_current =

@@ -239,6 +239,10 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
     let newer = Witness { is_current: false, ..restored(1, Outlived, 50) };
     let older_has_all = Evidence { own: everything(two()).own, ..two() };
     let saved = || Evidence::orderly().saved().without(SECOND);
+    let successor_crashed = |seconds| {
+        let evidence = Evidence { own: everything(two()).own, ..two() };
+        evidence.outlived_by(FIRST).with_peer(FIRST, crashed(seconds))
+    };
     let no_ring = two().with_snapshot(|it| it.facts.stopped_earlier = None);
     check(vec![
         ("two current snapshots, at first", two().waiting(1), Wait(AbsentMembers)),
@@ -248,6 +252,8 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
         ("and then", everything(two()).waiting(30), Use),
         ("outdated", everything(two()).days_later(3).waiting(599), Wait(AbsentMembers)),
         ("the last to stop is absent", two().outlived_by(SECOND).waiting(599), Wait(AbsentMembers)),
+        ("it may have rejoined", successor_crashed(20).waiting(599), Wait(AbsentMembers)),
+        ("but nothing was written", successor_crashed(-60).waiting(2), UseAndReport),
         ("it may have resumed", two().bypassed(at(5)).waiting(599), Wait(AbsentMembers)),
         (
             "only an older one",

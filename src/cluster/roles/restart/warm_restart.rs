@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use chickadee_base::hlc;
-use chickadee_base::types::{Instant, Phase, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{Instant, Phase, SLOTS, Slot, SlotSet, WallMillis};
+use chickadee_base::{hlc, log};
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
@@ -334,6 +334,18 @@ impl Roles {
             && !std::mem::replace(&mut lock(&self.warm_restart.state).has_recovered, true)
         {
             self.reports().changed();
+            self.report_abandoned_keys();
+        }
+    }
+
+    /// Reports the loss of all keys, if this node has given its cluster up for an empty one. With a
+    /// snapshot, the file that is set aside does that. The other nodes know of no earlier cluster.
+    fn report_abandoned_keys(&self) {
+        let had_snapshot = lock(&self.warm_restart.state).snapshot.is_some();
+        let is_empty = || lock(&self.stats.by_node).values().all(|node| node.stats.keys == 0);
+        if self.has_started_over() && !had_snapshot && self.has_held_keys() && is_empty() {
+            self.count_lost(SLOTS.into());
+            log::warn!("this node has joined an empty cluster: the keys of its own are lost");
         }
     }
 }
