@@ -60,6 +60,9 @@ impl Ownership {
         let replicas = usize::from(view.table.facts.replicas);
         // This holds under any placement, even if the restored nodes are not on the ring yet.
         let has_all_slots = absent + emptied < replicas;
+        // Its snapshot then probably omits a slot because it was empty, so no loss is certain.
+        let was_assigned_all = self.roles.restart_options().ring.len() < replicas
+            && restored.iter().any(|(id, node)| *id == view.me && !node.lists_empty_slots);
         let is_complete = |node: &Witness| {
             node.lag == Some(SnapshotLag::Complete) || node.is_current && !has_crashes
         };
@@ -88,7 +91,7 @@ impl Ownership {
                     let has_held = has_all_slots || absent == 0 && view.placement.holds(*id, slot);
                     has_held && !node.lists_empty_slots
                 });
-                if proofs.clone().next().is_none() {
+                if proofs.clone().next().is_none() && !was_assigned_all {
                     damage.lost.insert(slot);
                 } else if !proofs.any(|(_, node)| is_complete(node)) {
                     damage.rolled_back.insert(slot);
@@ -110,10 +113,7 @@ impl Ownership {
     /// Records that `slots` have started without the absent members. `is_restored` says whether
     /// they all have the contents of this node's snapshot.
     pub(super) fn record_late_members(&self, view: &View, slots: &StartedSlots, is_restored: bool) {
-        let mut absent = self.roles.unseen_voters(view);
-        absent.extend(self.roles.restart_wait(view).into_iter().flat_map(|wait| wait.missing));
-        let is_off_ring = |it: &&MemberInfo| it.is_gone() && !it.is_placed();
-        absent.extend(view.table.members.iter().filter(is_off_ring).map(|it| it.identity.node));
+        let absent = self.roles.unawaited_members(view);
         if absent.is_empty() || slots.all.is_empty() {
             return;
         }

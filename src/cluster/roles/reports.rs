@@ -187,23 +187,22 @@ impl SlotReports {
 
     /// Returns whether each slot outside `own` has a primary in a fresh report.
     pub(super) fn cover_all(&self, own: &SlotSet) -> bool {
-        let mut served = own.clone();
-        for peer in lock(&self.peers).values().filter(|peer| peer.fresh) {
-            served.union_with(&peer.report.primary);
-        }
-        served.len() == usize::from(SLOTS)
+        self.cover_all_among(own, |_| true)
     }
 
-    /// Returns whether each slot is in sync in a fresh report of a selected peer. Unlike a role, a
-    /// copy cannot be missing from all reports of a round because it is being handed over.
-    pub(super) fn have_all_in_sync(&self, is_selected: impl Fn(NodeId) -> bool) -> bool {
-        let mut in_sync = SlotSet::new();
+    /// Like [`Self::cover_all`], with only the selected peers.
+    pub(super) fn cover_all_among(
+        &self,
+        own: &SlotSet,
+        is_selected: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let mut served = own.clone();
         for (_, peer) in
             lock(&self.peers).iter().filter(|(node, it)| it.fresh && is_selected(**node))
         {
-            in_sync.union_with(&peer.report.in_sync);
+            served.union_with(&peer.report.primary);
         }
-        in_sync.len() == usize::from(SLOTS)
+        served.len() == usize::from(SLOTS)
     }
 
     /// Returns whether a peer last reported a copy in sync, and no fence.

@@ -156,6 +156,9 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (40_146, "a host that had stopped first returns, and its only witness crashes"),
         (40_290, "a crashed host joins a cluster that empty nodes have formed"),
         (40_310, "a node returns beside one whose save has stalled, and another is dead"),
+        (41_076, "the node of an empty start crashes before the first write"),
+        (41_230, "a late member syncs before a node that had only waited"),
+        (41_277, "the only snapshot left is from a minority, and omits its empty slots"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chickadee_base::hlc;
-use chickadee_base::types::{MemberState, NodeId, NodeStats, Phase, Quorum, SlotSet, StatId};
+use chickadee_base::types::{
+    MemberState, NodeId, NodeStats, Phase, Quorum, SLOTS, SlotSet, StatId,
+};
 use chickadee_peer::wire::message::SlotReport;
 use chickadee_peer::wire::split::Resumption;
 use chickadee_system::runtime::tasks::lock;
@@ -142,7 +144,7 @@ impl Roles {
         let has_lost_split = evidence.own.lag == Some(SnapshotLag::Complete)
             && late_members.keys().any(|node| evidence.has_resumed_apart(*node));
         evidence.is_served_apart = evidence.own.in_sync.is_empty()
-            && (has_lost_split || self.reports.have_all_in_sync(lacks_own_data));
+            && (has_lost_split || self.reports.cover_all_among(&SlotSet::new(), lacks_own_data));
         evidence
     }
 
@@ -239,9 +241,8 @@ impl Roles {
         }
         let has_snapshot = state.is_under_review || state.load_stall().is_some();
         drop(state);
-        // A node that may sync from a blank one must yield with it.
         if !has_snapshot && self.has_blank_peer(view) && self.own_report().in_sync.is_empty() {
-            self.begin_empty_start();
+            self.join_empty_start(view);
         }
         if !has_snapshot && !self.is_blank() && self.restart_wait(view).is_none() {
             return Decision::Use;
@@ -285,7 +286,10 @@ impl Roles {
         let Some(OwnSnapshot { facts, .. }) = &evidence.snapshot else { return };
         let clock = facts.clock;
         self.review_own_records(evidence, facts);
-        let is_served = self.reports.have_all_in_sync(|_| true);
+        // Roles would not do: one that is being handed over can be in no report of a round.
+        let mut in_sync = SlotSet::new();
+        with_copies().for_each(|(_, peer)| in_sync.union_with(&peer.in_sync));
+        let is_served = in_sync.len() == usize::from(SLOTS);
         // A node that has been down may have stored a record from before this snapshot.
         let records = evidence.peers.iter().filter_map(|(node, peer)| {
             let is_current =

@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use chickadee_base::log;
 use chickadee_base::ring::Placement;
 use chickadee_base::types::level::LEVEL_SEVEN;
 use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Trailer};
+use chickadee_base::{hlc, log};
 use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
 
@@ -83,6 +83,15 @@ impl Roles {
     /// Adds a record of the run before the restart.
     pub(crate) fn restore_late_member(&self, node: NodeId, resumption: Resumption) {
         lock(&self.late).record(node, Resumption { is_provisional: false, ..resumption });
+    }
+
+    /// Returns the absent members that become late if slots start now.
+    pub(crate) fn unawaited_members(&self, view: &View) -> BTreeSet<NodeId> {
+        let mut absent = self.unseen_voters(view);
+        absent.extend(self.restart_wait(view).into_iter().flat_map(|wait| wait.missing));
+        let off_ring = view.table.members.iter().filter(|it| it.is_gone() && !it.is_placed());
+        absent.extend(off_ring.map(|member| member.identity.node));
+        absent
     }
 
     pub(crate) fn record_resumption(
@@ -200,6 +209,25 @@ impl Roles {
         {
             let state = &mut *lock(&self.late);
             state.before_empty_start.get_or_insert_with(|| state.members.clone());
+        }
+    }
+
+    /// Makes this node blank with its peers, from which it may sync. They withhold their records,
+    /// and may crash before the first write, so it makes its own.
+    pub(super) fn join_empty_start(&self, view: &View) {
+        self.begin_empty_start();
+        let has_started_empty = |node| {
+            self.stats.stat(node, StatId::IS_BLANK).is_some() && self.reports.has_copies(node)
+        };
+        if self.is_blank() && view.peers().any(has_started_empty) {
+            let resumption = Resumption {
+                at: hlc::reading_at(self.context.wall()),
+                complete_until: 0,
+                is_provisional: false,
+            };
+            let absent = self.unawaited_members(view);
+            let state = &mut *lock(&self.late);
+            absent.into_iter().for_each(|node| state.record(node, resumption));
         }
     }
 

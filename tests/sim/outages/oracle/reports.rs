@@ -89,12 +89,12 @@ impl ReportChecker {
             && self.wrong_for.get(&key.index).is_some_and(|span| *span < MERGE_TIME);
         // A rebuilt cluster that has writes owes no report to hosts that join it without the key.
         let is_new_history = |host: &Host| host.eras.len() == 1 && !host.has_snapshot();
-        let is_in_file = |view: &HostView| view.snapshot().is_some_and(|it| key.is_in_file(it));
+        let is_in_file = |host| hosts.view(host).snapshot().is_some_and(|it| key.is_in_file(it));
         let is_rebuilt = is_wrong
             && !key.is_known(hosts)
             && hosts.any(|host| host.is_live)
             && !hosts.any(|host| host.is_live && !is_new_history(host))
-            && !hosts.seen.hosts.iter().any(is_in_file);
+            && !hosts.those(|host| host.power != Power::Gone).any(is_in_file);
         if is_reported || is_cut_short || is_rebuilt {
             self.reported.insert(key.index);
         }
