@@ -159,6 +159,7 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (41_076, "the node of an empty start crashes before the first write"),
         (41_230, "a late member syncs before a node that had only waited"),
         (41_277, "the only snapshot left is from a minority, and omits its empty slots"),
+        (41_471, "the node of an empty start crashes as a snapshot has been loaded"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

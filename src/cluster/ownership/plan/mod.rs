@@ -258,7 +258,8 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
             Some(source) if assigned && !syncing.contains(slot) => {
                 plan.syncs.entry(source).or_default().insert(slot);
             }
-            Some(_) if is_left_over => {
+            // A primary that has not answered may have crashed, or had only an empty start.
+            Some(source) if is_left_over && summary.known.peers[&source].fresh => {
                 plan.drops.insert(slot);
             }
             None if (assigned || is_left_over) && summary.is_last_copy(slot) => {
