@@ -227,7 +227,9 @@ impl Roles {
             };
             let absent = self.unawaited_members(view);
             let state = &mut *lock(&self.late);
-            absent.into_iter().for_each(|node| state.record(node, resumption));
+            for node in absent {
+                state.record(node, resumption);
+            }
         }
     }
 

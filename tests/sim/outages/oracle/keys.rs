@@ -150,10 +150,7 @@ impl KeyRecord {
         let index = self.index;
         match event {
             Event::Crashed(crashed) => {
-                let copies = hosts.seen.hosts.iter().filter(|view| self.is_in_sync_at(view));
-                if copies.count() > usize::from(hosts.settings.copies) {
-                    self.surplus_at = Some(hosts.seen.now);
-                }
+                self.note_surplus(hosts);
                 for host in crashed {
                     self.lose_memory(*host, hosts, findings);
                 }
@@ -251,6 +248,13 @@ impl KeyRecord {
             findings.remark_on(self.index, format!("excused, because {reason}"));
             self.holders.clear();
             self.given_up_at = Some(hosts.seen.now);
+        }
+    }
+
+    fn note_surplus(&mut self, hosts: &Hosts) {
+        let copies = hosts.seen.hosts.iter().filter(|view| self.is_in_sync_at(view));
+        if copies.count() > usize::from(hosts.settings.copies) {
+            self.surplus_at = Some(hosts.seen.now);
         }
     }
 
