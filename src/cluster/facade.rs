@@ -328,6 +328,12 @@ impl ClusterState {
         self.roles.restart_wait(&self.context.view()).map_or(0, |wait| wait.missing.len())
     }
 
+    /// Returns whether the cluster waits for absent members that may have snapshots.
+    #[doc(hidden)]
+    pub fn awaits_snapshots(&self) -> bool {
+        self.roles.restart_wait(&self.context.view()).is_some_and(|wait| wait.is_for_snapshots)
+    }
+
     /// Sets what this node knows about a restart of its cluster. Must be called before it joins.
     #[doc(hidden)]
     pub fn expect_restart(&self, options: RestartOptions) {

@@ -290,7 +290,7 @@ fn lacks_data(input: &HealthInput, observations: Observations) -> Option<Verdict
     let slots = count(input.slots.gone);
     let paused = of(input, |it| it.phase == Phase::Paused && it.is_placed);
     let stopping = of(input, |it| it.phase == Phase::Paused && it.is_placed && it.is_well());
-    let (cost, advice) = if input.slots.gone == 0 && !stopping.is_empty() {
+    let (cost, advice) = if (gone.is_empty() || input.slots.gone == 0) && !stopping.is_empty() {
         let subjects = named(&stopping);
         let cost =
             format!("{} slots wait for the stop of {subjects}.", count(input.slots.unserved));

@@ -18,8 +18,8 @@
 //! Promotion waits for any node that may have a newer copy:
 //!
 //! - It waits while a member of the replica set is gone or has never reported, or any paused
-//!   member is still on the ring. A copy from before a restart also waits for every dead member,
-//!   which may have been a custodian.
+//!   member is still on the ring. If any node has copies from before a restart, it also waits for
+//!   every dead member, which may have been a custodian.
 //! - A restarted cluster waits for its absent members, unless every slot has a current copy
 //!   (`roles::restart`).
 //!

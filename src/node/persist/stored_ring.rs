@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct StoredRing {
     /// The placeholders of the other members. One that is joining may have got its place since.
     pub members: Vec<MemberRecord>,
-    /// Whether one of them has stopped in order, and so may have a snapshot.
+    /// Whether one of them may have a snapshot: it has stopped in order, or a peer has said so.
     pub has_paused_member: bool,
     /// Whether the cluster has ever held a key.
     pub has_held_keys: bool,

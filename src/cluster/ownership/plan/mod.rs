@@ -81,8 +81,8 @@ struct ReportSummary<'a> {
     all_reported: bool,
     /// Whether a paused member may return with newer copies.
     awaits_paused: bool,
-    /// Whether a dead or unreachable member is still on the ring. It may have been the custodian of
-    /// any slot, and so may have a newer copy even if it is outside that slot's replica set.
+    /// Whether a node has restored copies, and a dead or unreachable member is still on the ring.
+    /// That may have been the custodian of any slot, and any start would make its snapshot late.
     awaits_dead: bool,
 }
 
@@ -141,8 +141,9 @@ impl<'a> ReportSummary<'a> {
             .iter()
             .copied()
             .filter(|node| known.view.phase_of(*node) != Some(Phase::Joining));
-        let awaits_dead =
-            known.view.dead_ring_members().chain(silent).any(|it| !known.excused.contains(&it));
+        let mut reports = known.peers.values().map(|peer| &peer.report).chain([known.own]);
+        let awaits_dead = reports.any(|it| it.kept == LOADING || !it.kept_slots.is_empty())
+            && known.view.dead_ring_members().chain(silent).any(|it| !known.excused.contains(&it));
         Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
     }
 
@@ -208,7 +209,7 @@ impl<'a> ReportSummary<'a> {
             && !self.awaits_paused
             && set.all(|it| is_accounted_for(it) || self.known.excused.contains(&it.node))
             && first() == Some(view.me)
-            && !(self.awaits_dead && self.newest_kept(slot).is_some())
+            && !self.awaits_dead
             && !self.known.peers.values().any(|peer| peer.report.in_sync.contains(slot))
     }
 

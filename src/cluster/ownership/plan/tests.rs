@@ -228,6 +228,16 @@ fn a_replica_that_fell_silent_before_its_first_report_prevents_promotion() {
 }
 
 #[test]
+fn no_slot_starts_empty_while_the_only_node_with_a_snapshot_is_silent() {
+    let mut fixture = Fixture::new(0, &[Phase::Returning; 3]);
+    fixture.word(1).kept = 7;
+    fixture.word(1).kept_slots = fixture.view().placement.slots_of(NodeId(1)).clone();
+    assert!(!fixture.plan().promotes.is_empty());
+    fixture.unreachable.insert(NodeId(1));
+    assert!(fixture.plan().promotes.is_empty());
+}
+
+#[test]
 fn only_the_first_member_promotes_and_only_when_no_copy_can_be_left() {
     let fixture = |me| Fixture::new(me, &[Phase::Returning; 3]);
     let mut promoted: Vec<SlotSet> = (0..3).map(|me| fixture(me).plan().promotes).collect();

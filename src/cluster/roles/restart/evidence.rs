@@ -139,8 +139,18 @@ impl Roles {
             .as_ref()
             .is_some_and(|snapshot| snapshot.facts.lag == SnapshotLag::Outlived);
         let late_members = if is_outlived { BTreeMap::new() } else { self.late_members() };
-        let lacks_own_data =
-            |node| self.context.options.former.is_empty() || late_members.contains_key(&node);
+        // A node that has joined after the last stop can have its data only through a resumption.
+        let is_unresumed = evidence.snapshot.as_ref().is_some_and(|snapshot| {
+            snapshot.facts.lag == SnapshotLag::Complete
+                && snapshot.facts.resumed_at == 0
+                && snapshot.resumption.is_none()
+        });
+        let former = &self.context.options.former;
+        let lacks_own_data = |node| {
+            former.is_empty()
+                || late_members.contains_key(&node)
+                || is_unresumed && !former.contains(&node) && self.resumption_of(node).is_none()
+        };
         let has_lost_split = evidence.own.lag == Some(SnapshotLag::Complete)
             && late_members.keys().any(|node| evidence.has_resumed_apart(*node));
         evidence.is_served_apart = evidence.own.in_sync.is_empty()

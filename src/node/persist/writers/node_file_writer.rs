@@ -176,8 +176,11 @@ impl NodeFileWriter {
         let has_held_keys = cluster_state.has_held_keys();
         let late_members = cluster_state.late_members();
         let snapshot = cluster_state.snapshot_under_review();
+        let awaits_snapshots = cluster_state.awaits_snapshots();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
+        // The member that has told of the snapshots may be absent after the next outage.
+        ring.has_paused_member |= awaits_snapshots;
         ring.late_members = late_members;
         if let Some(facts) = snapshot {
             let SnapshotFacts { outlived_by, resumed_at, isolated_since, last_primary, .. } = facts;
