@@ -9,7 +9,8 @@
 //! - the holders were absent from a running cluster for `cluster.ring_grace`, or at the end of
 //!   `cluster.restart_wait`;
 //! - in their absence, a crashed majority has gone back to kept snapshots, empty nodes have
-//!   accepted a write, or nodes that cannot know of the value have served their own data;
+//!   accepted a write or a `SAVE`, or nodes that cannot know of the value have served their own
+//!   data;
 //! - the holders' snapshots are two days old, and a host that may have served later cannot tell;
 //! - a minority has written the value, while another history of the cluster was absent;
 //! - a cluster that was rebuilt on new disks is down to one host, while a host of the old cluster
@@ -185,11 +186,9 @@ impl KeyRecord {
                     self.writes.push(*write);
                     self.probe = None;
                 }
-                let has_met = |host: &usize| hosts.is_present_for(*host, MERGE_TIME);
-                if !hosts.any(|it| it.is_live) && !self.holders.keys().any(has_met) {
-                    self.give_up("empty nodes accept writes", hosts, findings);
-                }
+                self.end_empty_start(hosts, findings);
             }
+            Event::Saved if hosts.seen.serves_all() => self.end_empty_start(hosts, findings),
             Event::WritesEnded(results) => {
                 if let Some((write, result)) = results.iter().find(|it| it.0.key == index) {
                     self.end_write(*write, *result, hosts);
@@ -248,6 +247,14 @@ impl KeyRecord {
             findings.remark_on(self.index, format!("excused, because {reason}"));
             self.holders.clear();
             self.given_up_at = Some(hosts.seen.now);
+        }
+    }
+
+    /// Excuses the key if empty nodes accept a write or a `SAVE` before they have met a holder.
+    fn end_empty_start(&mut self, hosts: &Hosts, findings: &mut Findings) {
+        let has_met = |host: &usize| hosts.is_present_for(*host, MERGE_TIME);
+        if !hosts.any(|it| it.is_live) && !self.holders.keys().any(has_met) {
+            self.give_up("empty nodes accept writes", hosts, findings);
         }
     }
 
