@@ -20,10 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::hlc;
+use chickadee_base::log;
 use chickadee_base::ring::Placement;
 use chickadee_base::types::level::LEVEL_SEVEN;
 use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Trailer};
-use chickadee_base::{hlc, log};
 use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
 

@@ -5,8 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use chickadee_base::hlc;
+use chickadee_base::log;
 use chickadee_base::types::{Instant, Phase, SLOTS, Slot, SlotSet, WallMillis};
-use chickadee_base::{hlc, log};
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
