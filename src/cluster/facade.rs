@@ -334,6 +334,12 @@ impl ClusterState {
         self.roles.restart_wait(&self.context.view()).is_some_and(|wait| wait.is_for_snapshots)
     }
 
+    /// Records that a member has a snapshot, so that a wait lasts `cluster.restart_wait`.
+    #[doc(hidden)]
+    pub fn expect_snapshots(&self) {
+        self.roles.expect_snapshots();
+    }
+
     /// Sets what this node knows about a restart of its cluster. Must be called before it joins.
     #[doc(hidden)]
     pub fn expect_restart(&self, options: RestartOptions) {
@@ -502,6 +508,19 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn completed_rounds(&self) -> tokio::sync::watch::Receiver<u64> {
         self.roles.completed_rounds()
+    }
+
+    /// Waits until every peer has been asked for its slot report after this call.
+    #[doc(hidden)]
+    pub async fn refresh_reports(&self) {
+        let mut rounds = self.roles.completed_rounds();
+        // The first round to end may have begun earlier.
+        for _ in 0..2 {
+            self.roles.request_round();
+            if rounds.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Waits until this node's copies must be set aside.

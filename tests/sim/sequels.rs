@@ -319,6 +319,75 @@ fn the_writes_of_a_run_with_clocks_behind_outrank_an_earlier_snapshot() {
 }
 
 #[test]
+fn snapshots_with_clocks_behind_are_not_outdated_by_an_earlier_crash() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET page# old", "OK");
+        let boot_all = |stage: &mut Stage, skew| {
+            for node in 0..3 {
+                stage.set_skew(node, skew);
+                stage.restart(node);
+            }
+            stage.settle();
+        };
+        stage.stop_together(&[0, 1, 2]);
+        boot_all(&mut stage, -WEEKEND_MILLIS);
+        stage.crash(1);
+        stage.await_takeover(&[0, 2]);
+        stage.expect(0, "SET page# new", "OK");
+        stage.stop_together(&[0, 2]);
+        boot_all(&mut stage, 0);
+        stage.expect(0, "GET page#", "new");
+    });
+}
+
+/// Crashes n1 and n2, and stops n0, which then has the only snapshot.
+fn stage_with_one_snapshot(seed: u64) -> Stage {
+    let mut stage = Stage::start(seed, 3, |config| {
+        config.cluster.replicas = 3;
+        config.cluster.ring_grace = BOOT_GAP;
+    });
+    stage.expect(0, "SET idle# old", "OK");
+    stage.run_for(Duration::from_secs(2));
+    (1..3).for_each(|node| stage.crash(node));
+    stage.stop(0);
+    stage
+}
+
+fn expect_wait_for_snapshot(stage: &mut Stage) {
+    stage.run_for(BOOT_GAP * 4);
+    stage.expect(1, "DEL idle#", "-");
+    stage.restart(0);
+    stage.settle();
+    stage.expect(1, "GET idle#", "old");
+}
+
+#[test]
+fn the_host_with_the_only_snapshot_is_awaited_if_it_crashes_before_the_cluster_forms() {
+    check(|seed| {
+        let mut stage = stage_with_one_snapshot(seed);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_for(Duration::from_secs(3));
+        stage.crash(0);
+        stage.restart(2);
+        expect_wait_for_snapshot(&mut stage);
+    });
+}
+
+#[test]
+fn the_wait_for_a_snapshot_outlasts_the_crash_of_all_who_know_of_it() {
+    check(|seed| {
+        let mut stage = stage_with_one_snapshot(seed);
+        stage.disk(0).stall_at(Trigger::Load, BOOT_GAP * 2);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_for(BOOT_GAP);
+        (0..2).for_each(|node| stage.crash(node));
+        (1..3).for_each(|node| stage.restart(node));
+        expect_wait_for_snapshot(&mut stage);
+    });
+}
+
+#[test]
 fn the_wait_names_a_host_that_the_first_node_has_never_met() {
     check(|seed| {
         let mut stage = Stage::start(seed, 2, defaults);

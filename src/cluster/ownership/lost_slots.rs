@@ -1,7 +1,7 @@
 //! Decides which of the slots without an in-sync copy have lost data.
 //!
 //! An empty start is harmless in a new cluster, and after a restart from snapshots that omit
-//! empty slots, as those of a single node, of a minority and of an older release do.
+//! empty slots, as those of a single node and of an older release do.
 
 use std::time::Duration;
 
@@ -60,9 +60,6 @@ impl Ownership {
         let replicas = usize::from(view.table.facts.replicas);
         // This holds under any placement, even if the restored nodes are not on the ring yet.
         let has_all_slots = absent + emptied < replicas;
-        // Its snapshot then probably omits a slot because it was empty, so no loss is certain.
-        let was_assigned_all = self.roles.restart_options().ring.len() < replicas
-            && restored.iter().any(|(id, node)| *id == view.me && !node.lists_empty_slots);
         let is_complete = |node: &Witness| {
             node.lag == Some(SnapshotLag::Complete) || node.is_current && !has_crashes
         };
@@ -91,7 +88,7 @@ impl Ownership {
                     let has_held = has_all_slots || absent == 0 && view.placement.holds(*id, slot);
                     has_held && !node.lists_empty_slots
                 });
-                if proofs.clone().next().is_none() && !was_assigned_all {
+                if proofs.clone().next().is_none() {
                     damage.lost.insert(slot);
                 } else if !proofs.any(|(_, node)| is_complete(node)) {
                     damage.rolled_back.insert(slot);

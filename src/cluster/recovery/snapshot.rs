@@ -80,10 +80,9 @@ impl Recovery {
         // A copy whose keys were all removed must win over an older snapshot of another node.
         let is_empty = !header.has_entries() && floors.is_empty() && header.forgotten == 0;
         let is_kept = self.roles.warm_restart().until() != 0 && header.copy.as_of() != 0;
-        // Peers must know that an empty slot was empty. Without a majority it may only have started
-        // so.
-        let lists_empty =
-            self.context.view.load().table.members.len() > 1 && !self.roles.has_provisional_data();
+        // Peers must know that a slot was empty, unless it has only started so in a minority.
+        let is_hollow = header.copy.term().is_hollow() && self.roles.has_provisional_data();
+        let lists_empty = self.context.view.load().table.members.len() > 1 && !is_hollow;
         if is_empty && !lists_empty && (header.copy.is_in_sync() || !is_kept)
             || !(header.copy.is_in_sync() || is_kept)
         {

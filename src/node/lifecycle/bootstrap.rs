@@ -148,6 +148,7 @@ impl Bootstrap {
         }
         SnapshotFacts {
             resumed_at: history.resumed_at,
+            newest_stamp: history.newest_stamp,
             // A snapshot that is behind may be of a later run than that stop.
             isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
             last_primary: history.last_primary.filter(|_| lag != SnapshotLag::Behind),

@@ -39,6 +39,9 @@ impl NodeState {
         let mut held = BTreeSet::new();
         let mut log_at = self.clock.now();
         while !self.cluster_state.is_wait_over() {
+            if self.members.ids().has_met_snapshot {
+                self.cluster_state.expect_snapshots();
+            }
             let wait = self.cluster_state.review_restart_wait();
             // The nodes that were looking for the cluster too must not be given up.
             if let Some(wait) = wait.as_ref().filter(|it| it.waited >= JOIN_DELAY) {

@@ -38,7 +38,7 @@ const MOVING_GRACE: Duration = Duration::from_secs(1);
 const REDIRECT_GRACE: Duration = Duration::from_secs(3);
 /// How long a cluster client counts as active after a request.
 const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
-/// How long a leave that has timed out waits for current slot reports.
+/// How long a stopping node waits for current slot reports.
 const REPORT_GRACE: Duration = Duration::from_secs(2);
 /// How long a pausing node waits for an exchange with its peers.
 const ANNOUNCEMENT_GRACE: Duration = Duration::from_millis(500);
@@ -117,10 +117,7 @@ impl NodeState {
         self.listeners.client.stop();
         self.send_clients_away().await;
         // The ring would give a paused node slots, and the others would drop their copies of them.
-        let table = self.members.table();
-        let stays_off_ring =
-            table.get(self.me).is_some_and(|own| own.identity.phase == Phase::Joining)
-                && !self.cluster_state.has_last_copies();
+        let stays_off_ring = self.is_dispensable_joiner().await;
         let leaves = self.config.cluster.on_stop == StopPolicy::Leave
             && !stays_off_ring
             && !self.address_watch.is_outdated()
@@ -133,6 +130,19 @@ impl NodeState {
         };
         self.end().await;
         stopped
+    }
+
+    /// Returns whether this node has never been active, and other nodes have all its copies.
+    async fn is_dispensable_joiner(&self) -> bool {
+        let is_joining = || {
+            let table = self.members.table();
+            table.get(self.me).is_some_and(|own| own.identity.phase == Phase::Joining)
+        };
+        if is_joining() && self.cluster_state.own_held() > 0 {
+            // The source of a copy may have crashed since its last report.
+            within(REPORT_GRACE, self.cluster_state.refresh_reports()).await;
+        }
+        is_joining() && !self.cluster_state.has_last_copies()
     }
 
     /// Hands all data over, if possible. Returns whether the node can leave without losing keys.

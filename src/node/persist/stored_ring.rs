@@ -36,6 +36,8 @@ pub(crate) struct SnapshotHistory {
     pub outlived_by: BTreeSet<NodeId>,
     /// The clock at which the cluster has last restarted with the snapshot, or 0.
     pub resumed_at: u64,
+    /// The node's highest timestamp at the stop.
+    pub newest_stamp: u64,
     /// The clock from which the node lacked a majority until the stop.
     pub isolated_since: Option<u64>,
     /// The slots of which the node was the last primary. Only a cluster with one copy needs them.

@@ -160,6 +160,9 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (41_230, "a late member syncs before a node that had only waited"),
         (41_277, "the only snapshot left is from a minority, and omits its empty slots"),
         (41_471, "the node of an empty start crashes as a snapshot has been loaded"),
+        (43_035, "a joining node is stopped just after its source has crashed"),
+        (43_130, "nodes that have abandoned an empty cluster join an old snapshot"),
+        (43_202, "an older snapshot lists the empty slots of a minority's"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

@@ -203,7 +203,8 @@ impl<'a> ReportSummary<'a> {
         let is_accounted_for = |member: &Placed| {
             member.standing != Liveness::Gone
                 && (self.known.peers.contains_key(&member.node)
-                    || !self.known.unreachable.contains(&member.node))
+                    || !self.known.unreachable.contains(&member.node)
+                    || Rule::PausedIsAwaited.is_broken())
         };
         self.is_free(slot)
             && !self.awaits_paused

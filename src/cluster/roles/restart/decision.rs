@@ -58,6 +58,8 @@ pub struct SnapshotFacts {
     pub clock: u64,
     /// The clock at which the cluster has last restarted with it; 0 if it never has.
     pub resumed_at: u64,
+    /// Its node's highest timestamp at the stop. It exceeds `clock` if the clock was set back.
+    pub newest_stamp: u64,
     /// The clock from which its node lacked a majority until the stop.
     pub isolated_since: Option<u64>,
     /// The writes that it may lack.
@@ -345,7 +347,8 @@ impl Evidence {
         let facts = &snapshot.facts;
         // The members of one shutdown stop within this time.
         let spread = clock_span(self.ring_grace.max(TOMBSTONE_AGE_MIN) + facts.interval);
-        self.newest_write(snapshot) > facts.recent_at().saturating_add(spread)
+        let served_until = facts.recent_at().max(facts.newest_stamp);
+        self.newest_write(snapshot) > served_until.saturating_add(spread)
             || self.is_clock_set_back(facts)
             || !self.has_majority
     }

@@ -28,7 +28,6 @@ use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Trailer};
 use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
 
-use super::decision::Rejection;
 use crate::limits::LATE_MEMBERS_MAX;
 use crate::roles::Roles;
 use crate::roles::fence::FenceReason;
@@ -168,7 +167,7 @@ impl Roles {
 
     /// Forgets the records of a cluster that this node has abandoned, and rejects its snapshot.
     pub(crate) fn forget_late_members(&self) {
-        self.warm_restart.reject(Rejection::OtherCluster);
+        self.warm_restart.abandon();
         let state = &mut *lock(&self.late);
         state.members.clear();
         state.own.clear();

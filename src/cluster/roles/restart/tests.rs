@@ -218,6 +218,11 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
             UseAndReport,
         ),
         (
+            "whose clock was behind its timestamps",
+            ran_on(3).with_snapshot(|it| it.facts.newest_stamp = at(890)),
+            UseAndReport,
+        ),
+        (
             "a host of a resumption has a new disk",
             stop().bypassed(at(5)).replacing(FIRST),
             SetAside(Bypassed),

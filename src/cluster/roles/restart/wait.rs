@@ -71,6 +71,10 @@ impl Roles {
         self.wait.is_over.store(false, Ordering::SeqCst);
     }
 
+    pub(crate) fn expect_snapshots(&self) {
+        lock(&self.wait.state).options.expects_snapshots = true;
+    }
+
     pub(crate) fn restart_options(&self) -> RestartOptions {
         lock(&self.wait.state).options.clone()
     }

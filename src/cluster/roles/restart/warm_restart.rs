@@ -190,6 +190,13 @@ impl WarmRestart {
         }
     }
 
+    /// Rejects the snapshot and the clock of the last run, which are those of another cluster.
+    pub(super) fn abandon(&self) {
+        self.reject(Rejection::OtherCluster);
+        let mut state = lock(&self.state);
+        state.last_run = state.last_run.min(UNKNOWN_CLOCK + 1);
+    }
+
     /// Records that no further slot will start from the snapshot.
     pub(crate) fn end_review(&self) {
         let mut state = lock(&self.state);
@@ -270,7 +277,7 @@ impl Roles {
     pub(crate) fn loaded(&self, clock: u64) {
         let mut state = lock(&self.warm_restart.state);
         state.is_restored |= clock != 0;
-        if clock > UNKNOWN_CLOCK {
+        if clock > UNKNOWN_CLOCK && state.rejection.is_none() {
             state.last_run = clock.min(LOADING - 1);
         }
         state.until = clock.min(if state.clock_was_ahead { UNKNOWN_CLOCK } else { LOADING - 1 });

@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Phase, Trailer};
 use chickadee_base::{hlc, log};
+use chickadee_cluster::ClusterState;
 use chickadee_cluster::limits::CLOCK_RESERVE;
-use chickadee_cluster::{ClusterState, SnapshotFacts};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable, Members};
 use chickadee_system::runtime::tasks::{Latch, lock};
 
@@ -183,9 +183,13 @@ impl NodeFileWriter {
         ring.has_paused_member |= awaits_snapshots;
         ring.late_members = late_members;
         if let Some(facts) = snapshot {
-            let SnapshotFacts { outlived_by, resumed_at, isolated_since, last_primary, .. } = facts;
-            let history = SnapshotHistory { outlived_by, resumed_at, isolated_since, last_primary };
-            ring.snapshot = Trailer(Some(history));
+            ring.snapshot = Trailer(Some(SnapshotHistory {
+                outlived_by: facts.outlived_by,
+                resumed_at: facts.resumed_at,
+                newest_stamp: facts.newest_stamp,
+                isolated_since: facts.isolated_since,
+                last_primary: facts.last_primary,
+            }));
         }
     }
 
@@ -197,6 +201,7 @@ impl NodeFileWriter {
         let history = SnapshotHistory {
             outlived_by: cluster_state.outliving_members(),
             resumed_at: 0,
+            newest_stamp: cluster_state.newest_stamp(),
             isolated_since: cluster_state.isolated_since(),
             last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
         };

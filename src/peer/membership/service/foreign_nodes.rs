@@ -38,6 +38,8 @@ pub struct ClusterIds {
     pub has_given_up: bool,
     /// Whether it has done so after waiting for them in vain.
     pub has_waited: bool,
+    /// Whether it has met a node with a snapshot while both were looking for the cluster.
+    pub has_met_snapshot: bool,
     /// The ancestry, for the node file.
     pub ancestry: Arc<Ancestry>,
 }

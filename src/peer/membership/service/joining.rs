@@ -553,6 +553,9 @@ impl MembershipTask {
         let replaces = stored.find(|meta| meta.name == join.meta.name).map(|meta| meta.node);
         let Some(search) = &mut self.forming else { return };
         search.note_past(join.identity.node, rank, replaces);
+        if rank == Rank::Snapshot {
+            self.ids.send_if_modified(|ids| !std::mem::replace(&mut ids.has_met_snapshot, true));
+        }
         let is_unequal = rank != search.rank();
         if is_new
             && self.lineage.id().is_some()

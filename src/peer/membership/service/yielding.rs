@@ -259,6 +259,7 @@ impl MembershipTask {
             ids.is_forced = false;
             ids.has_given_up = false;
             ids.has_waited = false;
+            ids.has_met_snapshot = false;
         });
     }
 

@@ -78,6 +78,10 @@ impl ServiceChecker {
         self.stops.retain(|host, _| {
             hosts.all[*host].power == Power::Stopping && !hosts.view(*host).has_disk_fault()
         });
+        // A stopping node continues to serve while the disk of its successor is stalled.
+        if hosts.seen.hosts.iter().any(|host| host.is_disk_stalled) {
+            self.stops.values_mut().for_each(|began| *began += hosts.step);
+        }
         for (host, began) in &self.stops {
             if hosts.since(*began) > STOP_LIMIT + hosts.settings.sync_time() {
                 findings.violate(Check::SlowStop, &format!("n{host} is still stopping"));
