@@ -80,3 +80,28 @@ fn orderly_stops_end_no_majority_and_a_crashed_half_can_be_forgotten() {
     wait_code(last, "/readyz?majority", 200);
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
 }
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn the_snapshot_of_a_node_that_was_suspended_while_the_others_stopped_undoes_no_write() {
+    let mut cluster = Cluster::started(3, &["cluster.replicas=3"]);
+    assert_eq!(cluster.client(0).run(&["SET", "deleted", "old"]), ok());
+    cluster.nodes[2].signal("STOP");
+    wait_for("n2 is dead", || {
+        let members = cluster.nodes[0].json("/v1/members")?;
+        members.as_array()?.iter().any(|it| it["state"] == "dead").then_some(())
+    });
+    assert_eq!(cluster.client(0).run(&["DEL", "deleted"]), Reply::Int(1));
+    assert_eq!(cluster.client(0).run(&["SET", "added", "new"]), ok());
+    for node in &mut cluster.nodes[..2] {
+        assert_eq!(node.terminate(), Some(0));
+    }
+    cluster.nodes[2].signal("CONT");
+    cluster.nodes[2].wait_logged("fenced");
+    assert_eq!(cluster.nodes[2].terminate(), Some(0));
+
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_settled(3);
+    assert_eq!(cluster.client(2).run(&["EXISTS", "deleted"]), Reply::Int(0));
+    assert_eq!(cluster.client(2).run(&["GET", "added"]), bulk("new"));
+}

@@ -243,6 +243,7 @@ impl Roles {
     pub(crate) fn tick(&self, now: Instant) {
         let _stops_are_for_clients = self.wake(now);
         self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
+        self.sample_majority(now);
         let _shows_that_the_node_runs = self.context.running_clock.now();
         self.observers.waits.expire_wakeups();
     }

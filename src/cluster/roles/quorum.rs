@@ -31,16 +31,19 @@ pub(super) struct SharedQuorumState {
     is_outvoted: AtomicBool,
     has_started_over: AtomicBool,
     policy: Mutex<MinorityPolicy>,
+    /// The last tick at which this node had a majority, and was not fenced.
+    majority_seen_at: Mutex<Instant>,
 }
 
 impl SharedQuorumState {
-    pub(super) fn new(NodeContext { options, .. }: &NodeContext) -> Self {
+    pub(super) fn new(NodeContext { options, clock, .. }: &NodeContext) -> Self {
         Self {
             machine: Mutex::new(QuorumState::new(options.me, &options.former, 0)),
             is_yielding: AtomicBool::new(false),
             is_outvoted: AtomicBool::new(false),
             has_started_over: AtomicBool::new(false),
             policy: Mutex::new(MinorityPolicy::Serve),
+            majority_seen_at: Mutex::new(clock.now()),
         }
     }
 }
@@ -70,10 +73,13 @@ impl Roles {
         (quorum_state.tally().clone(), quorum_state.age(self.context.clock.now()))
     }
 
-    /// Returns the clock from which this node has lacked a majority, if it does.
+    /// Returns the clock from which this node has lacked a majority, if it does. A stall counts
+    /// from its start, because the others may have written and stopped during it.
     pub(crate) fn isolated_since(&self) -> Option<u64> {
-        let (tally, age) = self.tally();
-        (tally.quorum != Quorum::Majority).then(|| self.clock_before(age))
+        let seen_at = *lock(&self.quorum_state.majority_seen_at);
+        let age = self.context.clock.now().saturating_since(seen_at);
+        let is_long_fenced = age >= self.context.options.op_timeout;
+        (self.quorum() != Quorum::Majority || is_long_fenced).then(|| self.clock_before(age))
     }
 
     /// Returns the other voters, and the revision of the set.
@@ -182,6 +188,12 @@ impl Roles {
     pub(crate) fn set_minority_policy(&self, policy: MinorityPolicy) {
         *lock(&self.quorum_state.policy) = policy;
         self.request_round();
+    }
+
+    pub(super) fn sample_majority(&self, now: Instant) {
+        if self.fenced().is_none() && self.quorum() == Quorum::Majority {
+            *lock(&self.quorum_state.majority_seen_at) = now;
+        }
     }
 
     /// Sets the revision of the stored voters. Must be called before the first round.

@@ -133,6 +133,12 @@ impl Witness {
             && clock <= self.clock.saturating_add(clock_span(RESIGN_WAIT))
     }
 
+    /// Returns whether it had a majority while the node of a snapshot was cut off.
+    pub(super) fn has_served_without(&self, facts: &SnapshotFacts) -> bool {
+        let is_later = facts.isolated_since.is_some_and(|since| self.clock > since);
+        is_later && self.lag.is_some() && !self.was_isolated
+    }
+
     /// Returns a clock that the previous run of a crashed member has certainly reached.
     fn crashed_after(&self) -> u64 {
         match self.lag {
@@ -278,11 +284,7 @@ impl Evidence {
     pub(super) fn outranked_slots(&self) -> SlotSet {
         let mut slots = SlotSet::new();
         let Some(OwnSnapshot { facts, .. }) = &self.snapshot else { return slots };
-        let had_majority = |peer: &Witness| {
-            peer.lag.is_some()
-                && !peer.was_isolated
-                && facts.isolated_since.is_some_and(|since| peer.clock > since)
-        };
+        let had_majority = |peer: &Witness| peer.has_served_without(facts);
         // A peer that was only outlived may have handed its slots to this node.
         let was_cut_off = self
             .peers
@@ -426,8 +428,9 @@ impl Evidence {
     fn may_lack_writes(&self, snapshot: &OwnSnapshot) -> bool {
         let facts = &snapshot.facts;
         let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
+        let last_contact = facts.isolated_since.unwrap_or(facts.clock);
         let has_crashed_later = |peer: &Witness| {
-            peer.has_crashed() && peer.crashed_after().max(peer.ran_until) > facts.clock
+            peer.has_crashed() && peer.crashed_after().max(peer.ran_until) > last_contact
         };
         // Any member may have taken part in a resumption.
         let mut members = self.ring.iter().chain(self.peers.keys());

@@ -314,8 +314,12 @@ impl Roles {
                 && !peer.has_crashed()
                 && view.placement.members().iter().any(|it| it.node == **node)
         };
-        let outlived_by: BTreeSet<_> =
+        let mut outlived_by: BTreeSet<_> =
             evidence.peers.iter().filter(may_serve).map(|it| *it.0).collect();
+        // Any member may have been in that majority.
+        if evidence.peers.values().any(|peer| peer.has_served_without(facts)) {
+            outlived_by.extend(&evidence.ring);
+        }
         // The writes of any other node are those of a cluster that it has abandoned.
         let with_data = evidence
             .peers

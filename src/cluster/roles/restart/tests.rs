@@ -170,6 +170,7 @@ fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
         let stop = || Evidence::orderly().days_later(days);
         let outlived = || stop().outlived_by(FIRST);
         let resumed = stop().bypassed(at(5)).with_peers(&serving()).with_peer(FIRST, crashed(-1));
+        let cut_off = stop().with_snapshot(|it| it.facts.isolated_since = Some(at(-20)));
         let saved_earlier = Witness { ran_until: at(30), ..restored(1, Behind, -1) };
         check(vec![
             (
@@ -182,6 +183,11 @@ fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
             ("it has a new disk", outlived().replacing(FIRST), UseAndReport),
             ("it stays away", outlived().without(FIRST), UseAndReport),
             ("a host has returned and written", stop().with_peer(FIRST, crashed(9)), UseAndReport),
+            (
+                "a host has written during a cut",
+                cut_off.with_peer(FIRST, crashed(-9)),
+                UseAndReport,
+            ),
             ("a power cut after SAVE", stop().saved(), UseAndReport),
             ("a host of an idle resumption has crashed", resumed, UseAndReport),
         ]);

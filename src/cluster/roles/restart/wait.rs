@@ -79,10 +79,6 @@ impl Roles {
         lock(&self.wait.state).options.clone()
     }
 
-    pub(crate) fn handed_over_since(&self) -> u64 {
-        lock(&self.wait.state).options.handed_over_since
-    }
-
     /// Returns the wait for absent members.
     pub(crate) fn restart_wait(&self, view: &View) -> Option<RestartWait> {
         if self.is_wait_over() || !view.table.formed {
