@@ -81,9 +81,8 @@ fn orderly_stops_end_no_majority_and_a_crashed_half_can_be_forgotten() {
     assert_eq!(cluster.client(0).run(&["SET", "key", "value"]), ok());
 }
 
-#[test]
-#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn the_snapshot_of_a_node_that_was_suspended_while_the_others_stopped_undoes_no_write() {
+/// Suspends n2 while the others write and stop. It then stops at once, or once it serves again.
+fn restart_after_suspension(is_late: bool) {
     let mut cluster = Cluster::started(3, &["cluster.replicas=3"]);
     assert_eq!(cluster.client(0).run(&["SET", "deleted", "old"]), ok());
     cluster.nodes[2].signal("STOP");
@@ -98,10 +97,26 @@ fn the_snapshot_of_a_node_that_was_suspended_while_the_others_stopped_undoes_no_
     }
     cluster.nodes[2].signal("CONT");
     cluster.nodes[2].wait_logged("fenced");
+    if is_late {
+        wait_code(&cluster.nodes[2], "/readyz", 200);
+        assert_eq!(code(&cluster.nodes[2], "/readyz?majority"), Some(503));
+    }
     assert_eq!(cluster.nodes[2].terminate(), Some(0));
 
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_settled(3);
     assert_eq!(cluster.client(2).run(&["EXISTS", "deleted"]), Reply::Int(0));
     assert_eq!(cluster.client(2).run(&["GET", "added"]), bulk("new"));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn the_snapshot_of_a_node_that_stops_as_it_wakes_undoes_no_write() {
+    restart_after_suspension(false);
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_node_that_wakes_after_the_others_have_stopped_is_a_minority() {
+    restart_after_suspension(true);
 }

@@ -35,7 +35,7 @@ use chickadee_base::hlc;
 use chickadee_base::types::{NodeId, SLOTS, SlotSet};
 use chickadee_peer::wire::split::Resumption;
 
-use super::warm_restart::UNKNOWN_CLOCK;
+use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
 use crate::fault_injection::Rule;
 use crate::limits::{CLOCK_RESERVE, JOIN_DELAY, RESIGN_WAIT, TOMBSTONE_AGE_MIN};
 
@@ -136,7 +136,7 @@ impl Witness {
     /// Returns whether it had a majority while the node of a snapshot was cut off.
     pub(super) fn has_served_without(&self, facts: &SnapshotFacts) -> bool {
         let is_later = facts.isolated_since.is_some_and(|since| self.clock > since);
-        is_later && self.lag.is_some() && !self.was_isolated
+        is_later && self.clock != LOADING && self.lag.is_some() && !self.was_isolated
     }
 
     /// Returns a clock that the previous run of a crashed member has certainly reached.

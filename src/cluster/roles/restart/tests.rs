@@ -11,6 +11,7 @@ use super::decision::Rejection::{Bypassed, Late, Outdated, Stalled};
 use super::decision::SnapshotLag::{self, Behind, Complete, Outlived};
 use super::decision::WaitReason::{AbsentMembers, EmptyStart, Loading};
 use super::decision::{Evidence, OwnSnapshot, SnapshotFacts, Witness, clock_span};
+use super::warm_restart::LOADING;
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: NodeId = NodeId(2);
@@ -326,6 +327,7 @@ fn stored_facts_outrank_the_clock_of_a_snapshot() {
     let isolated = |seconds| {
         Evidence::orderly().with_snapshot(|it| it.facts.isolated_since = Some(at(seconds)))
     };
+    let loading = Witness { clock: LOADING, ..restored(1, Behind, -60) };
     let companion = Witness { was_isolated: true, ..restored(1, Complete, -1) };
     let resumed = |seconds, complete_until| {
         let record = Resumption {
@@ -339,6 +341,7 @@ fn stored_facts_outrank_the_clock_of_a_snapshot() {
     for (story, evidence, expected) in [
         ("all stop together", Evidence::orderly(), SlotSet::new()),
         ("the node was cut off", isolated(-9), SlotSet::full()),
+        ("they have not loaded yet", isolated(-9).with_peers(&loading), SlotSet::new()),
         ("with the others", isolated(-9).with_peers(&companion), SlotSet::new()),
         (
             "it has outlived them",

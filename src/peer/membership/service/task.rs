@@ -47,6 +47,9 @@ pub(super) const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// The pause in receiving after an error of the gossip socket.
 const SOCKET_PAUSE: Duration = Duration::from_millis(100);
 
+/// The time after a long stall during which received datagrams are discarded.
+const STALE_BACKLOG_TIME: Duration = Duration::from_millis(250);
+
 /// The maximum number of further outcomes (results of calls to peers), and of further commands
 /// (from other tasks of this node), that are handled after each wake-up of the task.
 const INPUT_BATCH: usize = 64;
@@ -185,6 +188,8 @@ pub(super) struct MembershipTask {
     /// The wall time at which the monotonic clock was zero.
     pub(super) wall_origin: WallMillis,
     pub(super) socket_pause: Option<Instant>,
+    /// The time until which the socket may have datagrams from a long stall.
+    backlog_until: Instant,
     pub(super) parts: MembersParts,
 }
 
@@ -303,6 +308,7 @@ impl MembershipTask {
             first_generation,
             wall_origin: WallMillis(wall.saturating_sub(millis(now.since_origin()))),
             socket_pause: None,
+            backlog_until: now,
             parts,
         }
     }
@@ -332,6 +338,7 @@ impl MembershipTask {
                     self.drain_core().await;
                 }
                 got = datagrams.receive(&mut buffer), if listening => {
+                    self.check_for_stall(wake);
                     self.handle_datagrams(got, &mut buffer);
                 }
                 nodes = vitals.next_requests() => self.request_heartbeats(nodes),
@@ -339,6 +346,7 @@ impl MembershipTask {
                 Some(command) = commands.recv() => self.handle_command(command),
                 () = sleep_until(&*clock, wake) => {}
             }
+            self.check_for_stall(wake);
             // With the priorities above, a flood of datagrams could starve outcomes and commands.
             for _ in 0..INPUT_BATCH {
                 let outcome = outcomes.try_recv().map(|outcome| self.handle_outcome(outcome));
@@ -358,6 +366,15 @@ impl MembershipTask {
         self.forming.is_none()
     }
 
+    /// Discards the backlog if this task is so late that the others may have declared it dead. If
+    /// it learned only that they have stopped since, it would serve old copies as a majority.
+    fn check_for_stall(&mut self, due: Instant) {
+        let now = self.now();
+        if now.saturating_since(due) > self.core.suspicion_timeout() {
+            self.backlog_until = now + STALE_BACKLOG_TIME;
+        }
+    }
+
     /// Handles a datagram and those queued behind it, so that received packets take effect before
     /// any timer fires.
     pub(super) fn handle_datagrams(
@@ -369,7 +386,7 @@ impl MembershipTask {
         let mut first = Some(first);
         for _ in 0..DATAGRAM_BATCH {
             match first.take().unwrap_or_else(|| self.parts.datagrams.try_receive(buffer)) {
-                Ok(_) if self.level.is_retired() => {}
+                Ok(_) if self.level.is_retired() || now < self.backlog_until => {}
                 Ok((length, from)) => {
                     if let Some(datagram) = buffer.get_mut(..length) {
                         self.core.handle_packet(now, from, datagram);

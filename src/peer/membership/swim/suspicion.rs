@@ -80,7 +80,7 @@ impl Membership {
         })
     }
 
-    pub(super) fn suspicion_timeout(&self) -> Duration {
+    pub(crate) fn suspicion_timeout(&self) -> Duration {
         config_for(self.profile, self.probe_interval, self.sized_for).suspect_to_down_after
     }
 
