@@ -437,6 +437,7 @@ fn misses_nodes(input: &HealthInput, _: Observations) -> Option<Verdict> {
         many => format!("{many} of {all} nodes do not answer. {}", served(input)),
     };
     let (mut cost, mut advice) = match input.slots.single {
+        0 if input.replicas == 1 => ("Each key has only one copy.".to_owned(), NOT_NOW.to_owned()),
         0 => ("Every key has its copies on other nodes.".to_owned(), "Check its host.".to_owned()),
         one => (format!("{} slots have one copy that answers.", count(one)), NOT_NOW.to_owned()),
     };
@@ -618,6 +619,9 @@ mod tests {
         let suspect = "node3 does not answer. All data is served. | 5,461 slots have one copy that answers. \
                        | Do not restart another node now.";
         assert_eq!(said(&input), (Level::Care, suspect.to_owned()));
+        let mut one_copy = HealthInput { replicas: 1, ..input.clone() };
+        one_copy.slots.single = 0;
+        assert!(said(&one_copy).1.contains("Each key has only one copy."));
         input.members[2].state = MemberState::Dead;
         let dead = "node3 died at 2026-11-18T11:06:40Z. All data is served. | 5,461 of 16,384 slots have one \
                     copy. New copies are made from 2026-11-18T11:07:10Z on. | Do not restart another node now.";

@@ -249,16 +249,18 @@ fn a_node_that_was_cut_off_waits_for_the_majority_if_it_boots_first() {
 #[test]
 fn the_snapshot_of_a_minority_does_not_stand_in_for_an_absent_host_of_the_majority() {
     check(|seed| {
-        for sides in [[&[2][..], &[0, 1]], [&[0, 1], &[2]]] {
+        for [first, last] in [[&[2][..], &[0, 1]], [&[0, 1], &[2]]] {
             let mut stage = Stage::start(seed, 3, defaults);
             stage.expect(0, "SET session# old && SET page# old", "OK");
             stage.cut_off(&[2]);
             stage.await_takeover(&[0, 1]);
             stage.await_takeover(&[2]);
             stage.expect(1, "DEL session# && SET page# new", "OK");
-            sides.into_iter().for_each(|side| stage.stop_together(side));
+            stage.stop_together(first);
+            stage.stop_together(last);
             stage.heal();
-            [0, 2].into_iter().for_each(|node| stage.restart(node));
+            stage.restart(0);
+            stage.restart(2);
             stage.run_for(BOOT_GAP * 2);
             stage.restart(1);
             stage.settle();

@@ -68,6 +68,7 @@ const DRIFT_PERIOD_MILLIS: u64 = 10_000;
 /// This node's clock and the latest samples of its peers' clocks.
 pub(crate) struct Clocks {
     own: Arc<SteadyClock>,
+    started: Instant,
     samples: Mutex<BTreeMap<NodeId, ClockSample>>,
     /// The step of the system clock that the node clock will follow if the step persists, and the
     /// time at which it was first seen.
@@ -115,6 +116,7 @@ impl Clocks {
     /// Creates the state without any samples.
     pub(super) fn new(own: Arc<SteadyClock>) -> Self {
         Self {
+            started: own.now(),
             own,
             samples: Mutex::default(),
             step: Mutex::default(),
@@ -415,7 +417,7 @@ impl Clocks {
             });
         let mut awaited = view.others().filter(|it| it.identity.phase != Phase::Paused);
         let has_answered = |node| samples.get(node).is_some_and(|sample| sample.fresh);
-        roles.warm_restart().has_run_for(view.table.facts.ring_grace, now)
+        now.saturating_since(self.started) >= view.table.facts.ring_grace
             || (is_complete || is_confirmed)
                 && awaited.all(|member| has_answered(&member.identity.node))
     }

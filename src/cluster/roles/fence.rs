@@ -29,8 +29,9 @@
 //!
 //! *Rejected:* refusing only the buffered writes. They cannot be told from new ones.
 //!
-//! The transport rejects old messages from peers (`quic::freshness`). The timeouts for declaring a
-//! suspect dead, and for removing a dead member from the ring, restart after a stall.
+//! The transport rejects old messages from peers (`quic::freshness`). Gossip is discarded if it has
+//! waited for longer than a suspicion lasts. The timeouts for declaring a suspect dead, and for
+//! removing a dead member from the ring, restart after a stall.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -136,7 +136,7 @@ impl Roles {
             stale: AtomicUsize::default(),
             syncs: ActiveSyncs::default(),
             synced: AtomicUsize::default(),
-            warm_restart: WarmRestart::new(context.clock.now()),
+            warm_restart: WarmRestart::default(),
             stats: MemberStats::new(context.wall()),
         })
     }

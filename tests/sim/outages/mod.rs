@@ -163,6 +163,8 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (43_035, "a joining node is stopped just after its source has crashed"),
         (43_130, "nodes that have abandoned an empty cluster join an old snapshot"),
         (43_202, "an older snapshot lists the empty slots of a minority's"),
+        (45_334, "crashed nodes with kept snapshots see the survivor stop"),
+        (45_350, "the ring changes while a save has stalled"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

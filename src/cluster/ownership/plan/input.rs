@@ -47,9 +47,9 @@ impl Ownership {
             plan.takes.subtract(&own.doubtful.intersection(view.placement.slots_of(node)));
         }
         // A claim would make others refuse the last messages of this node's syncs, and their
-        // refusal would depose the copy that its snapshot needs.
+        // refusal would depose the copy that its snapshot needs. A new copy would miss that file.
         if self.roles.fence().has_resigned() {
-            (plan.takes, plan.promotes) = Default::default();
+            (plan.takes, plan.promotes, plan.syncs) = Default::default();
         }
         self.keep_until_all_are_heard(view, peers, &stored, &mut plan);
         postpone_syncs(&self.context.store, view, own, peers, &mut plan);

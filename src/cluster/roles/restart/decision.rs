@@ -167,6 +167,8 @@ pub(crate) struct Evidence {
     pub(super) ring: BTreeSet<NodeId>,
     /// The members that are down, and may return.
     pub(super) absent: BTreeSet<NodeId>,
+    /// Whether a member was seen to stop in order, and has not returned.
+    pub(super) has_paused_member: bool,
     /// The duration of the wait for absent members, while it lasts.
     pub(super) waited: Option<Duration>,
     /// `None` if there is none, or its copies are used or given up.
@@ -394,7 +396,8 @@ impl Evidence {
     fn may_resume(&self, waited: Duration) -> bool {
         let has_waited = waited >= self.ring_grace;
         // The absent members have probably crashed too, and have nothing newer.
-        let is_power_cut = self.witnesses().all(|node| node.lag.is_none() || node.has_crashed());
+        let is_power_cut = !self.has_paused_member
+            && self.witnesses().all(|node| node.lag.is_none() || node.has_crashed());
         // A node that has joined last follows the others at once, so that slots resume together.
         let has_begun = self.witnesses().any(|node| node.lag.is_some() && !node.in_sync.is_empty());
         // A member that had stopped earlier may have returned to one that has crashed since.

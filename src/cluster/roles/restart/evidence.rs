@@ -92,6 +92,7 @@ impl Roles {
             quorum_age,
             ring,
             absent,
+            has_paused_member: view.awaits_paused(&BTreeSet::new()),
             snapshot: state.snapshot.clone().filter(|_| state.is_under_review),
             load_stall: state.load_stall(),
             ..Evidence::default()
@@ -309,17 +310,13 @@ impl Roles {
         let record = records.min_by_key(|record| record.complete_until);
         let has_resumed = with_copies()
             .any(|(node, peer)| !peer.is_blank && !self.reports.last_primary(*node).is_empty());
-        let may_serve = |(node, peer): &(&NodeId, &Witness)| {
-            has_resumed
-                && !peer.has_crashed()
-                && view.placement.members().iter().any(|it| it.node == **node)
+        // Any member may have been in a majority that has served without this node.
+        let was_cut_off = evidence.peers.values().any(|peer| peer.has_served_without(facts));
+        let mut outlived_by = if was_cut_off { evidence.ring.clone() } else { BTreeSet::new() };
+        let may_serve = |node: &NodeId| {
+            has_resumed && evidence.peers.get(node).is_some_and(|peer| !peer.has_crashed())
         };
-        let mut outlived_by: BTreeSet<_> =
-            evidence.peers.iter().filter(may_serve).map(|it| *it.0).collect();
-        // Any member may have been in that majority.
-        if evidence.peers.values().any(|peer| peer.has_served_without(facts)) {
-            outlived_by.extend(&evidence.ring);
-        }
+        outlived_by.extend(view.placement.members().iter().map(|it| it.node).filter(may_serve));
         // The writes of any other node are those of a cluster that it has abandoned.
         let with_data = evidence
             .peers

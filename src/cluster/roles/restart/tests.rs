@@ -280,6 +280,11 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
         ("an older node file", no_ring.waiting(599), Wait(AbsentMembers)),
         ("a power cut, at first", saved().waiting(29), Wait(AbsentMembers)),
         ("and then", saved().waiting(30), UseAndReport),
+        (
+            "unless one has stopped",
+            Evidence { has_paused_member: true, ..saved() }.waiting(599),
+            Wait(AbsentMembers),
+        ),
     ]);
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::log;
-use chickadee_base::types::{Instant, Phase, SLOTS, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{Phase, SLOTS, Slot, SlotSet, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
@@ -58,10 +58,9 @@ impl KeptCopies {
 }
 
 /// This node's kept copies. Its lock may be taken under that of a shard, and no other under it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct WarmRestart {
     pub(super) state: Mutex<KeptCopies>,
-    started: Instant,
     /// Whether this process has been the primary of a slot.
     has_served: AtomicBool,
     /// The slots that this node has promoted from a snapshot that may lack writes.
@@ -70,15 +69,6 @@ pub(crate) struct WarmRestart {
 
 /// Queries.
 impl WarmRestart {
-    /// Creates the state of a starting node, before any snapshot is loaded.
-    pub(crate) fn new(started: Instant) -> Self {
-        Self { state: Mutex::default(), started, has_served: false.into(), rolled_back: 0.into() }
-    }
-
-    pub(crate) fn has_run_for(&self, span: Duration, now: Instant) -> bool {
-        now.saturating_since(self.started) >= span
-    }
-
     /// Returns the hybrid clock of the snapshot that the kept copies came from; 0 if there are no
     /// such copies. Returns `LOADING` during the load, and `UNKNOWN_CLOCK` if the copies must count
     /// as older than all others.

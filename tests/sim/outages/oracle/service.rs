@@ -48,7 +48,11 @@ impl ServiceChecker {
                 self.joint_outage = jointly(stopped, true);
                 self.stops.extend(stopped.iter().map(|host| (*host, hosts.seen.now)));
             }
-            Event::Crashed(crashed) => self.joint_outage = jointly(crashed, self.is_saved),
+            Event::Crashed(crashed) => {
+                self.joint_outage = jointly(crashed, self.is_saved);
+                // A handover to a crashed node ends with its death, or after 30 seconds.
+                self.stops.values_mut().for_each(|began| *began = hosts.seen.now + STOP_LIMIT);
+            }
             // Only a snapshot of an orderly stop shows that no absent host has served after it.
             Event::TwoDays if hosts.any(|it| it.has_crashed) => self.joint_outage.clear(),
             Event::Wiped(_) | Event::LeaveBegins(_) => self.joint_outage.clear(),
