@@ -421,6 +421,12 @@ impl ClusterState {
             && own.kept_slots.is_empty()
     }
 
+    /// Returns whether a member that was cut off has undone the last writes of the snapshot.
+    #[doc(hidden)]
+    pub fn has_joined_minority(&self, facts: &SnapshotFacts) -> bool {
+        self.roles.has_joined_minority(&self.context.view(), facts)
+    }
+
     /// Records that no further slot will start from the snapshot.
     #[doc(hidden)]
     pub fn end_snapshot_review(&self) {

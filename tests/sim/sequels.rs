@@ -270,6 +270,27 @@ fn the_snapshot_of_a_minority_does_not_stand_in_for_an_absent_host_of_the_majori
     });
 }
 
+#[test]
+fn a_majority_that_boots_beside_a_serving_minority_keeps_its_file_and_reports_it() {
+    check(|seed| {
+        for seconds in [0, 50] {
+            let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+            stage.expect(0, "SET page# old", "OK");
+            stage.run_for(BOOT_GAP);
+            stage.cut_off(&[2]);
+            stage.await_takeover(&[0, 1]);
+            stage.await_takeover(&[2]);
+            stage.expect(1, "SET page# new", "OK");
+            stage.stop_together(&[0, 1]);
+            stage.run_for(Duration::from_secs(seconds));
+            stage.heal();
+            (0..2).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.await_verdict("set aside");
+        }
+    });
+}
+
 /// The newest snapshot has no entry in these slots, and so no trace of their terms.
 #[test]
 fn the_first_writes_after_a_restart_beat_the_entries_of_older_snapshots() {

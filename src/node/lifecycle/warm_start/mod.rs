@@ -33,6 +33,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 const RENAME_TIMEOUT: Duration = Duration::from_secs(2);
 
 const REASON_FULL: &str = "the memory is full, and the other nodes have the remaining keys";
+const REASON_MINORITY: &str = "a node that was cut off serves without its last writes";
 
 /// Returns the reason for the log.
 pub(super) const fn describe(rejection: Rejection) -> &'static str {
@@ -91,9 +92,10 @@ impl NodeState {
         self.cluster_state.clock_is_set().await;
         let using = async {
             if let Some(reader) = self.open_snapshot().await {
-                self.cluster_state.open_snapshot(self.facts_of(reader.head, last_stop, last_write));
+                let facts = self.facts_of(reader.head, last_stop, last_write);
+                self.cluster_state.open_snapshot(facts.clone());
                 let is_in_place = self.load_snapshot(reader).await;
-                self.await_use(is_in_place).await;
+                self.await_use(&facts, is_in_place).await;
             } else {
                 self.cluster_state.loaded(0);
             }
@@ -185,7 +187,7 @@ impl NodeState {
 
     /// Waits until this node serves with the loaded copies, and then retires the file. Until then a
     /// crash loses none of its keys.
-    async fn await_use(&self, is_in_place: bool) {
+    async fn await_use(&self, facts: &SnapshotFacts, is_in_place: bool) {
         let disk = &self.snapshots.disk;
         let mut rounds = self.cluster_state.completed_rounds();
         loop {
@@ -199,7 +201,9 @@ impl NodeState {
                 }
                 // A second outage must find the resumption on disk.
                 self.update_node_file().await;
-                if retires && is_used && !self.snapshots.are_kept() {
+                if retires && is_used && self.cluster_state.has_joined_minority(facts) {
+                    disk.set_aside_late(REASON_MINORITY).await;
+                } else if retires && is_used && !self.snapshots.are_kept() {
                     // No user has accepted that a crash brings deleted keys back.
                     disk.discard().await;
                 }
