@@ -257,10 +257,12 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
         // The remains of a failed sync, or an unneeded copy from before a restart.
         let is_left_over = !assigned && stored.contains(slot) && !syncing.contains(slot);
         match summary.primary_peer(slot) {
+            // A primary that has not answered may have crashed, or had only an empty start.
+            Some(source)
+                if own.kept_slots.contains(slot) && !summary.known.peers[&source].fresh => {}
             Some(source) if assigned && !syncing.contains(slot) => {
                 plan.syncs.entry(source).or_default().insert(slot);
             }
-            // A primary that has not answered may have crashed, or had only an empty start.
             Some(source) if is_left_over && summary.known.peers[&source].fresh => {
                 plan.drops.insert(slot);
             }
