@@ -18,10 +18,10 @@ pub(crate) struct ShutdownState {
 }
 
 impl ShutdownState {
-    /// Returns the state of a running node.
-    pub(super) fn new() -> Self {
+    /// Returns the state of a running node, whose stop will open `begun`.
+    pub(super) fn new(begun: Latch) -> Self {
         Self {
-            begun: Latch::new(),
+            begun,
             ended: Latch::new(),
             leave_cancellation: Mutex::new(None),
             abandoned_slots: AtomicUsize::new(0),

@@ -26,7 +26,7 @@ use chickadee_system::runtime::beat;
 use chickadee_system::runtime::clock::SystemClock;
 use chickadee_system::runtime::net::Net;
 use chickadee_system::runtime::platform::resident_memory;
-use chickadee_system::runtime::tasks::{BoxFuture, Executor, TaskGroup};
+use chickadee_system::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
 
 use super::bootstrap::Bootstrap;
 use super::descriptors::Descriptors;
@@ -159,7 +159,7 @@ async fn start_parts(
     let server =
         Server::new(options, admission, Arc::clone(&clock), rng.clone(), metrics.server.clone());
     let minority = Arc::new(MinorityGuard::new(config.cluster.minority));
-    let shutdown = ShutdownState::new();
+    let shutdown = ShutdownState::new(parts.stop_begun.clone());
     let snapshots = Arc::new(Snapshots {
         config: config.snapshot,
         me: file.node,
@@ -244,6 +244,7 @@ fn members_parts(
         resolver: Arc::new(NetResolver(seams.net)),
         metrics: metrics.gossip.clone(),
         tasks: tasks.clone(),
+        stop_begun: Latch::new(),
     }
 }
 

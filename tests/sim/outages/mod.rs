@@ -153,6 +153,7 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (4339, "a node restarts beside one whose stop has outlasted the wait"),
         (4486, "an empty node waits for the cluster that it has seen stop"),
         (16_956, "the node of an empty start crashes just before a sync from it"),
+        (16_957, "a joining node finishes its sync during its stop"),
         (30_224, "a host crashes in the wait, before a booting node has its report"),
         (40_146, "a host that had stopped first returns, and its only witness crashes"),
         (40_290, "a crashed host joins a cluster that empty nodes have formed"),

@@ -68,7 +68,7 @@ use chickadee_base::types::{
 use chickadee_system::config::GossipProfile;
 use chickadee_system::metrics::GossipMetrics;
 use chickadee_system::runtime::clock::SharedClock;
-use chickadee_system::runtime::tasks::{BoxFuture, TaskGroup};
+use chickadee_system::runtime::tasks::{BoxFuture, Latch, TaskGroup};
 pub use facts::{FactsChange, FactsError};
 pub use foreign_nodes::{ClusterIds, MergeError};
 pub use key_ring::{KeyChange, KeyChangeOutcome, KeysError, VersionedKeys};
@@ -196,6 +196,8 @@ pub struct MembersParts {
     pub metrics: GossipMetrics,
     /// The group in which the service's tasks run.
     pub tasks: TaskGroup,
+    /// Opens when the node begins to stop, which precedes the announcement of that phase.
+    pub stop_begun: Latch,
 }
 
 /// One entry of the member table.

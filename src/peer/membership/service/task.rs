@@ -469,8 +469,9 @@ impl MembershipTask {
             }
             // This was decided in the abandoned cluster.
             Command::SetPhase(Phase::Active) if self.lineage.is_starting_over() => {}
-            // A round that began before the stop must not undo it.
-            Command::SetPhase(Phase::Active) if self.is_stopping() => {}
+            // A round must not undo a stop, nor make the others drop copies for a node that stops.
+            Command::SetPhase(Phase::Active)
+                if self.is_stopping() || self.parts.stop_begun.is_open() => {}
             Command::SetPhase(Phase::Returning) if self.core.identity().phase == Phase::Paused => {}
             Command::SetPhase(phase) => self.announce_phase(now, phase),
             Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),

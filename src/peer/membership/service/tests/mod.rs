@@ -287,6 +287,7 @@ impl World {
             resolver: setup.names,
             metrics: GossipMetrics::unregistered(),
             tasks: tasks.clone(),
+            stop_begun: Latch::new(),
         };
         service.start(&chickadee_system::runtime::tasks::Executor::Caller, parts);
         Node { has_keys, id, members, tasks, gossip }
