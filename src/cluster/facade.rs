@@ -421,10 +421,10 @@ impl ClusterState {
             && own.kept_slots.is_empty()
     }
 
-    /// Returns whether a member that was cut off has undone the last writes of the snapshot.
+    /// Returns whether members that were cut off have served without the snapshot's last writes.
     #[doc(hidden)]
-    pub fn has_joined_minority(&self, facts: &SnapshotFacts) -> bool {
-        self.roles.has_joined_minority(&self.context.view(), facts)
+    pub fn is_snapshot_undone(&self) -> bool {
+        self.roles.warm_restart().is_undone()
     }
 
     /// Records that no further slot will start from the snapshot.

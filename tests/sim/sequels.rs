@@ -270,24 +270,80 @@ fn the_snapshot_of_a_minority_does_not_stand_in_for_an_absent_host_of_the_majori
     });
 }
 
+/// Stops n0 and then n1, which have written for `seconds` while n2 was cut off, and ends the cut.
+fn stage_with_stopped_majority(seed: u64, seconds: u64) -> Stage {
+    let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+    stage.expect(0, "SET page# old", "OK");
+    stage.run_for(BOOT_GAP);
+    stage.cut_off(&[2]);
+    stage.await_takeover(&[0, 1]);
+    stage.await_takeover(&[2]);
+    stage.run_for(Duration::from_secs(seconds));
+    stage.expect(1, "SET page# undone", "OK");
+    stage.stop(0);
+    stage.stop(1);
+    stage.heal();
+    stage
+}
+
 #[test]
 fn a_majority_that_boots_beside_a_serving_minority_keeps_its_file_and_reports_it() {
     check(|seed| {
-        for seconds in [0, 50] {
-            let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
-            stage.expect(0, "SET page# old", "OK");
-            stage.run_for(BOOT_GAP);
-            stage.cut_off(&[2]);
-            stage.await_takeover(&[0, 1]);
-            stage.await_takeover(&[2]);
-            stage.expect(1, "SET page# new", "OK");
-            stage.stop_together(&[0, 1]);
-            stage.run_for(Duration::from_secs(seconds));
-            stage.heal();
+        for (seconds, has_new_disk) in [(0, false), (50, false), (0, true)] {
+            let mut stage = stage_with_stopped_majority(seed, seconds);
+            if has_new_disk {
+                stage.wipe(1);
+            }
             (0..2).for_each(|node| stage.restart(node));
             stage.settle();
-            stage.await_verdict("set aside");
+            stage.expect_set_aside(0, &["undone"]);
         }
+    });
+}
+
+#[test]
+fn the_file_of_that_majority_is_kept_although_nodes_restart_during_its_load() {
+    check(|seed| {
+        for crashes in [false, true] {
+            let mut stage = stage_with_stopped_majority(seed, 0);
+            stage.wipe(1);
+            stage.disk(0).set_stall(Duration::from_secs(1));
+            (0..2).for_each(|node| stage.restart(node));
+            stage.run_until("n0 loads its snapshot", |stage| {
+                stage.running_node(0).is_some_and(|(it, _)| it.snapshot_under_review().is_some())
+            });
+            stage.run_for(Duration::from_secs(4));
+            if crashes {
+                stage.crash(0);
+            }
+            stage.stop(2);
+            stage.restart(2);
+            stage.disk(0).set_stall(Duration::ZERO);
+            if crashes {
+                stage.restart(0);
+            }
+            stage.settle();
+            stage.expect_set_aside(0, &["undone"]);
+        }
+    });
+}
+
+#[test]
+fn a_node_that_has_stopped_during_a_split_sets_nothing_aside_after_its_end() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.run_for(BOOT_GAP);
+        stage.cut_off(&[2]);
+        stage.await_takeover(&[0, 1]);
+        stage.expect(1, "SET page# new", "OK");
+        stage.stop(0);
+        stage.heal();
+        stage.await_roles(&[1, 2]);
+        stage.restart(0);
+        stage.settle();
+        stage.expect(0, "GET page#", "new");
+        let verdicts = stage.verdicts().concat();
+        assert!(!verdicts.contains("set aside"), "{verdicts}");
     });
 }
 

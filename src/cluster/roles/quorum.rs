@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::log;
-use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum, StatId, WallMillis};
+use chickadee_base::types::{Instant, MemberState, NodeId, Phase, Quorum, WallMillis};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::Response;
 use chickadee_peer::wire::split::{ExclusionNotice, Rival, Severity, VoterReport};
@@ -15,13 +15,11 @@ use chickadee_system::config::{Acks, MinorityPolicy};
 use chickadee_system::runtime::tasks::lock;
 
 use crate::context::NodeContext;
-use crate::limits::RESIGN_WAIT;
 use crate::roles::Roles;
 use crate::roles::fence::FenceReason;
 use crate::roles::quorum_state::contest::OwnSide;
 use crate::roles::quorum_state::voters::{Attendance, Census, MemberStatus, Tally};
 use crate::roles::quorum_state::{Defeat, NoticeContext, QuorumEffect, QuorumState, ServiceState};
-use crate::roles::restart::decision::{SnapshotFacts, SnapshotLag};
 use crate::roles::writes::EXCLUSION_DELAY;
 use crate::view::View;
 
@@ -82,23 +80,6 @@ impl Roles {
         let age = self.context.clock.now().saturating_since(seen_at);
         let is_long_fenced = age >= self.context.options.op_timeout;
         (self.quorum() != Quorum::Majority || is_long_fenced).then(|| self.clock_before(age))
-    }
-
-    /// Returns whether this node has synced from a member that was cut off when the majority wrote
-    /// this snapshot and stopped. That member has then undone the last writes.
-    pub(crate) fn has_joined_minority(&self, view: &View, facts: &SnapshotFacts) -> bool {
-        let now = hlc::reading_at(self.context.wall());
-        let was_cut_off = |node: &NodeId| {
-            let uptime = self.stats.stat(*node, StatId::UPTIME_SECONDS).unwrap_or(0);
-            let ran_at = self.clock_before(Duration::from_secs(uptime).saturating_sub(RESIGN_WAIT));
-            view.phase_of(*node) == Some(Phase::Active)
-                && (ran_at..now).contains(&facts.clock)
-                && !self.reports.last_primary(*node).is_empty()
-        };
-        facts.lag == SnapshotLag::Complete
-            && facts.isolated_since.is_none()
-            && self.slots_synced() > 0
-            && facts.stopped_earlier.iter().flatten().any(was_cut_off)
     }
 
     /// Returns the other voters, and the revision of the set.
@@ -196,7 +177,7 @@ impl Roles {
         }
     }
 
-    fn clock_before(&self, age: Duration) -> u64 {
+    pub(super) fn clock_before(&self, age: Duration) -> u64 {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         hlc::reading_at(WallMillis(self.context.wall().0.saturating_sub(age)))
     }

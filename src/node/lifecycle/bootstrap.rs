@@ -152,6 +152,7 @@ impl Bootstrap {
             // A snapshot that is behind may be of a later run than that stop.
             isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
             last_primary: history.last_primary.filter(|_| lag != SnapshotLag::Behind),
+            is_undone: history.is_undone && lag != SnapshotLag::Behind,
             lag,
             stopped_earlier,
             outlived_by: history.outlived_by,

@@ -42,6 +42,8 @@ pub(crate) struct SnapshotHistory {
     pub isolated_since: Option<u64>,
     /// The slots of which the node was the last primary. Only a cluster with one copy needs them.
     pub last_primary: Option<SlotSet>,
+    /// Whether members that were cut off at the stop have served without the last writes.
+    pub is_undone: bool,
 }
 
 /// Returns the record that stands for a member until it appears.

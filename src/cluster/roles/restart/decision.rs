@@ -18,7 +18,8 @@
 //! and the members' reports tell.
 //!
 //! The newest copy of a slot is that with the highest clock, unless the stored facts contradict
-//! the clocks: see [`Evidence::outranked_slots`] and [`Evidence::former_slots`].
+//! the clocks: see [`Evidence::outranked_slots`] and [`Evidence::former_slots`]. A copy in sync
+//! always wins, so a file is kept and reported if [`Evidence::has_surviving_minority`] holds.
 //!
 //! # Decision: all slots resume together
 //!
@@ -62,6 +63,8 @@ pub struct SnapshotFacts {
     pub newest_stamp: u64,
     /// The clock from which its node lacked a majority until the stop.
     pub isolated_since: Option<u64>,
+    /// Whether members that were cut off at the stop have served without its last writes.
+    pub is_undone: bool,
     /// The writes that it may lack.
     pub lag: SnapshotLag,
     /// The members that had ceased to serve at the stop; `None` if the node file does not tell.
@@ -167,6 +170,8 @@ pub(crate) struct Evidence {
     pub(super) ring: BTreeSet<NodeId>,
     /// The members that are down, and may return.
     pub(super) absent: BTreeSet<NodeId>,
+    /// The active members that have run since before the snapshot, or have not told.
+    pub(super) survivors: BTreeSet<NodeId>,
     /// Whether a member was seen to stop in order, and has not returned.
     pub(super) has_paused_member: bool,
     /// The duration of the wait for absent members, while it lasts.
@@ -327,6 +332,17 @@ impl Evidence {
         }
         former.subtract(current);
         former
+    }
+
+    /// Returns whether only members that were cut off from this node's majority have outlasted its
+    /// stop. Their copies are in sync, so they replace those of the snapshot.
+    pub(super) fn has_surviving_minority(&self, snapshot: &OwnSnapshot) -> bool {
+        let SnapshotFacts { lag, isolated_since, stopped_earlier, .. } = &snapshot.facts;
+        let had_majority = *lag != SnapshotLag::Behind && isolated_since.is_none();
+        let has_resumed = snapshot.resumption.is_some() || !self.own.in_sync.is_empty();
+        let has_copies = |node| self.peers.get(node).is_some_and(|peer| !peer.in_sync.is_empty());
+        let were_cut_off = stopped_earlier.as_ref().is_some_and(|it| self.survivors.is_subset(it));
+        had_majority && !has_resumed && were_cut_off && self.survivors.iter().any(has_copies)
     }
 
     /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring

@@ -1,6 +1,7 @@
 //! Gathers the [`Evidence`] of a restart, and applies the decision to this node's state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::types::{
@@ -14,6 +15,7 @@ use super::decision::{
     Decision, Evidence, OwnSnapshot, SnapshotFacts, SnapshotLag, WaitReason, Witness,
 };
 use super::wait::RestartOptions;
+use crate::limits::RESIGN_WAIT;
 use crate::roles::Roles;
 use crate::view::View;
 
@@ -134,6 +136,16 @@ impl Roles {
         evidence.own = evidence.peers.remove(&view.me).unwrap_or_default();
         evidence.waited = self.restart_wait(view).map(|wait| wait.waited);
         evidence.is_needed = is_needed;
+        let stopped_at = evidence.snapshot.as_ref().map_or(0, |snapshot| snapshot.facts.clock);
+        let covers_stop = |uptime| {
+            let ran_at = self.clock_before(Duration::from_secs(uptime).saturating_sub(RESIGN_WAIT));
+            (ran_at..evidence.now).contains(&stopped_at)
+        };
+        let is_survivor = |node: &NodeId| {
+            view.phase_of(*node) == Some(Phase::Active)
+                && self.stats.stat(*node, StatId::UPTIME_SECONDS).is_none_or(covers_stop)
+        };
+        evidence.survivors = view.peers().filter(is_survivor).collect();
         // The members that have outlived this node may have given its data to a late one.
         let is_outlived = evidence
             .snapshot
@@ -335,6 +347,7 @@ impl Roles {
                 .chain(snapshot.resumption)
                 .min_by_key(|record| record.complete_until);
         }
+        snapshot.facts.is_undone |= evidence.has_surviving_minority(snapshot);
         // No slot starts during a load. One that starts later has the snapshot to choose from.
         if evidence.load_stall.is_some() || snapshot.resumption.is_some() || !has_resumed {
             snapshot.newest_write = snapshot.newest_write.max(newest_write);

@@ -362,6 +362,34 @@ fn stored_facts_outrank_the_clock_of_a_snapshot() {
 }
 
 #[test]
+fn a_snapshot_is_undone_if_only_members_that_were_cut_off_have_outlasted_its_stop() {
+    let beside = |survivors: &[NodeId]| Evidence {
+        survivors: survivors.iter().copied().collect(),
+        ..Evidence::orderly().outlived_by(FIRST).with_peer(SECOND, serving())
+    };
+    let minority = || beside(&[SECOND]);
+    let record = Resumption { at: at(60), complete_until: at(5), is_provisional: false };
+    for (story, evidence, expected) in [
+        ("a member was cut off", minority(), true),
+        ("the last host has a new disk", minority().replacing(FIRST), true),
+        ("all have restarted", beside(&[]), false),
+        ("the majority still runs", beside(&[FIRST, SECOND]), false),
+        ("or has resumed", minority().with_snapshot(|it| it.resumption = Some(record)), false),
+        ("or has done so here", Evidence { own: serving(), ..minority() }, false),
+        ("the member has yielded", minority().with_peer(SECOND, Witness::default()), false),
+        ("this node has crashed", minority().with_snapshot(|it| it.facts.lag = Behind), false),
+        (
+            "or was the one that was cut off",
+            minority().with_snapshot(|it| it.facts.isolated_since = Some(at(-9))),
+            false,
+        ),
+    ] {
+        let snapshot = evidence.snapshot.as_ref().unwrap();
+        assert_eq!(evidence.has_surviving_minority(snapshot), expected, "{story}");
+    }
+}
+
+#[test]
 fn a_former_replica_yields_to_a_copy_from_the_same_stop() {
     let me = NodeId(0);
     let held = [0, 1, 2].map(slots_of);

@@ -116,6 +116,10 @@ impl WarmRestart {
         lock(&self.state).is_void
     }
 
+    pub(crate) fn is_undone(&self) -> bool {
+        lock(&self.state).snapshot.as_ref().is_some_and(|snapshot| snapshot.facts.is_undone)
+    }
+
     pub(crate) fn has_served(&self) -> bool {
         self.has_served.load(Ordering::Relaxed)
     }

@@ -92,10 +92,9 @@ impl NodeState {
         self.cluster_state.clock_is_set().await;
         let using = async {
             if let Some(reader) = self.open_snapshot().await {
-                let facts = self.facts_of(reader.head, last_stop, last_write);
-                self.cluster_state.open_snapshot(facts.clone());
+                self.cluster_state.open_snapshot(self.facts_of(reader.head, last_stop, last_write));
                 let is_in_place = self.load_snapshot(reader).await;
-                self.await_use(&facts, is_in_place).await;
+                self.await_use(is_in_place).await;
             } else {
                 self.cluster_state.loaded(0);
             }
@@ -186,24 +185,27 @@ impl NodeState {
     }
 
     /// Waits until this node serves with the loaded copies, and then retires the file. Until then a
-    /// crash loses none of its keys.
-    async fn await_use(&self, facts: &SnapshotFacts, is_in_place: bool) {
+    /// crash loses none of its keys. A file whose last writes are undone is set aside at once,
+    /// because a stop would replace it.
+    async fn await_use(&self, mut is_in_place: bool) {
         let disk = &self.snapshots.disk;
         let mut rounds = self.cluster_state.completed_rounds();
         loop {
             let is_used = self.cluster_state.is_snapshot_used();
-            let retires = is_in_place && (is_used || self.cluster_state.has_served());
             let one_at_a_time = disk.snapshot_lock.acquire().await;
             // The stop may have written a new file under the same name.
             if !self.shutdown.has_begun() {
+                if is_in_place && self.cluster_state.is_snapshot_undone() {
+                    disk.set_aside_late(REASON_MINORITY).await;
+                    is_in_place = false;
+                }
+                let retires = is_in_place && (is_used || self.cluster_state.has_served());
                 if retires {
                     disk.set_lag(SnapshotLag::Behind).await;
                 }
                 // A second outage must find the resumption on disk.
                 self.update_node_file().await;
-                if retires && is_used && self.cluster_state.has_joined_minority(facts) {
-                    disk.set_aside_late(REASON_MINORITY).await;
-                } else if retires && is_used && !self.snapshots.are_kept() {
+                if retires && is_used && !self.snapshots.are_kept() {
                     // No user has accepted that a crash brings deleted keys back.
                     disk.discard().await;
                 }

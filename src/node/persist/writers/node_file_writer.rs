@@ -189,6 +189,7 @@ impl NodeFileWriter {
                 newest_stamp: facts.newest_stamp,
                 isolated_since: facts.isolated_since,
                 last_primary: facts.last_primary,
+                is_undone: facts.is_undone,
             }));
         }
     }
@@ -204,6 +205,7 @@ impl NodeFileWriter {
             newest_stamp: cluster_state.newest_stamp(),
             isolated_since: cluster_state.isolated_since(),
             last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
+            is_undone: false,
         };
         let handed_over_since = cluster_state.handed_over_since();
         let indispensable = cluster_state.indispensable_joiners();
