@@ -167,6 +167,7 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (43_202, "an older snapshot lists the empty slots of a minority's"),
         (45_334, "crashed nodes with kept snapshots see the survivor stop"),
         (45_350, "the ring changes while a save has stalled"),
+        (52_120, "the only snapshot is still being loaded beside an empty start when all stop"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

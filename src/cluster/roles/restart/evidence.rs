@@ -238,9 +238,11 @@ impl Roles {
         let own = self.own_report();
         let mut kept =
             if self.warm_restart.is_loading() { SlotSet::full() } else { own.kept_slots };
+        let has_snapshot = !kept.is_empty();
         let mut elsewhere = SlotSet::new();
         for (node, peer) in self.reports.peers() {
-            if self.keeps_copies(&self.context.view(), node) {
+            let will_yield = has_snapshot && self.stats.stat(node, StatId::IS_BLANK).is_some();
+            if !will_yield && self.keeps_copies(&self.context.view(), node) {
                 elsewhere.union_with(&peer.report.in_sync);
             }
             if (peer.report.kept, node) > (own.kept, self.context.options.me) {
