@@ -162,6 +162,10 @@ impl KeyRecord {
             {
                 self.destroy_copy(host, findings);
             }
+            // The last snapshot replaces an earlier one, which still had a dismissed copy.
+            Event::Ended(host, Exit::Stopped) if self.was_dismissed(host, hosts) => {
+                self.destroy_copy(host, findings);
+            }
             Event::Ended(host, exit)
                 if exit == Exit::Unsaved
                     || exit == Exit::Stopped
@@ -229,6 +233,13 @@ impl KeyRecord {
         }
     }
 
+    /// Returns whether a live holder has dropped its copy while others served the key.
+    fn was_dismissed(&self, host: usize, hosts: &Hosts) -> bool {
+        hosts.all[host].is_live
+            && self.holders.get(&host).is_some_and(|missed| !missed.is_zero())
+            && !self.is_in_memory(hosts.view(host).copy(self.index))
+    }
+
     fn lose_memory(&mut self, host: usize, hosts: &Hosts, findings: &mut Findings) {
         let view = hosts.view(host);
         if self.is_in_memory(view.copy(self.index)) && !self.is_in_snapshot(view) {
@@ -290,6 +301,10 @@ impl KeyRecord {
             }
         } else {
             self.renew_holders(in_sync, hosts);
+        }
+        // The histories have met, and that of the value has lost.
+        if self.is_contested && !hosts.is_forked && !self.is_in_sync {
+            self.holders.clear();
         }
         self.is_contested &= hosts.is_forked;
         self.suspicion = self.wrong_primary(hosts).and_then(|host| self.judge(host, hosts));
