@@ -114,7 +114,7 @@ pub(crate) struct Witness {
     pub(crate) lag: Option<SnapshotLag>,
     /// Whether no absent member may have served after its snapshot.
     pub(crate) is_current: bool,
-    /// Whether its snapshot lists every slot that it has held, including the empty ones.
+    /// Whether its snapshot lists the empty slots that it has held, unless they were lost.
     pub(crate) lists_empty_slots: bool,
     /// Whether it lacked a majority when it stopped.
     pub(super) was_isolated: bool,

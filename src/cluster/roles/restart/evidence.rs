@@ -62,7 +62,7 @@ impl Roles {
                 .as_ref()
                 .is_some_and(|snapshot| snapshot.facts.isolated_since.is_some());
         drop(state);
-        let lists_empty = has_ring && !is_provisional && !self.context.options.former.is_empty();
+        let lists_empty = has_ring && !self.context.options.former.is_empty();
         [
             (StatId::HAS_SNAPSHOT, lag.is_some().into()),
             (StatId::SNAPSHOT_BEHIND, (lag == Some(SnapshotLag::Behind)).into()),
