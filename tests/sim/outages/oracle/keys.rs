@@ -162,10 +162,6 @@ impl KeyRecord {
             {
                 self.destroy_copy(host, findings);
             }
-            // The last snapshot replaces an earlier one, which still had a dismissed copy.
-            Event::Ended(host, Exit::Stopped) if self.was_dismissed(host, hosts) => {
-                self.destroy_copy(host, findings);
-            }
             Event::Ended(host, exit)
                 if exit == Exit::Unsaved
                     || exit == Exit::Stopped
@@ -231,13 +227,6 @@ impl KeyRecord {
             WriteResult::Refused => self.writes.retain(|it| it.id != write.id),
             WriteResult::Unknown => {}
         }
-    }
-
-    /// Returns whether a live holder has dropped its copy while others served the key.
-    fn was_dismissed(&self, host: usize, hosts: &Hosts) -> bool {
-        hosts.all[host].is_live
-            && self.holders.get(&host).is_some_and(|missed| !missed.is_zero())
-            && !self.is_in_memory(hosts.view(host).copy(self.index))
     }
 
     fn lose_memory(&mut self, host: usize, hosts: &Hosts, findings: &mut Findings) {
@@ -322,8 +311,10 @@ impl KeyRecord {
         holders.retain(|host, missed| {
             let view = hosts.view(*host);
             *missed += if is_served && has_primary { hosts.step } else { Duration::ZERO };
+            // A live node reads its file no more, and its next snapshot replaces it.
+            let may_load = !hosts.all[*host].is_live && self.is_in_snapshot(view);
             *missed + CONTACT_TIME < hosts.settings.ring_grace
-                && (self.is_in_memory(view.copy(self.index)) || self.is_in_snapshot(view))
+                && (self.is_in_memory(view.copy(self.index)) || may_load)
         });
         holders.extend(in_sync.iter().map(|host| (*host, Duration::ZERO)));
         self.holders = holders;
