@@ -3,6 +3,7 @@
 //! The public methods are released: their names and signatures stay.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -477,6 +478,18 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn isolated_since(&self) -> Option<u64> {
         self.roles.isolated_since()
+    }
+
+    /// Returns the clocks of the last absence after which this node has regained a majority.
+    #[doc(hidden)]
+    pub fn last_absence(&self) -> Option<Range<u64>> {
+        self.roles.last_absence()
+    }
+
+    /// Sets the last absence from the node file.
+    #[doc(hidden)]
+    pub fn restore_absence(&self, last: Option<Range<u64>>) {
+        self.roles.restore_absence(last);
     }
 
     /// Returns what is known about the snapshot, while it is under review.

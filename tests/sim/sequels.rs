@@ -329,6 +329,26 @@ fn the_file_of_that_majority_is_kept_although_nodes_restart_during_its_load() {
 }
 
 #[test]
+fn the_file_of_that_majority_is_kept_although_the_minority_has_restarted_before_its_return() {
+    check(|seed| {
+        for restarted in [&[2][..], &[1, 2]] {
+            let mut stage = stage_with_stopped_majority(seed, 0);
+            stage.wipe(1);
+            stage.restart(1);
+            stage.await_roles(&[1, 2]);
+            stage.stop_together(restarted);
+            for node in restarted {
+                stage.restart(*node);
+            }
+            stage.await_roles(&[1, 2]);
+            stage.restart(0);
+            stage.settle();
+            stage.expect_set_aside(0, &["undone"]);
+        }
+    });
+}
+
+#[test]
 fn a_node_that_has_stopped_during_a_split_sets_nothing_aside_after_its_end() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, defaults);
@@ -339,7 +359,8 @@ fn a_node_that_has_stopped_during_a_split_sets_nothing_aside_after_its_end() {
         stage.stop(0);
         stage.heal();
         stage.await_roles(&[1, 2]);
-        stage.restart(0);
+        stage.stop(1);
+        (0..2).for_each(|node| stage.restart(node));
         stage.settle();
         stage.expect(0, "GET page#", "new");
         let verdicts = stage.verdicts().concat();

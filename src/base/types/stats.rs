@@ -207,6 +207,12 @@ impl StatId {
     /// 1 while the node recovers with a snapshot that it has taken without a majority.
     #[doc(hidden)]
     pub const SNAPSHOT_ISOLATED: Self = Self(100);
+    /// The clock from which the node lacked a majority that has not told it of its writes.
+    #[doc(hidden)]
+    pub const ABSENT_FROM: Self = Self(101);
+    /// The clock at which that absence has ended.
+    #[doc(hidden)]
+    pub const ABSENT_UNTIL: Self = Self(102);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

@@ -7,13 +7,14 @@
 //! - `outage`: the slots for which no successor can be expected.
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
 //! - `quorum_state`, `quorum`, `provisional`: whether a majority answers, and the work without one.
-//! - `bypass`, `writes`: the writes that copies lack after an absence, and who has accepted any.
+//! - `absence`, `bypass`, `writes`: the writes that copies may lack, and who has accepted any.
 //! - `restart`, `set_aside`: absent members, snapshots, and the copies that come late.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `watermarks`, `custody`: the state of this node's copies.
 //! - `stats`: the statistics that the members report.
 //! - `access`: accessors and counters.
 
+mod absence;
 mod access;
 pub(super) mod active_syncs;
 mod bypass;
@@ -69,6 +70,7 @@ pub(super) struct Roles {
     reports: SlotReports,
     fence: Fence,
     quorum_state: quorum::SharedQuorumState,
+    absence: absence::SharedAbsence,
     bypasses: bypass::Bypasses,
     wait: restart::wait::SharedWait,
     late: restart::late_members::SharedLateState,
@@ -118,6 +120,7 @@ impl Roles {
             reports: SlotReports::new(context.options.generation),
             fence: Fence::new(context.clock.now()),
             quorum_state: quorum::SharedQuorumState::new(context),
+            absence: absence::SharedAbsence::default(),
             bypasses: bypass::Bypasses::default(),
             wait: restart::wait::SharedWait::default(),
             late: Mutex::default(),

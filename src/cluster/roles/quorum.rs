@@ -73,13 +73,27 @@ impl Roles {
         (quorum_state.tally().clone(), quorum_state.age(self.context.clock.now()))
     }
 
-    /// Returns the clock from which this node has lacked a majority, if it does. A stall counts
-    /// from its start, because the others may have written and stopped during it.
+    /// Returns the clock from which this node has lacked a majority, if it does.
     pub(crate) fn isolated_since(&self) -> Option<u64> {
+        self.isolation_start().map(|start| self.clock_at(start))
+    }
+
+    /// A stall counts from its start, because the others may have written and stopped during it.
+    fn isolation_start(&self) -> Option<Instant> {
         let seen_at = *lock(&self.quorum_state.majority_seen_at);
         let age = self.context.clock.now().saturating_since(seen_at);
         let is_long_fenced = age >= self.context.options.op_timeout;
-        (self.quorum() != Quorum::Majority || is_long_fenced).then(|| self.clock_before(age))
+        (self.quorum() != Quorum::Majority || is_long_fenced).then_some(seen_at)
+    }
+
+    /// Returns the start of the isolation, if this process has had a majority before it.
+    pub(super) fn majority_lost_at(&self) -> Option<Instant> {
+        self.isolation_start().filter(|_| lock(&self.quorum_state.machine).has_had_majority())
+    }
+
+    /// Returns whether the exclusion notice of a majority has arrived since `time`.
+    pub(super) fn was_excluded_since(&self, time: Instant) -> bool {
+        lock(&self.quorum_state.machine).excluded_at().is_some_and(|at| at >= time)
     }
 
     /// Returns the other voters, and the revision of the set.
@@ -177,7 +191,11 @@ impl Roles {
         }
     }
 
-    pub(super) fn clock_before(&self, age: Duration) -> u64 {
+    pub(super) fn clock_at(&self, time: Instant) -> u64 {
+        self.clock_before(self.context.clock.now().saturating_since(time))
+    }
+
+    fn clock_before(&self, age: Duration) -> u64 {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         hlc::reading_at(WallMillis(self.context.wall().0.saturating_sub(age)))
     }
@@ -191,7 +209,11 @@ impl Roles {
     }
 
     pub(super) fn sample_majority(&self, now: Instant) {
-        if self.fenced().is_none() && self.quorum() == Quorum::Majority {
+        if self.fenced().is_some() {
+            return;
+        }
+        self.sample_absence(now);
+        if self.quorum() == Quorum::Majority {
             *lock(&self.quorum_state.majority_seen_at) = now;
         }
     }

@@ -152,7 +152,6 @@ impl Bootstrap {
             // A snapshot that is behind may be of a later run than that stop.
             isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
             last_primary: history.last_primary.filter(|_| lag != SnapshotLag::Behind),
-            is_undone: history.is_undone && lag != SnapshotLag::Behind,
             lag,
             stopped_earlier,
             outlived_by: history.outlived_by,
@@ -377,6 +376,7 @@ impl Bootstrap {
         if ring.has_held_keys {
             cluster_state.note_held_keys();
         }
+        cluster_state.restore_absence(ring.absence.0.flatten());
         for (node, resumption) in ring.late_members {
             cluster_state.restore_late_member(node, resumption);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use chickadee_base::types::{
     Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase, SlotSet, Trailer,
@@ -23,7 +24,9 @@ pub(crate) struct StoredRing {
     pub stopped_earlier: Option<BTreeSet<NodeId>>,
     /// The members without whose copies slots have started.
     pub late_members: BTreeMap<NodeId, Resumption>,
-    /// Releases without level 7 omit this and the next.
+    /// The clocks of the last period in which this node may have missed a majority's writes.
+    /// Releases without level 7 omit this and the following fields.
+    pub absence: Trailer<Option<Range<u64>>>,
     pub snapshot: Trailer<SnapshotHistory>,
     /// When the process that wrote this started, if it has handed all its roles over.
     pub handed_over_since: Trailer<u64>,
@@ -42,8 +45,6 @@ pub(crate) struct SnapshotHistory {
     pub isolated_since: Option<u64>,
     /// The slots of which the node was the last primary. Only a cluster with one copy needs them.
     pub last_primary: Option<SlotSet>,
-    /// Whether members that were cut off at the stop have served without the last writes.
-    pub is_undone: bool,
 }
 
 /// Returns the record that stands for a member until it appears.

@@ -200,6 +200,15 @@ impl QuorumState {
         self.exclusions.is_by_majority
     }
 
+    /// Returns when the last notice of a majority was accepted.
+    pub(crate) const fn excluded_at(&self) -> Option<Instant> {
+        self.exclusions.accepted_at
+    }
+
+    pub(crate) const fn has_had_majority(&self) -> bool {
+        self.confirmed_at.is_some()
+    }
+
     /// Returns for how long this node has had its majority, or has lacked it.
     pub(crate) fn age(&self, now: Instant) -> Duration {
         now.saturating_since(self.since.unwrap_or(now))

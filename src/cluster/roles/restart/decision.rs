@@ -30,6 +30,7 @@
 //! unlimited wait, since an empty cache is better than none.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use chickadee_base::hlc;
@@ -63,8 +64,6 @@ pub struct SnapshotFacts {
     pub newest_stamp: u64,
     /// The clock from which its node lacked a majority until the stop.
     pub isolated_since: Option<u64>,
-    /// Whether members that were cut off at the stop have served without its last writes.
-    pub is_undone: bool,
     /// The writes that it may lack.
     pub lag: SnapshotLag,
     /// The members that had ceased to serve at the stop; `None` if the node file does not tell.
@@ -98,6 +97,8 @@ pub(super) struct OwnSnapshot {
     pub(super) resumption: Option<Resumption>,
     /// The clock of the newest write that the members had accepted without it.
     pub(super) newest_write: u64,
+    /// Whether a member that was cut off at the stop has continued without its last writes.
+    pub(super) is_undone: bool,
 }
 
 /// The state of a running member.
@@ -118,6 +119,8 @@ pub(crate) struct Witness {
     pub(crate) lists_empty_slots: bool,
     /// Whether it lacked a majority when it stopped.
     pub(super) was_isolated: bool,
+    /// The clocks of its last absence from a majority.
+    pub(super) absence: Range<u64>,
     /// Its record that slots have started without this node.
     pub(super) resumption: Option<Resumption>,
     /// Whether it has only started slots empty, and has accepted no write.
@@ -170,8 +173,6 @@ pub(crate) struct Evidence {
     pub(super) ring: BTreeSet<NodeId>,
     /// The members that are down, and may return.
     pub(super) absent: BTreeSet<NodeId>,
-    /// The active members that have run since before the snapshot, or have not told.
-    pub(super) survivors: BTreeSet<NodeId>,
     /// Whether a member was seen to stop in order, and has not returned.
     pub(super) has_paused_member: bool,
     /// The duration of the wait for absent members, while it lasts.
@@ -334,15 +335,12 @@ impl Evidence {
         former
     }
 
-    /// Returns whether only members that were cut off from this node's majority have outlasted its
-    /// stop. Their copies are in sync, so they replace those of the snapshot.
-    pub(super) fn has_surviving_minority(&self, snapshot: &OwnSnapshot) -> bool {
-        let SnapshotFacts { lag, isolated_since, stopped_earlier, .. } = &snapshot.facts;
-        let had_majority = *lag != SnapshotLag::Behind && isolated_since.is_none();
-        let has_resumed = snapshot.resumption.is_some() || !self.own.in_sync.is_empty();
-        let has_copies = |node| self.peers.get(node).is_some_and(|peer| !peer.in_sync.is_empty());
-        let were_cut_off = stopped_earlier.as_ref().is_some_and(|it| self.survivors.is_subset(it));
-        had_majority && !has_resumed && were_cut_off && self.survivors.iter().any(has_copies)
+    /// Returns whether a member was cut off when this node stopped with a majority, and has
+    /// continued with its own copies. They replace those of the snapshot.
+    pub(super) fn has_surviving_minority(&self, facts: &SnapshotFacts) -> bool {
+        let had_majority = facts.lag != SnapshotLag::Behind && facts.isolated_since.is_none();
+        let mut gone = facts.stopped_earlier.iter().flatten().filter_map(|it| self.peers.get(it));
+        had_majority && gone.any(|peer| peer.absence.contains(&facts.clock))
     }
 
     /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring

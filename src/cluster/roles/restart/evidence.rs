@@ -1,7 +1,6 @@
 //! Gathers the [`Evidence`] of a restart, and applies the decision to this node's state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::types::{
@@ -15,13 +14,13 @@ use super::decision::{
     Decision, Evidence, OwnSnapshot, SnapshotFacts, SnapshotLag, WaitReason, Witness,
 };
 use super::wait::RestartOptions;
-use crate::limits::RESIGN_WAIT;
 use crate::roles::Roles;
 use crate::view::View;
 
 impl Witness {
     fn new(report: SlotReport, stats: &NodeStats, resumption: Option<Resumption>) -> Self {
         let has = |id| stats.get(id).is_some();
+        let clock_of = |id| stats.get(id).unwrap_or(0);
         let lag = if has(StatId::SNAPSHOT_BEHIND) {
             SnapshotLag::Behind
         } else if has(StatId::SNAPSHOT_OUTLIVED) {
@@ -33,11 +32,12 @@ impl Witness {
             in_sync: report.in_sync,
             kept_slots: report.kept_slots,
             clock: report.kept,
-            ran_until: stats.get(StatId::RAN_UNTIL).unwrap_or(0),
+            ran_until: clock_of(StatId::RAN_UNTIL),
             lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
             is_current: has(StatId::SNAPSHOT_CURRENT),
             lists_empty_slots: has(StatId::SNAPSHOT_LISTS_EMPTY),
             was_isolated: has(StatId::SNAPSHOT_ISOLATED),
+            absence: clock_of(StatId::ABSENT_FROM)..clock_of(StatId::ABSENT_UNTIL),
             resumption,
             is_blank: has(StatId::IS_BLANK),
         }
@@ -47,7 +47,7 @@ impl Witness {
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
-    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 9] {
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 11] {
         let lag = self.warm_restart.lag();
         let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
         let state = lock(&self.warm_restart.state);
@@ -63,7 +63,10 @@ impl Roles {
                 .is_some_and(|snapshot| snapshot.facts.isolated_since.is_some());
         drop(state);
         let lists_empty = has_ring && !self.context.options.former.is_empty();
+        let absence = self.reported_absence().unwrap_or_default();
         [
+            (StatId::ABSENT_FROM, absence.start),
+            (StatId::ABSENT_UNTIL, absence.end),
             (StatId::HAS_SNAPSHOT, lag.is_some().into()),
             (StatId::SNAPSHOT_BEHIND, (lag == Some(SnapshotLag::Behind)).into()),
             (StatId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
@@ -136,16 +139,6 @@ impl Roles {
         evidence.own = evidence.peers.remove(&view.me).unwrap_or_default();
         evidence.waited = self.restart_wait(view).map(|wait| wait.waited);
         evidence.is_needed = is_needed;
-        let stopped_at = evidence.snapshot.as_ref().map_or(0, |snapshot| snapshot.facts.clock);
-        let covers_stop = |uptime| {
-            let ran_at = self.clock_before(Duration::from_secs(uptime).saturating_sub(RESIGN_WAIT));
-            (ran_at..evidence.now).contains(&stopped_at)
-        };
-        let is_survivor = |node: &NodeId| {
-            view.phase_of(*node) == Some(Phase::Active)
-                && self.stats.stat(*node, StatId::UPTIME_SECONDS).is_none_or(covers_stop)
-        };
-        evidence.survivors = view.peers().filter(is_survivor).collect();
         // The members that have outlived this node may have given its data to a late one.
         let is_outlived = evidence
             .snapshot
@@ -349,7 +342,7 @@ impl Roles {
                 .chain(snapshot.resumption)
                 .min_by_key(|record| record.complete_until);
         }
-        snapshot.facts.is_undone |= evidence.has_surviving_minority(snapshot);
+        snapshot.is_undone |= evidence.has_surviving_minority(facts);
         // No slot starts during a load. One that starts later has the snapshot to choose from.
         if evidence.load_stall.is_some() || snapshot.resumption.is_some() || !has_resumed {
             snapshot.newest_write = snapshot.newest_write.max(newest_write);

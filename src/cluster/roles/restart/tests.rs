@@ -362,30 +362,28 @@ fn stored_facts_outrank_the_clock_of_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_is_undone_if_only_members_that_were_cut_off_have_outlasted_its_stop() {
-    let beside = |survivors: &[NodeId]| Evidence {
-        survivors: survivors.iter().copied().collect(),
-        ..Evidence::orderly().outlived_by(FIRST).with_peer(SECOND, serving())
+fn a_snapshot_is_undone_by_a_member_that_was_absent_at_its_stop() {
+    let absent = |node, from, until| {
+        let peer = Witness { absence: at(from)..at(until), ..serving() };
+        Evidence::orderly().outlived_by(FIRST).with_peer(node, peer)
     };
-    let minority = || beside(&[SECOND]);
-    let record = Resumption { at: at(60), complete_until: at(5), is_provisional: false };
+    let minority = || absent(SECOND, -9, 60);
     for (story, evidence, expected) in [
         ("a member was cut off", minority(), true),
         ("the last host has a new disk", minority().replacing(FIRST), true),
-        ("all have restarted", beside(&[]), false),
-        ("the majority still runs", beside(&[FIRST, SECOND]), false),
-        ("or has resumed", minority().with_snapshot(|it| it.resumption = Some(record)), false),
-        ("or has done so here", Evidence { own: serving(), ..minority() }, false),
-        ("the member has yielded", minority().with_peer(SECOND, Witness::default()), false),
+        ("nobody was", Evidence::orderly(), false),
+        ("it was back in time", absent(SECOND, -9, -1), false),
+        ("it has lost its majority later", absent(SECOND, 1, 60), false),
+        ("or was in contact with this node", absent(FIRST, -9, 60), false),
         ("this node has crashed", minority().with_snapshot(|it| it.facts.lag = Behind), false),
         (
-            "or was the one that was cut off",
+            "or had no majority either",
             minority().with_snapshot(|it| it.facts.isolated_since = Some(at(-9))),
             false,
         ),
     ] {
-        let snapshot = evidence.snapshot.as_ref().unwrap();
-        assert_eq!(evidence.has_surviving_minority(snapshot), expected, "{story}");
+        let facts = &evidence.snapshot.as_ref().unwrap().facts;
+        assert_eq!(evidence.has_surviving_minority(facts), expected, "{story}");
     }
 }
 

@@ -117,7 +117,7 @@ impl WarmRestart {
     }
 
     pub(crate) fn is_undone(&self) -> bool {
-        lock(&self.state).snapshot.as_ref().is_some_and(|snapshot| snapshot.facts.is_undone)
+        lock(&self.state).snapshot.as_ref().is_some_and(|snapshot| snapshot.is_undone)
     }
 
     pub(crate) fn has_served(&self) -> bool {

@@ -177,8 +177,10 @@ impl NodeFileWriter {
         let late_members = cluster_state.late_members();
         let snapshot = cluster_state.snapshot_under_review();
         let awaits_snapshots = cluster_state.awaits_snapshots();
+        let absence = cluster_state.last_absence();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
+        ring.absence = Trailer(Some(absence));
         // The member that has told of the snapshots may be absent after the next outage.
         ring.has_paused_member |= awaits_snapshots;
         ring.late_members = late_members;
@@ -189,7 +191,6 @@ impl NodeFileWriter {
                 newest_stamp: facts.newest_stamp,
                 isolated_since: facts.isolated_since,
                 last_primary: facts.last_primary,
-                is_undone: facts.is_undone,
             }));
         }
     }
@@ -205,7 +206,6 @@ impl NodeFileWriter {
             newest_stamp: cluster_state.newest_stamp(),
             isolated_since: cluster_state.isolated_since(),
             last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
-            is_undone: false,
         };
         let handed_over_since = cluster_state.handed_over_since();
         let indispensable = cluster_state.indispensable_joiners();
