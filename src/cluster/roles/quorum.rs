@@ -91,11 +91,6 @@ impl Roles {
         self.isolation_start().filter(|_| lock(&self.quorum_state.machine).has_had_majority())
     }
 
-    /// Returns whether the exclusion notice of a majority has arrived since `time`.
-    pub(super) fn was_excluded_since(&self, time: Instant) -> bool {
-        lock(&self.quorum_state.machine).excluded_at().is_some_and(|at| at >= time)
-    }
-
     /// Returns the other voters, and the revision of the set.
     pub(crate) fn voters(&self) -> (BTreeSet<NodeId>, u64) {
         let quorum_state = lock(&self.quorum_state.machine);
@@ -318,6 +313,7 @@ impl Roles {
     /// obsolete.
     pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
         let now = self.context.clock.now();
+        self.note_exclusion(now);
         let quorum_state = &mut *lock(&self.quorum_state.machine);
         let context = self.notice_context(quorum_state, sender, notice);
         let is_current = quorum_state.handle_exclusion(notice, context, now);

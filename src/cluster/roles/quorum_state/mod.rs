@@ -200,11 +200,6 @@ impl QuorumState {
         self.exclusions.is_by_majority
     }
 
-    /// Returns when the last notice of a majority was accepted.
-    pub(crate) const fn excluded_at(&self) -> Option<Instant> {
-        self.exclusions.accepted_at
-    }
-
     pub(crate) const fn has_had_majority(&self) -> bool {
         self.confirmed_at.is_some()
     }
