@@ -300,6 +300,12 @@ impl ClusterState {
         self.roles.expect_voters(voters);
     }
 
+    /// Returns whether a responsive replica lacks writes of this primary, and does not know it.
+    #[doc(hidden)]
+    pub fn has_stale_replicas(&self) -> bool {
+        self.replication.has_stale_replicas()
+    }
+
     /// Drops all primary roles for good, so that the final snapshot misses no write.
     #[doc(hidden)]
     pub fn resign(&self) {

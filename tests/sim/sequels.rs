@@ -199,6 +199,53 @@ fn a_stall_beside_an_orderly_restart_is_reported_as_no_loss() {
     });
 }
 
+/// The stop comes before, during and after the repair of the copies that have missed the writes.
+#[test]
+fn a_replica_that_has_missed_writes_undoes_none_if_the_cluster_stops_at_once() {
+    check(|seed| {
+        for millis in [0, 100, 300, 700] {
+            let mut stage = Stage::start(seed, 3, defaults);
+            stage.expect(0, "SET session# old", "OK");
+            stage.cut_off(&[2]);
+            stage.run_until("n0 and n1 serve", |stage| stage.serves_all(&[0, 1]));
+            stage.expect(1, "DEL session# && SET page# new", "OK");
+            stage.heal();
+            stage.run_until("n2 has roles again", |stage| !stage.serves_all(&[0, 1]));
+            stage.run_for(Duration::from_millis(millis));
+            stage.stop_together(&[0, 1, 2]);
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET session#", "nil");
+            stage.expect(0, "GET page#", "new");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
+/// One link stays down, so n2 misses a repair. It regains a majority because the others stop.
+#[test]
+fn a_fenced_node_undoes_no_write_if_its_cut_ends_as_the_cluster_stops() {
+    check(|seed| {
+        for (unlinked, millis) in [(0, 300), (1, 300), (0, 600)] {
+            let mut stage = Stage::start(seed, 3, defaults);
+            stage.expect(0, "SET session# old", "OK");
+            stage.cut_off(&[2]);
+            stage.run_for(Duration::from_secs(3));
+            stage.expect(1, "DEL session# && SET page# new", "OK");
+            stage.heal();
+            stage.cut_link(unlinked, 2);
+            stage.run_for(Duration::from_millis(millis));
+            stage.stop_together(&[0, 1, 2]);
+            stage.heal();
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET session#", "nil");
+            stage.expect(0, "GET page#", "new");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
 /// The cuts leave the node fenced, serving provisionally, and alone on its ring.
 #[test]
 fn the_snapshot_of_a_node_that_was_cut_off_undoes_no_write() {
@@ -296,6 +343,34 @@ fn a_majority_that_boots_beside_a_serving_minority_keeps_its_file_and_reports_it
             }
             (0..2).for_each(|node| stage.restart(node));
             stage.settle();
+            stage.expect_set_aside(0, &["undone"]);
+        }
+    });
+}
+
+#[test]
+fn the_file_of_that_majority_is_kept_although_all_stop_as_the_minority_regains_it() {
+    check(|seed| {
+        for crashes in [false, true] {
+            let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+            stage.cut_off(&[2]);
+            stage.run_until("both sides serve", |it| it.serves_all(&[0, 1]) && it.serves_all(&[2]));
+            stage.expect(1, "SET page# undone", "OK");
+            stage.expect(2, "SET cart# provisional", "OK");
+            stage.stop_together(&[0, 1]);
+            stage.heal();
+            for node in 0..2 {
+                stage.disk(node).stall_at(Trigger::Load, Duration::from_secs(4));
+                stage.restart(node);
+            }
+            stage.run_until("n2 has a majority", |it| !it.node(2).has_provisional_data());
+            if crashes {
+                stage.crash(1);
+            }
+            stage.stop_together(&[0, 1, 2]);
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET cart#", "provisional");
             stage.expect_set_aside(0, &["undone"]);
         }
     });

@@ -84,6 +84,20 @@ impl Replication {
         true
     }
 
+    /// Returns whether a responsive peer lacks writes to copies that it takes for in sync. Only
+    /// slots whose primary is this node count.
+    pub(crate) fn has_stale_replicas(&self) -> bool {
+        let view = self.context.view();
+        let primary = self.roles.own_report().primary;
+        let links = self.links.by_node.load();
+        links.values().filter(|link| self.links.is_answering(&view, link.node)).any(|link| {
+            let copies = self.roles.reports().last_in_sync(link.node).intersection(&primary);
+            let missed = link.dirty_slots().all().intersection(&copies);
+            // A repair ends while its records are still queued.
+            !missed.is_empty() || !copies.is_empty() && link.queued_bytes() > 0
+        })
+    }
+
     /// Returns whether a peer missed a write to a slot that it holds or should hold. Only slots
     /// whose primary is this node count.
     fn is_behind(&self, view: &View, link: &Link) -> bool {

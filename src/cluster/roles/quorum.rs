@@ -33,6 +33,8 @@ pub(super) struct SharedQuorumState {
     policy: Mutex<MinorityPolicy>,
     /// The last tick at which this node had a majority, and was not fenced.
     majority_seen_at: Mutex<Instant>,
+    /// Whether a fence has kept this node from writing at its last tick, or at any of its stop.
+    was_fenced: AtomicBool,
 }
 
 impl SharedQuorumState {
@@ -44,6 +46,7 @@ impl SharedQuorumState {
             has_started_over: AtomicBool::new(false),
             policy: Mutex::new(MinorityPolicy::Serve),
             majority_seen_at: Mutex::new(clock.now()),
+            was_fenced: AtomicBool::new(false),
         }
     }
 }
@@ -75,7 +78,15 @@ impl Roles {
 
     /// Returns the clock from which this node has lacked a majority, if it does.
     pub(crate) fn isolated_since(&self) -> Option<u64> {
-        self.isolation_start().map(|start| self.clock_at(start))
+        let doubt_start = self.stops_in_doubt().then(|| *lock(&self.quorum_state.majority_seen_at));
+        self.isolation_start().or(doubt_start).map(|start| self.clock_at(start))
+    }
+
+    /// Returns whether this node has been fenced during its stop. It regains a majority if the
+    /// others stop too, but they may no longer bring the writes that it has missed.
+    fn stops_in_doubt(&self) -> bool {
+        self.quorum_state.was_fenced.load(Ordering::Relaxed)
+            && self.context.view().phase == Phase::Paused
     }
 
     /// A stall counts from its start, because the others may have written and stopped during it.
@@ -204,7 +215,11 @@ impl Roles {
     }
 
     pub(super) fn sample_majority(&self, now: Instant) {
-        if self.fenced().is_some() {
+        let is_fenced = self.fenced().is_some() || self.stops_in_doubt();
+        // Provisional writes exist nowhere else.
+        let has_only_missed_writes = is_fenced && !self.provisional.is_open();
+        self.quorum_state.was_fenced.store(has_only_missed_writes, Ordering::Relaxed);
+        if is_fenced {
             return;
         }
         self.sample_absence(now);

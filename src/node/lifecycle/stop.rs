@@ -2,8 +2,9 @@
 //!
 //! The node reports that it is not ready, stops accepting clients, and asks the clients that listen
 //! for such notifications to move to another node. It hands its slots over, redirects the active
-//! cluster clients, announces its departure, and answers the remaining requests. Then it writes the
-//! snapshot, if it is pausing, and closes its connections.
+//! cluster clients, announces its departure, and answers the remaining requests. If it is pausing,
+//! it then completes the repairs of its replicas, and writes the snapshot. At last it closes its
+//! connections.
 //!
 //! The handover and the snapshot take as long as the data needs. They time out after
 //! `STALL_TIMEOUT` without progress, unless the operator has set a total time instead.
@@ -40,6 +41,9 @@ const REDIRECT_GRACE: Duration = Duration::from_secs(3);
 const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for current slot reports.
 const REPORT_GRACE: Duration = Duration::from_secs(2);
+/// How long a pausing primary waits for the repair of its replicas. A stopping replica waits for it
+/// only for `RESIGN_WAIT`, so one that takes longer has the older snapshot.
+const REPAIR_GRACE: Duration = RESIGN_WAIT.saturating_mul(2);
 /// How long a pausing node waits for an exchange with its peers.
 const ANNOUNCEMENT_GRACE: Duration = Duration::from_millis(500);
 /// How long tasks get to finish.
@@ -212,11 +216,7 @@ impl NodeState {
         self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
         self.close_clients().await;
-        self.cluster_state.resign();
-        self.wait_until(self.clock.now() + RESIGN_WAIT, |inner| {
-            (!inner.cluster_state.awaits_resignations(), 0)
-        })
-        .await;
+        self.resign().await;
         let began = self.clock.now();
         let saved = self.save_final_snapshot(slots, left).await;
         let left = self.remainder(left, began);
@@ -231,6 +231,20 @@ impl NodeState {
         }
         self.stop_tasks().await;
         saved
+    }
+
+    /// Drops the roles that were not handed over. If the whole cluster stops, any of its snapshots
+    /// can be the newest, so all must have the same writes.
+    async fn resign(&self) {
+        let state = &self.cluster_state;
+        let deadline = self.clock.now() + REPAIR_GRACE;
+        self.wait_until(deadline, |_| (!state.has_stale_replicas(), 0)).await;
+        if state.has_stale_replicas() {
+            log::warn!("replicas were not repaired in time: their snapshots may lack writes");
+        }
+        state.resign();
+        let deadline = self.clock.now() + RESIGN_WAIT;
+        self.wait_until(deadline, |_| (!state.awaits_resignations(), 0)).await;
     }
 
     /// Writes the snapshot of a pausing node that could not hand over `slots` slots.
