@@ -24,6 +24,16 @@ fn fill_one_slot(cluster: &Cluster, keys: u32) {
     for number in 0..keys {
         assert_eq!(client.run(&["SET", &format!("{{tag}}{number}"), &"v".repeat(8_192)]), ok());
     }
+    // A node that still has a copy from the start of the cluster would need no sync.
+    wait_for("only the replica set has the slot", || {
+        let located = cluster.nodes[0].json("/v1/ring/locate?key=tag")?;
+        let replicas = located["replicas"].as_array()?;
+        for node in &cluster.nodes {
+            let is_replica = replicas.iter().any(|replica| replica["name"] == node.name);
+            (is_replica || node.status()?["store"]["keys"] == 0).then_some(())?;
+        }
+        Some(())
+    });
 }
 
 /// Returns the node at this place in the replica set of the filled slot.
