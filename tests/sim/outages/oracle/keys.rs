@@ -318,6 +318,13 @@ impl KeyRecord {
         });
         holders.extend(in_sync.iter().map(|host| (*host, Duration::ZERO)));
         self.holders = holders;
+        // The sync of a joiner continues during its stop.
+        for host in hosts.those(|it| it.power == Power::Stopping && !it.was_active) {
+            let has_spare_copy = in_sync.contains(&host) && in_sync.len() > 1;
+            if has_spare_copy && !self.stopping_replicas.contains(&host) {
+                self.stopping_replicas.push(host);
+            }
+        }
         if is_served {
             in_sync.retain(is_running);
         }
