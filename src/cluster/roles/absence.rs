@@ -33,11 +33,7 @@ pub(super) type SharedAbsence = Mutex<AbsenceState>;
 impl Roles {
     /// Returns the absence for the node file. A snapshot without a majority loses in any case.
     pub(crate) fn last_absence(&self) -> Option<Range<u64>> {
-        // The final snapshot can precede the next tick.
-        let regained = self.absent_since().filter(|_| self.isolated_since().is_none());
-        let now = self.context.clock.now();
-        let current = regained.map(|began| self.clock_at(began)..self.clock_at(now));
-        current.or_else(|| lock(&self.absence).last.clone())
+        lock(&self.absence).last.clone()
     }
 
     pub(crate) fn restore_absence(&self, last: Option<Range<u64>>) {

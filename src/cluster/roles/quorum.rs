@@ -310,17 +310,24 @@ impl Roles {
             || self.is_blank()
             || !self.reports.cover_all(&self.own_report().primary);
         let census = Census { is_recovering, ..self.census(view) };
-        let quorum_state = &mut *lock(&self.quorum_state.machine);
+        let mut machine = lock(&self.quorum_state.machine);
+        let quorum_state = &mut *machine;
         if self.is_void(quorum_state, start) {
             return false;
         }
         let Tally { quorum, voters, .. } = tally;
-        if quorum != quorum_state.tally().quorum {
+        let has_changed = quorum != quorum_state.tally().quorum;
+        if has_changed {
             log::info!(?quorum, voters, silent = tally.silent.len(), "quorum changed");
             self.request_round();
         }
         quorum_state.handle_tally(&census, attendance, tally, start.at);
         self.run_quorum_effects(quorum_state, None);
+        drop(machine);
+        // A stop can begin before the next tick.
+        if has_changed && quorum == Quorum::Majority {
+            self.sample_majority(self.context.clock.now());
+        }
         quorum != Quorum::Lost
     }
 
