@@ -199,6 +199,15 @@ fn a_stall_beside_an_orderly_restart_is_reported_as_no_loss() {
     });
 }
 
+/// Starts the three stopped nodes, and expects the deletion of `session#` and the write of `page#`.
+fn restart_with_all_writes(stage: &mut Stage) {
+    (0..3).for_each(|node| stage.restart(node));
+    stage.settle();
+    stage.expect(0, "GET session#", "nil");
+    stage.expect(0, "GET page#", "new");
+    stage.expect_verdict("All well");
+}
+
 /// The stop comes before, during and after the repair of the copies that have missed the writes.
 #[test]
 fn a_replica_that_has_missed_writes_undoes_none_if_the_cluster_stops_at_once() {
@@ -213,11 +222,7 @@ fn a_replica_that_has_missed_writes_undoes_none_if_the_cluster_stops_at_once() {
             stage.run_until("n2 has roles again", |stage| !stage.serves_all(&[0, 1]));
             stage.run_for(Duration::from_millis(millis));
             stage.stop_together(&[0, 1, 2]);
-            (0..3).for_each(|node| stage.restart(node));
-            stage.settle();
-            stage.expect(0, "GET session#", "nil");
-            stage.expect(0, "GET page#", "new");
-            stage.expect_verdict("All well");
+            restart_with_all_writes(&mut stage);
         }
     });
 }
@@ -237,11 +242,7 @@ fn a_fenced_node_undoes_no_write_if_its_cut_ends_as_the_cluster_stops() {
             stage.run_for(Duration::from_millis(millis));
             stage.stop_together(&[0, 1, 2]);
             stage.heal();
-            (0..3).for_each(|node| stage.restart(node));
-            stage.settle();
-            stage.expect(0, "GET session#", "nil");
-            stage.expect(0, "GET page#", "new");
-            stage.expect_verdict("All well");
+            restart_with_all_writes(&mut stage);
         }
     });
 }
@@ -262,11 +263,7 @@ fn the_snapshot_of_a_node_that_was_cut_off_undoes_no_write() {
                 stage.stop_together(side);
             }
             stage.heal();
-            (0..3).for_each(|node| stage.restart(node));
-            stage.settle();
-            stage.expect(0, "GET session#", "nil");
-            stage.expect(0, "GET page#", "new");
-            stage.expect_verdict("All well");
+            restart_with_all_writes(&mut stage);
         }
     });
 }
