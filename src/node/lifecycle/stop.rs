@@ -238,8 +238,11 @@ impl NodeState {
     async fn resign(&self) {
         let state = &self.cluster_state;
         let deadline = self.clock.now() + REPAIR_GRACE;
-        self.wait_until(deadline, |_| (!state.has_stale_replicas(), 0)).await;
-        if state.has_stale_replicas() {
+        let repaired = |_: &Self| {
+            let is_stale = state.has_stale_replicas();
+            (!is_stale, usize::from(is_stale))
+        };
+        if self.wait_until(deadline, repaired).await > 0 {
             log::warn!("replicas were not repaired in time: their snapshots may lack writes");
         }
         state.resign();
