@@ -247,6 +247,59 @@ fn a_fenced_node_undoes_no_write_if_its_cut_ends_as_the_cluster_stops() {
     });
 }
 
+/// Returns two nodes whose cut has ended `millis` ago. Each has run one of `commands` in it.
+fn pair_after_cut(seed: u64, commands: [&str; 2], millis: u64) -> Stage {
+    let mut stage = Stage::start(seed, 2, defaults);
+    stage.expect(0, "SET session# old && SET page# old", "OK");
+    stage.cut_off(&[1]);
+    stage.run_until("both serve", |stage| stage.serves_all(&[0]) && stage.serves_all(&[1]));
+    for (node, command) in commands.into_iter().enumerate() {
+        stage.expect(node, command, "");
+    }
+    stage.heal();
+    stage.run_for(Duration::from_millis(millis));
+    stage
+}
+
+fn restart_pair(stage: &mut Stage) {
+    stage.stop_together(&[0, 1]);
+    (0..2).for_each(|node| stage.restart(node));
+    stage.settle();
+    stage.run_for(Duration::from_secs(2));
+}
+
+/// The stop comes before, during and after the merge.
+#[test]
+fn the_writes_of_two_equal_sides_survive_a_stop_at_the_end_of_their_cut() {
+    check(|seed| {
+        for millis in [0, 20, 100, 300, 600, 1_000] {
+            let writes = "DEL session# && SET page# new";
+            for commands in [[writes, "PING"], ["PING", writes]] {
+                let mut stage = pair_after_cut(seed, commands, millis);
+                restart_pair(&mut stage);
+                stage.expect(0, "GET session#", "nil");
+                stage.expect(0, "GET page#", "new");
+                stage.expect_verdict("All well");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_stop_during_a_merge_reports_the_writes_that_it_drops() {
+    check(|seed| {
+        for millis in [0, 20, 100, 300, 5_000] {
+            let mut stage = pair_after_cut(seed, ["APPEND page# er", "APPEND session# er"], millis);
+            restart_pair(&mut stage);
+            let values = [stage.each(0, "GET page#"), stage.each(0, "GET session#")].concat();
+            let is_whole = values.iter().all(|value| value == "older");
+            let is_reported = stage.verdicts().iter().any(|it| it.contains("dropped"));
+            assert!(is_whole || is_reported, "a silent loss after {millis} ms");
+            assert!(millis < 5_000 || !is_reported, "a report after a complete merge");
+        }
+    });
+}
+
 /// The cuts leave the node fenced, serving provisionally, and alone on its ring.
 #[test]
 fn the_snapshot_of_a_node_that_was_cut_off_undoes_no_write() {

@@ -164,6 +164,7 @@ fn start_plan(
     for (of, slots) in &plan.handovers {
         handovers.push((*of, ownership.pending_handovers.begin(*of, slots.clone())));
     }
+    ownership.roles.provisional.retain_unmerged(&plan.unsettled);
     let next_phase = ownership.follow_phase(plan.progress, view);
     ownership.publish_progress(plan.progress);
     PlanStart { to_drive, is_settling, handovers, next_phase, attempt: ownership.attempt() }

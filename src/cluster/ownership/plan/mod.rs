@@ -55,6 +55,9 @@ pub(crate) struct Plan {
     pub(crate) promotes: SlotSet,
     /// Slots that are not assigned to this node, and of which it has an out-of-sync copy.
     pub(crate) drops: SlotSet,
+    /// Slots whose copies may differ: they lack a primary, this node's copy is not in sync, or it is
+    /// the primary of too few copies.
+    pub(crate) unsettled: SlotSet,
     /// The sync progress of this node's slots.
     pub(crate) progress: Progress,
 }
@@ -252,7 +255,11 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
     let is_own = assigned && !view.has_custody(slot);
     plan.progress.assigned += usize::from(is_own);
     plan.progress.in_sync += usize::from(is_own && in_sync);
-    plan.progress.under_replicated += usize::from(is_primary && is_under_replicated(summary, slot));
+    let lacks_copies = is_primary && is_under_replicated(summary, slot);
+    plan.progress.under_replicated += usize::from(lacks_copies);
+    if !in_sync || lacks_copies || !is_primary && summary.primary_peer(slot).is_none() {
+        plan.unsettled.insert(slot);
+    }
     if !in_sync {
         // The remains of a failed sync, or an unneeded copy from before a restart.
         let is_left_over = !assigned && stored.contains(slot) && !syncing.contains(slot);

@@ -54,6 +54,8 @@ struct Journal {
     /// The state before the split, in the slots of which this node had a copy.
     bases: BTreeMap<Slot, SplitBase>,
     slots: BTreeMap<Slot, SlotJournal>,
+    /// The writes of the last closed journal that other nodes may still lack. A stop stores them.
+    unmerged: BTreeMap<Slot, SlotJournal>,
     /// The slots that were restored from a snapshot with provisional writes.
     tainted: SlotSet,
     /// The slots that were reported during this split as taken over with a stale copy.
@@ -71,8 +73,8 @@ struct SplitBase {
 }
 
 impl Journal {
-    fn split_clock(&self, slot: Slot) -> u64 {
-        self.bases.get(&slot).map(|base| base.clock).or(self.noticed_clock).unwrap_or(0)
+    fn split_clock(&self, slot: Slot) -> Option<u64> {
+        self.bases.get(&slot).map(|base| base.clock).or(self.noticed_clock)
     }
 }
 
@@ -84,8 +86,15 @@ struct SlotJournal {
     other_writes: u64,
     /// The writes that were reported as dropped in a merge.
     reported: u64,
-    /// The clock at which the split began, if that was before a restart.
+    /// The clock at which the split began, if that was before a restart or the journal is closed.
     earlier_split: Option<u64>,
+}
+
+impl SlotJournal {
+    /// Returns the clock at which the split began, given that of the open journal.
+    fn split_clock(&self, noticed: Option<u64>) -> u64 {
+        self.earlier_split.into_iter().chain(noticed).min().unwrap_or(0)
+    }
 }
 
 /// A write that has yet to reach the primary of its slot.
@@ -122,7 +131,8 @@ fn add_value(shard: &Shard, slot: Slot, key: &mut CarriedKey, free_bytes: &mut u
             key.value = Some(Bytes::copy_from_slice(value));
             true
         }
-        None | Some(BodyRef::Tombstone) => shard.header(slot).copy.is_in_sync(),
+        Some(BodyRef::Tombstone) => true,
+        None => shard.header(slot).copy.is_in_sync(),
         Some(_) => false,
     }
 }
@@ -141,7 +151,7 @@ impl ProvisionalWrites {
         result
     }
 
-    /// Begins the journal.
+    /// Begins the journal, with the writes of the last one that are not merged yet.
     pub(crate) fn open(&self, store: &Store, noticed_clock: u64) {
         let mut journal = Journal { noticed_clock: Some(noticed_clock), ..Journal::default() };
         store.each_header(|slot, header| {
@@ -150,8 +160,11 @@ impl ProvisionalWrites {
                 journal.bases.insert(slot, base);
             }
         });
-        *lock(&self.journal) = journal;
-        self.bytes.store(0, Ordering::Relaxed);
+        let current = &mut *lock(&self.journal);
+        if current.unmerged.is_empty() {
+            self.bytes.store(0, Ordering::Relaxed);
+        }
+        *current = Journal { slots: std::mem::take(&mut current.unmerged), ..journal };
         self.is_open.store(true, Ordering::Release);
     }
 
@@ -211,6 +224,7 @@ impl ProvisionalWrites {
     /// Forgets all listed writes, which belong to another cluster.
     pub(crate) fn discard(&self) {
         lock(&self.journal).slots.clear();
+        self.retain_unmerged(&SlotSet::new());
         *lock(&self.inherited) = SavedJournal::default();
         lock(&self.outbox).clear();
         self.revision.fetch_add(1, Ordering::Release);
@@ -242,7 +256,7 @@ impl ProvisionalWrites {
         store.each_header(|slot, header| {
             let journal = lock(&self.journal);
             if journal.slots.contains_key(&slot)
-                || header.newest_clock() > journal.split_clock(slot)
+                || header.newest_clock() > journal.split_clock(slot).unwrap_or(0)
             {
                 written.insert(slot);
             }
@@ -309,9 +323,19 @@ impl ProvisionalWrites {
         if self.is_open.swap(false, Ordering::AcqRel) {
             self.protect(&context.store, &SlotSet::full());
             let journal = &mut *lock(&self.journal);
-            *journal = Journal { last_split: journal.noticed_clock, ..Journal::default() };
+            let mut unmerged = std::mem::take(&mut journal.slots);
+            for (slot, listed) in &mut unmerged {
+                listed.earlier_split = Some(listed.split_clock(journal.split_clock(*slot)));
+            }
+            *journal =
+                Journal { last_split: journal.noticed_clock, unmerged, ..Journal::default() };
             self.revision.fetch_add(1, Ordering::Release);
         }
+    }
+
+    /// Forgets the writes of the last closed journal, except those in `unsettled` slots.
+    pub(crate) fn retain_unmerged(&self, unsettled: &SlotSet) {
+        lock(&self.journal).unmerged.retain(|slot, _| unsettled.contains(*slot));
     }
 
     /// Removes the writes of `slots` from the journal, and returns them with their values.
@@ -321,9 +345,8 @@ impl ProvisionalWrites {
         for slot in slots.iter() {
             let mut journal = lock(&self.journal);
             let Some(listed) = journal.slots.remove(&slot) else { continue };
-            let noticed = journal.split_clock(slot);
+            let split_clock = listed.split_clock(journal.split_clock(slot));
             drop(journal);
-            let split_clock = listed.earlier_split.map_or(noticed, |it| it.min(noticed));
             if listed.other_writes > 0 {
                 taken.other_writes.insert(slot, listed.other_writes);
             }

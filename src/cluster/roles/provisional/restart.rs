@@ -1,5 +1,6 @@
 //! Keeps the provisional writes over a restart: the whole journal at an orderly stop, and their
-//! number for the case of a crash.
+//! number for the case of a crash. The stop includes a closed journal's writes that are not merged
+//! yet, because a snapshot has no stale copy, and only one side's copy of a slot resumes.
 //!
 //! The next run *inherits* them, and learns their fate slot by slot. If it promotes its own copy,
 //! no other node has served the slot. Otherwise that copy is replaced, as after a defeat.
@@ -21,7 +22,7 @@ use chickadee_store::Store;
 use chickadee_system::runtime::tasks::lock;
 use serde::{Deserialize, Serialize};
 
-use super::{CarryPurpose, PendingCarry, ProvisionalWrites};
+use super::{CarryPurpose, Journal, PendingCarry, ProvisionalWrites};
 use crate::context::NodeContext;
 
 /// Provisional writes that no longer depend on the store. This is a stored format.
@@ -88,6 +89,10 @@ impl ProvisionalWrites {
 
     /// Removes and returns all provisional writes, because the node stops.
     pub(crate) fn take_all(&self, store: &Store) -> SavedJournal {
+        let mut journal = lock(&self.journal);
+        let Journal { slots, unmerged, .. } = &mut *journal;
+        slots.append(unmerged);
+        drop(journal);
         let mut all = self.take(store, &SlotSet::full(), CarryPurpose::Repeat);
         let inherited = std::mem::take(&mut *lock(&self.inherited));
         // Writes are sent from the end, and the later of two on one key must arrive first.
