@@ -55,8 +55,8 @@ pub(crate) struct Plan {
     pub(crate) promotes: SlotSet,
     /// Slots that are not assigned to this node, and of which it has an out-of-sync copy.
     pub(crate) drops: SlotSet,
-    /// Slots whose copies may differ: they lack a primary, this node's copy is not in sync, or it is
-    /// the primary of too few copies.
+    /// Slots whose copies may differ: they lack a primary, this node's copy is not in sync, or it
+    /// is the primary of too few copies.
     pub(crate) unsettled: SlotSet,
     /// The sync progress of this node's slots.
     pub(crate) progress: Progress,
