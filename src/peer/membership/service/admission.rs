@@ -3,7 +3,9 @@
 //! A member refuses another cluster name, an unsupported level, and the name or id of a running
 //! member. The refused node reports why, and waits as `forming` describes.
 
-use chickadee_base::types::{ClusterFacts, Identity, MemberState, NodeId, NodeMeta, Phase};
+use chickadee_base::types::{
+    ClusterFacts, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
+};
 
 use crate::membership::service::level::LevelState;
 use crate::membership::service::push_pull::MetadataTable;
@@ -26,6 +28,15 @@ pub(super) fn same_cluster(
         });
     }
     LevelState::check_join(ours, &levels_of_join(join))
+}
+
+/// Returns the phase in which a starter enters the cluster that has these `records`.
+pub(super) fn first_phase(starter: NodeId, records: &[MemberRecord]) -> Phase {
+    let before = records.iter().find(|record| record.identity.node == starter);
+    let stays_on_ring = before.is_some_and(|record| {
+        record.identity.phase.on_ring() && record.state != MemberState::Left && !record.removed
+    });
+    if stays_on_ring { Phase::Returning } else { Phase::Joining }
 }
 
 /// Checks a join against the current members. Returns the dead member with the same name that the

@@ -15,7 +15,7 @@ use chickadee_base::types::{
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
 use crate::membership::service::FormError;
-use crate::membership::service::admission::{admit, same_cluster};
+use crate::membership::service::admission::{admit, first_phase, same_cluster};
 use crate::membership::service::facts::founding;
 use crate::membership::service::forming::{
     ClusterSearch, Decision, Rank, RefuserKind, STARTER_TIMEOUT, SeedState,
@@ -310,12 +310,7 @@ impl MembershipTask {
         }
         self.enter_cluster(now);
         self.parts.metrics.joins.increment(1);
-        let me = self.own.node;
-        let before = cluster.records.iter().find(|record| record.identity.node == me);
-        let stays_on_ring = before.is_some_and(|record| {
-            record.identity.phase.on_ring() && record.state != MemberState::Left && !record.removed
-        });
-        let phase = if stays_on_ring { Phase::Returning } else { Phase::Joining };
+        let phase = first_phase(self.own.node, &cluster.records);
         let members = cluster.records.len();
         self.facts = cluster.facts.clone();
         self.core.set_ring_grace(now, self.facts.ring_grace);
@@ -567,7 +562,7 @@ impl MembershipTask {
         }
     }
 
-    fn admit_or_refuse(&mut self, now: Instant, join: Join) -> MemberAnswer {
+    fn admit_or_refuse(&mut self, now: Instant, mut join: Join) -> MemberAnswer {
         match admit(&join, &self.core, &self.own, &self.metas) {
             Err(refusal) => self.refuse(now, &join, refusal),
             Ok(replaced) => {
@@ -576,6 +571,11 @@ impl MembershipTask {
                 }
                 self.lineage.note_admission(join.affiliation.0);
                 let before = self.state();
+                // Any starter with a node file claims to return. Its next request would find that
+                // claim in the answer, and take it for a place on the ring.
+                if !join.formed && join.identity.phase == Phase::Returning {
+                    join.identity.phase = first_phase(join.identity.node, &before.records);
+                }
                 self.merge_levels(&levels_of_join(&join));
                 self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);
                 self.metas.merge(join.meta, &join.names.0.unwrap_or(HostNames::NONE));

@@ -249,6 +249,21 @@ async fn a_starter_whose_admission_is_lost_is_admitted_again() {
     world.until_one(&[a, b, c, starter]).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_repeated_admission_gives_no_place_on_the_ring() {
+    let world = World::new();
+    let [a, b, c] = world.three().await;
+    world.loses_admissions.store(true, Ordering::Relaxed);
+    let starter = world.start(Setup { phase: Phase::Returning, ..Setup::new(4, &SEEDS) });
+    let is_admitted = || [&a, &b, &c].iter().all(|seed| state(seed, &starter).is_some());
+    world.until(30, "the seeds have admitted the starter", is_admitted).await;
+    assert!(!a.members.table().get(starter.id).unwrap().is_placed());
+    world.loses_admissions.store(false, Ordering::Relaxed);
+    let nodes = [a, b, c, starter];
+    world.until_one(&nodes).await;
+    assert_eq!(phase(&nodes[3]), Phase::Joining);
+}
+
 fn start_overs(node: &Node) -> u64 {
     node.members.ids().start_overs
 }
