@@ -1,6 +1,8 @@
 //! The verdicts on a restart: the waits for absent members and for loads, the reasons why a node is
 //! not ready, and files that were set aside.
 
+use std::time::Duration;
+
 use chickadee_base::types::StatId;
 
 use super::Level;
@@ -36,6 +38,19 @@ pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
                     slots without one begin empty.";
         Verdict { level: Level::Bad, said, cost: cost.to_owned(), advice }
     })
+}
+
+/// Returns the advice of a node that misses no member itself, if a peer waits for one.
+pub(super) fn wait_of_peer(input: &HealthInput) -> Option<String> {
+    let millis_left = |member: &Member| member.stat(StatId::RESTART_WAIT_MILLIS);
+    let mut peers = input.members.iter().filter(|member| member.is_well() && !member.is_self);
+    let peer = peers.find(|peer| millis_left(peer) > 0)?;
+    Some(format!(
+        "Start the members that {name} waits for: {left} left. The other hosts know the names: \
+         run `chickadee status` on {name}.",
+        name = peer.name,
+        left = about(Duration::from_millis(millis_left(peer))),
+    ))
 }
 
 /// Returns the verdict while slots wait for members that load their snapshots.
@@ -123,4 +138,22 @@ pub(super) fn has_unused_snapshots(input: &HealthInput) -> Option<Verdict> {
     let advice = "The log has the reason, and `chickadee doctor` names the files. Remove them, \
                   after `chickadee import FILE` if you want their keys.";
     Some(Verdict { level: Level::Care, said, cost, advice: advice.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{health_input, set_stat};
+    use crate::verdict::{Observations, verdict_on};
+
+    #[test]
+    fn slots_without_a_primary_name_the_peer_that_waits() {
+        let mut input = health_input(3);
+        input.slots.unserved = 16_384;
+        set_stat(&mut input, 2, StatId::RESTART_WAIT_MILLIS, 30_000);
+        let observations = Observations { unserved: true, ..Observations::default() };
+        let advice = verdict_on(&input, observations).advice;
+        let start = "Start the members that node3 waits for: about 30 s left.";
+        assert!(advice.starts_with(start), "{advice}");
+    }
 }

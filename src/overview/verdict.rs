@@ -12,7 +12,9 @@ use super::foreign_nodes::with_foreign_cluster;
 use super::health_input::{HealthInput, Member, SlotsShort};
 use super::host::{has_wrong_clocks, host_faults};
 use super::hot_spot::hot_spots;
-use super::restart::{awaits_load, awaits_members, has_unused_snapshots, with_readiness};
+use super::restart::{
+    awaits_load, awaits_members, has_unused_snapshots, wait_of_peer, with_readiness,
+};
 use super::secret::{has_replaced_secrets, with_secret_step};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::symptoms::{
@@ -305,7 +307,9 @@ fn lacks_data(input: &HealthInput, observations: Observations) -> Option<Verdict
         )
     } else if gone.is_empty() {
         let cost = format!("{} slots have no primary.", count(input.slots.unserved));
-        (cost, "Wait until the nodes have agreed on their primaries.".to_owned())
+        let advice = wait_of_peer(input)
+            .unwrap_or_else(|| "Wait until the nodes have agreed on their primaries.".to_owned());
+        (cost, advice)
     } else if input.slots.gone == 0 {
         let cost =
             format!("{subjects} stopped answering at {at}; the others are taking the slots over.");
