@@ -306,6 +306,13 @@ impl ClusterState {
         self.replication.has_stale_replicas()
     }
 
+    /// Returns whether this node has copies in sync, and a peer still lists it as a late member.
+    #[doc(hidden)]
+    pub fn is_return_unnoticed(&self) -> bool {
+        self.roles.resumed_without_this_node().is_some()
+            && !self.roles.own_report().in_sync.is_empty()
+    }
+
     /// Drops all primary roles for good, so that the final snapshot misses no write.
     #[doc(hidden)]
     pub fn resign(&self) {

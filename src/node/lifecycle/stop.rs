@@ -228,6 +228,9 @@ impl NodeState {
         } else if self.has_successors() {
             // A node without roles could end before its announcement has arrived.
             within(ANNOUNCEMENT_GRACE, rounds.changed()).await;
+            // A peer's record of a resumption without this node would set the new snapshot aside.
+            let is_noticed = |inner: &Self| (!inner.cluster_state.is_return_unnoticed(), 0);
+            self.wait_until(self.clock.now() + REPORT_GRACE, is_noticed).await;
         }
         self.stop_tasks().await;
         saved

@@ -169,6 +169,8 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (45_350, "the ring changes while a save has stalled"),
         (52_120, "the only snapshot is still being loaded beside an empty start when all stop"),
         (54_011, "only the snapshot of a minority is left, and it lacks slots"),
+        (61_074, "a late member is stopped just after its sync"),
+        (61_180, "a node that was never active is admitted twice"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);
