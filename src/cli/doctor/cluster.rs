@@ -104,7 +104,8 @@ pub(super) fn members(facts: &Facts) -> Vec<Finding> {
         findings.push(Finding::warn(
             CHECK,
             missing.join(", "),
-            "`systemctl status chickadee` there; a host that is permanently gone needs no action",
+            "`systemctl status chickadee` there; a host that is permanently gone needs no action, \
+             unless `chickadee status` shows a wait for it",
         ));
     }
     let there = node.ring.nodes.len();
