@@ -300,6 +300,53 @@ fn a_stop_during_a_merge_reports_the_writes_that_it_drops() {
     });
 }
 
+/// Returns a cluster in which n2 has begun to carry its writes over. They take many round trips.
+fn stage_during_carry_over(seed: u64, page: &str) -> Stage {
+    let mut stage = Stage::start(seed, 3, defaults);
+    stage.expect(0, "SET session# old && SET page# old", "OK");
+    stage.cut_off(&[2]);
+    stage.run_until("both serve", |stage| stage.serves_all(&[0, 1]) && stage.serves_all(&[2]));
+    stage.expect(0, "SET majority# new", "OK");
+    stage.expect(2, &format!("DEL session# && SET page# {page}"), "");
+    stage.heal();
+    stage.delay(2, Duration::from_millis(40));
+    stage.run_until("n2 notices the others", |stage| !stage.serves_all(&[2]));
+    stage.run_for(Duration::from_millis(600));
+    stage
+}
+
+#[test]
+fn the_writes_of_a_minority_survive_a_stop_while_they_are_carried_over() {
+    check(|seed| {
+        let page = "new".repeat(10_000);
+        for stopped in [&[2][..], &[0, 1, 2]] {
+            let mut stage = stage_during_carry_over(seed, &page);
+            stage.stop_together(stopped);
+            for node in stopped {
+                stage.restart(*node);
+            }
+            stage.settle();
+            stage.run_for(Duration::from_secs(10));
+            stage.expect(0, "GET session#", "nil");
+            stage.expect(0, "STRLEN page#", &page.len().to_string());
+            stage.expect(0, "GET majority#", "new");
+            assert!(!stage.verdicts().iter().any(|verdict| verdict.contains("dropped")));
+        }
+    });
+}
+
+#[test]
+fn a_crash_reports_the_writes_that_were_not_carried_over_yet() {
+    check(|seed| {
+        let mut stage = stage_during_carry_over(seed, &"new".repeat(10_000));
+        // The stored number of writes is updated once a second.
+        stage.run_for(Duration::from_millis(1_500));
+        stage.crash(2);
+        stage.restart(2);
+        stage.await_verdict("dropped");
+    });
+}
+
 /// The cuts leave the node fenced, serving provisionally, and alone on its ring.
 #[test]
 fn the_snapshot_of_a_node_that_was_cut_off_undoes_no_write() {

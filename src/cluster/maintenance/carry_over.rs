@@ -11,7 +11,7 @@ use chickadee_system::runtime::tasks::Stop;
 
 use crate::fault_injection::Rule;
 use crate::maintenance::Maintenance;
-use crate::roles::provisional::{CarryPurpose, PendingCarry};
+use crate::roles::provisional::outbox::{CarryId, CarryPurpose, PendingCarry};
 
 /// The encoded size of a write beside its key and value, at most.
 const WRITE_OVERHEAD: usize = 32;
@@ -21,12 +21,10 @@ const FLUSHES_PER_MESSAGE: usize = 16;
 /// Makes one attempt after each round, until the task group stops.
 pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
     let mut rounds = maintenance.roles.completed_rounds();
-    let mut pending = Vec::new();
     stop.until(async {
         while rounds.changed().await.is_ok() {
-            pending.extend(maintenance.roles.provisional.take_outbox());
             if maintenance.roles.fenced().is_none() && !Rule::CarryOver.is_broken() {
-                pending = maintenance.carry_over(std::mem::take(&mut pending)).await;
+                maintenance.carry_over().await;
             }
         }
     })
@@ -34,45 +32,47 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
 }
 
 impl Maintenance {
-    /// Sends writes to their primaries. Returns those that must be sent again.
-    async fn carry_over(&self, writes: Vec<PendingCarry>) -> Vec<PendingCarry> {
+    /// Sends the unanswered writes to their primaries.
+    async fn carry_over(&self) {
+        let provisional = &self.roles.provisional;
         let view = self.context.view();
         // The older values have arrived only when all copies are merged.
         let is_merged = self.ownership.is_quiet();
-        let mut retries = Vec::new();
-        let mut by_primary: BTreeMap<NodeId, Vec<PendingCarry>> = BTreeMap::new();
-        for write in writes {
-            let is_due = is_merged || write.purpose != CarryPurpose::Protect;
-            match is_due
-                .then(|| self.roles.believed_primary(&view, write.slot))
-                .flatten()
-                .filter(|node| !self.evictor.links.is_excluded(*node))
+        let mut by_primary: BTreeMap<NodeId, Vec<(CarryId, PendingCarry)>> = BTreeMap::new();
+        for (id, write) in provisional.unanswered() {
+            if (is_merged || write.purpose != CarryPurpose::Protect)
+                && let Some(primary) = self.roles.believed_primary(&view, write.slot)
+                && !self.evictor.links.is_excluded(primary)
             {
-                Some(primary) => by_primary.entry(primary).or_default().push(write),
-                None => retries.push(write),
+                by_primary.entry(primary).or_default().push((id, write));
             }
         }
-        let mut dropped = 0;
+        // These stay in the outbox until they are reported, because a stop may end this attempt.
+        let mut dropped = Vec::new();
         for (primary, mut writes) in by_primary {
             while let Some(outcomes) = self.send_carried(primary, next_batch(&writes)).await {
-                for (outcome, write) in
+                for (outcome, (id, write)) in
                     outcomes.into_iter().zip(std::iter::from_fn(|| writes.pop()))
                 {
                     match (outcome, write.purpose) {
-                        (CarryOutcome::Retry, _) => retries.push(write),
-                        (_, CarryPurpose::Protect) => {}
+                        (CarryOutcome::Retry, _) => {}
+                        (_, CarryPurpose::Protect) => provisional.note_answered(id),
                         (CarryOutcome::Applied, CarryPurpose::Repeat) => {
                             self.context.metrics.cluster.provisional_carried.increment(1);
+                            provisional.note_answered(id);
                         }
-                        (CarryOutcome::Dropped, _) | (_, CarryPurpose::Invalidate) => dropped += 1,
+                        (CarryOutcome::Dropped, _) | (_, CarryPurpose::Invalidate) => {
+                            dropped.push(id);
+                        }
                     }
                 }
                 tokio::task::yield_now().await;
             }
-            retries.append(&mut writes);
         }
-        self.roles.provisional.count_dropped(&self.context, dropped);
-        retries
+        provisional.count_dropped(&self.context, dropped.len() as u64);
+        for id in dropped {
+            provisional.note_answered(id);
+        }
     }
 
     /// Returns the outcome of each write; `None` if there are none, or the node does not answer.
@@ -100,7 +100,7 @@ impl Maintenance {
 }
 
 /// Returns the writes for one message, beginning with the last.
-fn next_batch(writes: &[PendingCarry]) -> Vec<CarriedWrite> {
+fn next_batch(writes: &[(CarryId, PendingCarry)]) -> Vec<CarriedWrite> {
     let mut bytes = 0;
     let fits = |write: &&CarriedWrite| {
         let is_first = bytes == 0;
@@ -112,5 +112,5 @@ fn next_batch(writes: &[PendingCarry]) -> Vec<CarriedWrite> {
         };
         is_first || bytes <= LANE_PAYLOAD_MAX
     };
-    writes.iter().rev().map(|pending| &pending.write).take_while(fits).cloned().collect()
+    writes.iter().rev().map(|(_, pending)| &pending.write).take_while(fits).cloned().collect()
 }

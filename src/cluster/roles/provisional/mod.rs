@@ -8,6 +8,7 @@
 //! key takes 64 bytes and its name. The values may take as much again; the remaining keys are
 //! deleted instead. A node that leaves carries nothing over.
 
+pub(crate) mod outbox;
 pub(crate) mod restart;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +22,8 @@ use chickadee_peer::wire::message::CopyDescription;
 use chickadee_peer::wire::split::{CarriedFlush, CarriedKey, CarriedWrite};
 use chickadee_store::{Shard, Store};
 use chickadee_system::runtime::tasks::lock;
+use outbox::{CarryId, CarryPurpose, Outbox, PendingCarry};
 use restart::SavedJournal;
-use serde::{Deserialize, Serialize};
 
 use crate::context::NodeContext;
 use crate::limits::{PROVISIONAL_BYTES_MAX, PROVISIONAL_BYTES_MIN, PROVISIONAL_DIVISOR};
@@ -39,9 +40,9 @@ pub(crate) struct ProvisionalWrites {
     journal: Mutex<Journal>,
     /// The writes of the run before the restart, whose fate is not known yet.
     inherited: Mutex<SavedJournal>,
-    /// The number of changes to `journal` and `inherited`.
+    /// The number of changes to `journal`, `inherited` and `outbox`.
     revision: AtomicU64,
-    outbox: Mutex<Vec<PendingCarry>>,
+    outbox: Mutex<Outbox>,
     dropped: AtomicU64,
 }
 
@@ -95,24 +96,6 @@ impl SlotJournal {
     fn split_clock(&self, noticed: Option<u64>) -> u64 {
         self.earlier_split.into_iter().chain(noticed).min().unwrap_or(0)
     }
-}
-
-/// A write that has yet to reach the primary of its slot.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PendingCarry {
-    pub(crate) slot: Slot,
-    pub(crate) write: CarriedWrite,
-    pub(crate) purpose: CarryPurpose,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum CarryPurpose {
-    /// Repeats a write whose copy was replaced.
-    Repeat,
-    /// Deletes older values, because the written ones cannot be sent.
-    Invalidate,
-    /// Protects a write in a slot that started empty, where a merge lets older values win.
-    Protect,
 }
 
 fn capacity(store: &Store) -> u64 {
@@ -226,7 +209,7 @@ impl ProvisionalWrites {
         lock(&self.journal).slots.clear();
         self.retain_unmerged(&SlotSet::new());
         *lock(&self.inherited) = SavedJournal::default();
-        lock(&self.outbox).clear();
+        lock(&self.outbox).writes.clear();
         self.revision.fetch_add(1, Ordering::Release);
     }
 
@@ -375,8 +358,15 @@ impl ProvisionalWrites {
         taken
     }
 
-    pub(crate) fn take_outbox(&self) -> Vec<PendingCarry> {
-        std::mem::take(&mut lock(&self.outbox))
+    /// Returns the writes that their primaries have not answered, from the oldest to the newest.
+    pub(crate) fn unanswered(&self) -> BTreeMap<CarryId, PendingCarry> {
+        lock(&self.outbox).writes.clone()
+    }
+
+    /// Forgets a write that its primary has applied or refused.
+    pub(crate) fn note_answered(&self, id: CarryId) {
+        lock(&self.outbox).writes.remove(&id);
+        self.revision.fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn count_dropped(&self, context: &NodeContext, writes: u64) {

@@ -8,10 +8,9 @@
 //! The journal's file is `provisional-writes`. After a crash, the writes are counted as dropped,
 //! apart from those of the last second.
 //!
-//! A node that has restarted sends the keys of its earlier run once it has synced its slots, except
-//! those of slots whose copy it has promoted. It drops a copy from a snapshot that was taken
-//! without a majority before it syncs that slot. The file `provisional-snapshot` marks such a
-//! snapshot.
+//! A node that has restarted sends the keys of its earlier run once it has synced its slots. It
+//! drops a copy from a snapshot that was taken without a majority before it syncs that slot. The
+//! file `provisional-snapshot` marks such a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -80,6 +79,11 @@ impl ProvisionalWrites {
         };
         inherited.writes.iter().for_each(|write| summary.count(write.slot, 1));
         drop(inherited);
+        for write in lock(&self.outbox).writes.values() {
+            if write.purpose != CarryPurpose::Protect {
+                summary.count(write.slot, 1);
+            }
+        }
         for (slot, listed) in &lock(&self.journal).slots {
             let count = listed.keys.len() + listed.flushes.len();
             summary.count(*slot, count as u64 + listed.other_writes);
@@ -95,8 +99,9 @@ impl ProvisionalWrites {
         drop(journal);
         let mut all = self.take(store, &SlotSet::full(), CarryPurpose::Repeat);
         let inherited = std::mem::take(&mut *lock(&self.inherited));
+        let unanswered = std::mem::take(&mut lock(&self.outbox).writes);
         // Writes are sent from the end, and the later of two on one key must arrive first.
-        all.writes.splice(..0, self.take_outbox().into_iter().chain(inherited.writes));
+        all.writes.splice(..0, unanswered.into_values().chain(inherited.writes));
         inherited.other_writes.into_iter().for_each(|(slot, writes)| all.count(slot, writes));
         all
     }
@@ -119,7 +124,9 @@ impl ProvisionalWrites {
             self.revision.fetch_add(1, Ordering::Release);
         }
         if !self.is_open() {
-            return;
+            // A copy that was synced from the winners may lack the writes that were in flight.
+            let protect = |write| PendingCarry { purpose: CarryPurpose::Protect, ..write };
+            return lock(&self.outbox).extend(kept.writes.into_iter().map(protect));
         }
         for (slot, writes) in kept.other_writes {
             self.update(slot, |journal| journal.other_writes += writes);
