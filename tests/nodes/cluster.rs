@@ -173,10 +173,10 @@ fn total_client_buffer_memory_is_bounded() {
         spared.send(&["GET", "large"]).unwrap();
     }
     let mut readers: Vec<Client> = (0..40).map(|_| cluster.client(0)).collect();
+    // These go in one write, because the node may close a connection after its first request.
+    let requests = "*2\r\n$3\r\nGET\r\n$5\r\nlarge\r\n".repeat(3);
     for reader in &mut readers {
-        for _ in 0..3 {
-            reader.send(&["GET", "large"]).unwrap();
-        }
+        reader.send_raw(requests.as_bytes()).unwrap();
     }
     wait_for("those that hold most are closed", || (closed() > 20.0).then_some(()));
     let is_within = || (held() <= f64::from(16 << 20)).then_some(());
