@@ -159,7 +159,8 @@ pub(crate) const PROVISIONAL_BYTES_MIN: u64 = 4 << 20;
 /// The largest size of this list, which a round walks in one step after a split.
 pub(crate) const PROVISIONAL_BYTES_MAX: u64 = 128 << 20;
 
-/// How long an absent voter is expected. Dead members stay in the member table as long.
+/// How long a restarted node expects a voter that has not appeared. A majority keeps dead members
+/// in its table as long.
 pub(crate) const ABSENCE_MAX: Duration = Duration::from_hours(24);
 
 /// The most absent nodes that are remembered as a possible second majority. Each report names them.

@@ -608,7 +608,7 @@ impl MembershipTask {
                     self.push_pull_with_some();
                 }
             }
-            Event::Refuted => self.changed = true,
+            Event::Refuted | Event::Pruned => self.changed = true,
             Event::FallbackPing { node, token, suspected } => {
                 self.ping(node, token, MemberRequest::Ping { suspected });
             }

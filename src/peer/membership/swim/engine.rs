@@ -34,7 +34,7 @@ use crate::membership::swim::timers::{TimerAction, Timers};
 /// alone.
 const HOUSEKEEPING: Duration = Duration::from_secs(5);
 
-/// The time for which a dead or left member is remembered.
+/// The time for which a majority remembers a dead or left member.
 const REMEMBERED: Duration = Duration::from_hours(24);
 
 /// The maximum extra delay, after `ring_grace`, before a member removes a dead member from the
@@ -88,6 +88,8 @@ pub enum Event {
         /// The generation that died.
         generation: Generation,
     },
+    /// A member that has been gone for a day is no longer in the table.
+    Pruned,
     /// This node's identity changed. Persist its generation, because the next start must use a
     /// higher one.
     Identity(Identity),
@@ -662,7 +664,7 @@ impl Membership {
             .iter()
             .filter(|member| member.is_gone() && now.saturating_since(member.since) > REMEMBERED)
             // Forgetting the others would turn a minority into a majority.
-            .filter(|_| self.quorum != Quorum::Lost)
+            .filter(|_| self.has_majority())
             .map(|member| member.identity.clone())
             .collect();
         // These members are alive but off the ring, and have not yet taken the higher generation
@@ -678,6 +680,7 @@ impl Membership {
         }
         for identity in old {
             self.table.remove(identity.node);
+            self.events.push_back(Event::Pruned);
             self.notices.remove(&identity.node);
             self.accused.remove(&identity.node);
             self.failures.remove(&identity.node);

@@ -279,7 +279,7 @@ impl Network {
                 }
                 host.generation = identity.generation.0;
             }
-            Event::Refuted => {}
+            Event::Refuted | Event::Pruned => {}
             Event::FallbackPing { node, token, suspected } => {
                 if self.quic {
                     let after = self.reliable_latency();
