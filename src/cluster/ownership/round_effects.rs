@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, Slot};
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet};
 use chickadee_peer::wire::message::RoundNotice;
 use chickadee_store::SlotHeader;
 
@@ -140,6 +140,24 @@ fn epoch(ownership: &Ownership) -> Epoch {
     }
 }
 
+/// Returns those of `slots` that this node may request from `primary` now. An active primary first
+/// answers the carried writes, because a repair does not bring the tombstone of a key that this
+/// node's copy lacks.
+fn requestable_slots(
+    ownership: &Ownership,
+    view: &View,
+    primary: NodeId,
+    slots: &SlotSet,
+) -> SlotSet {
+    let mut requestable = slots.clone();
+    if view.phase_of(primary) == Some(Phase::Active) {
+        let mut carried = ownership.roles.provisional.carried_slots();
+        carried.subtract(&ownership.roles.own_report().primary);
+        requestable.subtract(&carried);
+    }
+    requestable
+}
+
 /// Carries out the local part of a plan: turns nodes that have left a replica set into followers,
 /// starts new terms for slots whose replica set has lost a node, drops unwanted copies and records
 /// the handovers that it will request as pending.
@@ -162,7 +180,10 @@ fn start_plan(
     }
     let mut handovers = Vec::new();
     for (of, slots) in &plan.handovers {
-        handovers.push((*of, ownership.pending_handovers.begin(*of, slots.clone())));
+        let slots = requestable_slots(ownership, view, *of, slots);
+        if !slots.is_empty() {
+            handovers.push((*of, ownership.pending_handovers.begin(*of, slots)));
+        }
     }
     ownership.roles.provisional.retain_unmerged(&plan.unsettled);
     let next_phase = ownership.follow_phase(plan.progress, view);

@@ -363,6 +363,13 @@ impl ProvisionalWrites {
         lock(&self.outbox).writes.clone()
     }
 
+    /// Returns the slots with writes that a primary of the other side has yet to answer.
+    pub(crate) fn carried_slots(&self) -> SlotSet {
+        let writes = &lock(&self.outbox).writes;
+        let carried = writes.values().filter(|write| write.purpose != CarryPurpose::Protect);
+        carried.map(|write| write.slot).collect()
+    }
+
     /// Forgets a write that its primary has applied or refused.
     pub(crate) fn note_answered(&self, id: CarryId) {
         lock(&self.outbox).writes.remove(&id);

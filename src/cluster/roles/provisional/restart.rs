@@ -15,9 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use chickadee_base::types::{NodeId, Slot, SlotSet, Trailer};
-use chickadee_peer::wire::split::{CarriedWrite, GapBounds};
-use chickadee_store::Store;
+use chickadee_base::types::{Key, NodeId, Slot, SlotSet, Trailer};
+use chickadee_peer::wire::split::{CarriedKey, CarriedWrite, GapBounds};
+use chickadee_store::{Shard, Store};
 use chickadee_system::runtime::tasks::lock;
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +61,15 @@ impl SavedJournal {
             other_writes: self.other_writes.extract_if(.., |it, _| slots.contains(*it)).collect(),
             gaps: Trailer(None),
         }
+    }
+}
+
+/// Returns whether a copy shows neither a write nor a later one. A node that has stopped during
+/// its carry-over has given up the copy with that write.
+fn lacks_write(shard: &Shard, slot: Slot, write: &CarriedKey) -> bool {
+    match shard.find(slot, Key::new(write.db, &write.name).stored()) {
+        Some(entry) => entry.version().clock <= write.split_clock,
+        None => write.value.is_some(),
     }
 }
 
@@ -131,11 +140,17 @@ impl ProvisionalWrites {
         for (slot, writes) in kept.other_writes {
             self.update(slot, |journal| journal.other_writes += writes);
         }
-        for PendingCarry { slot, write, .. } in kept.writes {
+        for PendingCarry { slot, write, purpose } in kept.writes {
             let split_clock = match write {
                 CarriedWrite::Key(key) => {
+                    let split_clock = key.split_clock;
                     self.list(store, slot, key.db, &key.name);
-                    key.split_clock
+                    // The journal takes its values from the store, so the write must reach that.
+                    if lacks_write(&store.lock(slot), slot, &key) {
+                        let write = CarriedWrite::Key(key);
+                        lock(&self.outbox).extend([PendingCarry { slot, write, purpose }]);
+                    }
+                    split_clock
                 }
                 CarriedWrite::Flush(flush) => {
                     self.list_flush(slot, flush.db);
