@@ -294,6 +294,13 @@ impl ClusterState {
         self.roles.restore_voters(revision);
     }
 
+    /// Sets the clock from which the previous process lacked a majority until its stop. Must be
+    /// called before the node joins.
+    #[doc(hidden)]
+    pub fn restore_isolation(&self, since: Option<u64>) {
+        self.roles.restore_isolation(since);
+    }
+
     /// Adds the voters that other nodes have stored, before this node forms their cluster.
     #[doc(hidden)]
     pub fn expect_voters(&self, voters: &BTreeSet<NodeId>) {

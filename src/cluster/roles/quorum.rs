@@ -35,6 +35,8 @@ pub(super) struct SharedQuorumState {
     majority_seen_at: Mutex<Instant>,
     /// Whether a fence has kept this node from writing at its last tick, or at any of its stop.
     was_fenced: AtomicBool,
+    /// The clock from which an earlier process lacked a majority, until this one has had one.
+    earlier_isolation: Mutex<Option<u64>>,
 }
 
 impl SharedQuorumState {
@@ -47,6 +49,7 @@ impl SharedQuorumState {
             policy: Mutex::new(MinorityPolicy::Serve),
             majority_seen_at: Mutex::new(clock.now()),
             was_fenced: AtomicBool::new(false),
+            earlier_isolation: Mutex::new(None),
         }
     }
 }
@@ -79,7 +82,8 @@ impl Roles {
     /// Returns the clock from which this node has lacked a majority, if it does.
     pub(crate) fn isolated_since(&self) -> Option<u64> {
         let doubt_start = self.stops_in_doubt().then(|| *lock(&self.quorum_state.majority_seen_at));
-        self.isolation_start().or(doubt_start).map(|start| self.clock_at(start))
+        let own = self.isolation_start().or(doubt_start).map(|start| self.clock_at(start))?;
+        Some(lock(&self.quorum_state.earlier_isolation).map_or(own, |earlier| earlier.min(own)))
     }
 
     /// Returns whether this node has been fenced during its stop. It regains a majority if the
@@ -234,6 +238,11 @@ impl Roles {
         *lock(&self.quorum_state.machine) = QuorumState::new(options.me, &options.former, revision);
     }
 
+    /// Sets the clock from which the previous process lacked a majority until its stop.
+    pub(crate) fn restore_isolation(&self, since: Option<u64>) {
+        *lock(&self.quorum_state.earlier_isolation) = since;
+    }
+
     pub(crate) fn expect_voters(&self, voters: &BTreeSet<NodeId>) {
         lock(&self.quorum_state.machine).expect_voters(voters);
     }
@@ -320,6 +329,9 @@ impl Roles {
         if has_changed {
             log::info!(?quorum, voters, silent = tally.silent.len(), "quorum changed");
             self.request_round();
+        }
+        if quorum == Quorum::Majority {
+            self.restore_isolation(None);
         }
         quorum_state.handle_tally(&census, attendance, tally, start.at);
         self.run_quorum_effects(quorum_state, None);
@@ -434,6 +446,10 @@ impl Roles {
                 QuorumEffect::FenceExcluded => self.fence_off(FenceReason::Suspected),
                 QuorumEffect::OpenJournal(age) => {
                     self.provisional.open(store, self.clock_before(age));
+                    let earlier = *lock(&self.quorum_state.earlier_isolation);
+                    if let Some(clock) = earlier {
+                        self.provisional.note_excluded_at(clock);
+                    }
                     self.begin_split_losses();
                 }
                 QuorumEffect::CloseJournal => {

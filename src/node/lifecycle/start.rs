@@ -154,6 +154,7 @@ async fn start_parts(
     );
     let users_digest = bootstrap.users_digest();
     let last_stop = bootstrap.last_stop(disk.lag());
+    cluster_state.restore_isolation(last_stop.isolated_since);
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server =

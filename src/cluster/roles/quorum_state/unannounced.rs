@@ -16,7 +16,8 @@ use crate::limits::ABSENCE_MAX;
 
 impl QuorumState {
     /// Returns the notice that a restarted majority has not sent. Its members are active, and have
-    /// reduced the voters while this node lacked a majority.
+    /// reduced the voters while this node lacked a majority. A process that has never had one does
+    /// not know when that began, so any later revision counts.
     pub(crate) fn implied_exclusion(
         &self,
         census: &Census,
@@ -27,7 +28,7 @@ impl QuorumState {
         let isolated_at = Duration::from_millis(census.wall.0).saturating_sub(duration);
         let has_served = |node: &NodeId, revision: u64| {
             revision > self.voters.revision()
-                && Duration::from_millis(revision) > isolated_at
+                && (!self.has_had_majority() || Duration::from_millis(revision) > isolated_at)
                 && !self.side.contains(node)
                 && census.members.get(node).is_some_and(|member| member.phase == Phase::Active)
         };
