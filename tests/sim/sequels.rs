@@ -9,7 +9,7 @@ use super::disk::Trigger;
 use super::in_parallel;
 use super::inventory::Inventory;
 use super::restarts::{BOOT_GAP, small_cache};
-use super::splits::{check, defaults, holds};
+use super::splits::{check, defaults, holds, short_wait};
 use super::stage::Stage;
 
 const WEEKEND_MILLIS: i64 = 2 * 86_400_000;
@@ -301,13 +301,13 @@ fn a_stop_during_a_merge_reports_the_writes_that_it_drops() {
 }
 
 /// Returns a cluster in which n2 has begun to carry its writes over. They take many round trips.
-fn stage_during_carry_over(seed: u64, page: &str) -> Stage {
+fn stage_during_carry_over(seed: u64, key: &str, value: &str) -> Stage {
     let mut stage = Stage::start(seed, 3, defaults);
     stage.expect(0, "SET session# old && SET page# old", "OK");
     stage.cut_off(&[2]);
     stage.run_until("both serve", |stage| stage.serves_all(&[0, 1]) && stage.serves_all(&[2]));
     stage.expect(0, "SET majority# new", "OK");
-    stage.expect(2, &format!("DEL session# && SET page# {page}"), "");
+    stage.expect(2, &format!("DEL session# && SET {key} {value}"), "");
     stage.heal();
     stage.delay(2, Duration::from_millis(40));
     stage.run_until("n2 notices the others", |stage| !stage.serves_all(&[2]));
@@ -320,7 +320,7 @@ fn the_writes_of_a_minority_survive_a_stop_while_they_are_carried_over() {
     check(|seed| {
         let page = "new".repeat(10_000);
         for stopped in [&[2][..], &[0, 1, 2]] {
-            let mut stage = stage_during_carry_over(seed, &page);
+            let mut stage = stage_during_carry_over(seed, "page#", &page);
             stage.stop_together(stopped);
             for node in stopped {
                 stage.restart(*node);
@@ -336,9 +336,48 @@ fn the_writes_of_a_minority_survive_a_stop_while_they_are_carried_over() {
 }
 
 #[test]
+fn writes_that_were_not_carried_over_yet_survive_a_restart_in_a_second_split() {
+    check(|seed| {
+        let page = "new".repeat(10_000);
+        let mut stage = stage_during_carry_over(seed, "page#", &page);
+        stage.cut_off(&[2]);
+        stage.stop(2);
+        stage.reconfigure(short_wait);
+        stage.restart(2);
+        stage.await_roles(&[2]);
+        stage.run_for(Duration::from_secs(2));
+        stage.expect(0, "SET majority# newer", "OK");
+        stage.heal();
+        stage.settle();
+        stage.run_for(Duration::from_secs(10));
+        stage.expect(0, "GET session#", "nil");
+        stage.expect(0, "STRLEN page#", &page.len().to_string());
+        stage.expect(0, "GET majority#", "newer");
+    });
+}
+
+#[test]
+fn a_carried_write_does_not_undo_a_deletion_that_its_node_has_missed() {
+    check(|seed| {
+        for millis in [0, 500, 1_000] {
+            let mut stage = stage_during_carry_over(seed, "draft#", &"new".repeat(20_000));
+            stage.run_for(Duration::from_millis(millis));
+            stage.cut_off(&[2]);
+            stage.run_for(Duration::from_secs(2));
+            stage.expect(0, "DEL draft# && EXISTS draft#", "0");
+            stage.heal();
+            stage.settle();
+            stage.run_for(Duration::from_secs(10));
+            stage.expect(0, "EXISTS draft#", "0");
+            assert!(!stage.node(2).primary_slots().is_empty(), "n2 has taken its roles back");
+        }
+    });
+}
+
+#[test]
 fn a_crash_reports_the_writes_that_were_not_carried_over_yet() {
     check(|seed| {
-        let mut stage = stage_during_carry_over(seed, &"new".repeat(10_000));
+        let mut stage = stage_during_carry_over(seed, "page#", &"new".repeat(10_000));
         // The stored number of writes is updated once a second.
         stage.run_for(Duration::from_millis(1_500));
         stage.crash(2);

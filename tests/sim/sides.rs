@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chickadee_system::config::Config;
 
-use super::splits::{check, defaults, holds, short_grace};
+use super::splits::{check, defaults, holds, short_grace, short_wait};
 use super::stage::Stage;
 use super::world::name;
 
@@ -226,6 +226,17 @@ fn long_split(seed: u64, hours: u64) -> Stage {
     stage
 }
 
+/// Restarts n2, which is cut off, and waits until it serves again.
+fn restart_apart(stage: &mut Stage) {
+    stage.stop(2);
+    stage.reconfigure(|config| {
+        short_grace(config);
+        short_wait(config);
+    });
+    stage.restart(2);
+    stage.await_roles(&[2]);
+}
+
 fn reunite(stage: &mut Stage) {
     stage.heal();
     stage.run_within(Duration::from_mins(3), "the sides meet", |stage| {
@@ -235,22 +246,42 @@ fn reunite(stage: &mut Stage) {
 }
 
 #[test]
-fn the_majority_wins_a_split_of_less_than_a_day() {
+fn the_majority_wins_a_split_of_any_length() {
     check(|seed| {
-        let mut stage = long_split(seed, 23);
-        reunite(&mut stage);
-        stage.expect(2, "GET both#", "majority");
-        stage.expect(2, "GET session#", "nil");
+        for hours in [23, 25, 100] {
+            let mut stage = long_split(seed, hours);
+            assert!(stage.node(2).minority().is_some(), "n2 still counts the others");
+            reunite(&mut stage);
+            stage.expect(2, "GET both#", "majority");
+            stage.expect(2, "GET session#", "nil");
+            stage.expect_verdict("writes were dropped");
+        }
     });
 }
 
 #[test]
-fn the_merge_after_a_split_of_over_a_day_is_reported() {
+fn the_merge_with_a_node_that_has_restarted_alone_a_day_ago_is_reported() {
     check(|seed| {
-        let mut stage = long_split(seed, 25);
-        assert!(stage.node(2).minority().is_none(), "n2 has given up the others");
+        let mut stage = diverged_sides(seed);
+        restart_apart(&mut stage);
+        stage.skip(Duration::from_hours(25));
+        stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
         reunite(&mut stage);
         stage.expect_verdict("writes were dropped");
+    });
+}
+
+#[test]
+fn a_majority_drops_a_dead_member_a_day_later_without_a_further_change() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, short_grace);
+        stage.crash(2);
+        stage.await_takeover(&[0, 1]);
+        stage.skip(Duration::from_hours(24) - Duration::from_mins(2));
+        stage.run_for(Duration::from_mins(1));
+        let members = |stage: &Stage| stage.node(0).view().table.members.len();
+        assert_eq!(members(&stage), 3);
+        stage.run_within(Duration::from_mins(2), "n2 is dropped", |stage| members(stage) == 2);
     });
 }
 
@@ -263,7 +294,7 @@ fn hosts_that_return_to_a_survivor_after_a_day_cause_no_merge() {
         stage.await_takeover(&[2]);
         stage.expect(2, "SET key# survivor", "OK");
         stage.skip(Duration::from_hours(25));
-        stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
+        stage.run_for(Duration::from_secs(20));
         stage.restart(0);
         stage.restart(1);
         stage.settle();
@@ -285,6 +316,45 @@ fn a_majority_that_restarts_during_the_split_still_wins() {
         stage.expect(2, "GET both#", "majority");
         stage.expect(2, "GET session#", "nil");
         stage.expect(0, "GET own#", "minority");
+    });
+}
+
+#[test]
+fn the_majority_wins_when_both_sides_restart_during_the_split() {
+    check(|seed| {
+        for restarts in 1..=2 {
+            let mut stage = diverged_sides(seed);
+            stage.expect(2, "SET own# minority && INCR count#", "1");
+            stage.expect(0, "SET count# 7", "OK");
+            stage.stop_together(&[0, 1]);
+            stage.restart(0);
+            stage.restart(1);
+            stage.await_roles(&[0, 1]);
+            (0..restarts).for_each(|_| restart_apart(&mut stage));
+            reunite(&mut stage);
+            stage.expect(2, "GET both#", "majority");
+            stage.expect(2, "GET session#", "nil");
+            stage.expect(2, "GET count#", "7");
+            stage.expect(0, "GET own#", "minority");
+        }
+    });
+}
+
+#[test]
+fn a_minority_that_restarts_with_its_clock_ahead_undoes_no_write() {
+    check(|seed| {
+        for restarts in 1..=2 {
+            let mut stage = diverged_sides(seed);
+            stage.stop(2);
+            stage.set_skew(2, 15 * 60_000);
+            stage.restart(2);
+            (0..restarts).for_each(|_| restart_apart(&mut stage));
+            stage.expect(2, "SET later# minority && SET own# minority", "OK");
+            stage.expect(0, "SET later# majority", "OK");
+            reunite(&mut stage);
+            stage.expect(0, "GET later#", "majority");
+            stage.expect(0, "GET own#", "minority");
+        }
     });
 }
 

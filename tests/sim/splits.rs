@@ -22,6 +22,10 @@ pub(crate) const fn short_grace(config: &mut Config) {
     config.cluster.tombstone_grace = Duration::from_secs(1);
 }
 
+pub(crate) const fn short_wait(config: &mut Config) {
+    config.cluster.restart_wait = Duration::from_secs(8);
+}
+
 impl Stage {
     /// Runs a command once for each key number, which replaces `#`.
     pub(crate) fn each(&mut self, node: usize, command: &str) -> Vec<String> {
