@@ -266,6 +266,10 @@ fn the_merge_with_a_node_that_has_restarted_alone_a_day_ago_is_reported() {
         restart_apart(&mut stage);
         stage.skip(Duration::from_hours(25));
         stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
+        let members = |stage: &Stage, node| stage.node(node).view().table.members.len();
+        stage.run_until("each side has dropped the other", |stage| {
+            (members(stage, 0), members(stage, 2)) == (2, 1)
+        });
         reunite(&mut stage);
         stage.expect_verdict("writes were dropped");
     });

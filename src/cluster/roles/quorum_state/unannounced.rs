@@ -41,10 +41,11 @@ impl QuorumState {
     }
 
     /// Handles an active member that was not in the member table. If this node has run for a day,
-    /// a rival has been apart for that long.
+    /// a rival has been apart for at least that long. The split may be older than this process, so
+    /// the report covers all writes.
     pub(crate) fn handle_unknown_member(&mut self, node: NodeId, uptime: Duration) {
         if self.is_rival(node) && uptime >= ABSENCE_MAX {
-            self.begin_merge(uptime);
+            self.begin_merge(Duration::MAX);
         }
     }
 

@@ -300,6 +300,18 @@ fn sides_merge_once_a_minority_has_given_up_the_absent_voters() {
 }
 
 #[test]
+fn a_merge_after_a_day_reports_the_writes_of_an_earlier_process_too() {
+    let mut node = Subject::starting(0, 1, &[1, 2], MinorityPolicy::Serve);
+    assert_eq!(node.round(&[], &[]), Some(Quorum::Survivors));
+    node.now = Instant::from_origin(node.now.since_origin() + ABSENCE_MAX);
+    assert_eq!(node.round(&[], &[]), Some(Quorum::Majority));
+    let uptime = node.now.since_origin();
+    node.quorum_state.handle_unknown_member(NodeId(1), uptime);
+    let mut effects = std::iter::from_fn(|| node.quorum_state.poll_effect());
+    assert!(effects.any(|it| matches!(it, QuorumEffect::ReportMerge(period) if period > uptime)));
+}
+
+#[test]
 fn a_node_that_is_cut_off_yields_only_for_a_day() {
     let hour = Duration::from_hours(1);
     for (absence, yields) in [(23 * hour, true), (25 * hour, false)] {
