@@ -16,7 +16,7 @@ use super::health_input::{HealthInput, Member};
 const STARTED_TOGETHER: u64 = 5;
 /// The time within which all connected nodes learn of a loss.
 const SPREAD_MILLIS: u64 = 5_000;
-/// The smallest step of the clock that the uptime reveals. The uptime may be some seconds old.
+/// The smallest step of the clock that the uptime reveals. The two are not read at the same time.
 const CLOCK_STEP_MILLIS: u64 = 30_000;
 
 /// The time of the last loss in a series, and the total of that series. A series ends after

@@ -259,20 +259,27 @@ fn the_majority_wins_a_split_of_any_length() {
     });
 }
 
+fn merge_a_day_after_a_restart(seed: u64) {
+    let mut stage = diverged_sides(seed);
+    restart_apart(&mut stage);
+    stage.skip(Duration::from_hours(25));
+    stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
+    let members = |stage: &Stage, node| stage.node(node).view().table.members.len();
+    stage.run_until("each side has dropped the other", |stage| {
+        (members(stage, 0), members(stage, 2)) == (2, 1)
+    });
+    reunite(&mut stage);
+    stage.expect_verdict("writes were dropped");
+}
+
 #[test]
 fn the_merge_with_a_node_that_has_restarted_alone_a_day_ago_is_reported() {
-    check(|seed| {
-        let mut stage = diverged_sides(seed);
-        restart_apart(&mut stage);
-        stage.skip(Duration::from_hours(25));
-        stage.run_until("n2 has a majority", |stage| stage.node(2).minority().is_none());
-        let members = |stage: &Stage, node| stage.node(node).view().table.members.len();
-        stage.run_until("each side has dropped the other", |stage| {
-            (members(stage, 0), members(stage, 2)) == (2, 1)
-        });
-        reunite(&mut stage);
-        stage.expect_verdict("writes were dropped");
-    });
+    check(merge_a_day_after_a_restart);
+}
+
+#[test]
+fn a_loss_in_the_first_second_after_a_stall_stays_in_the_verdict() {
+    assert!(holds(merge_a_day_after_a_restart, 16_880, None));
 }
 
 #[test]

@@ -199,6 +199,11 @@ impl NodeState {
             is_blocked: self.snapshots.disk.is_blocked(),
         };
         let mut input = self.cluster_state.health_input();
+        // After a stall, the uptime of the last observation would suggest a step of the clock.
+        let own = input.members.iter_mut().find(|member| member.is_self);
+        if let Some(stats) = own.and_then(|member| member.figures.as_mut()) {
+            stats.set(StatId::UPTIME_SECONDS, self.uptime().as_secs());
+        }
         // The member table lacks those that were unknown to the node that has formed the cluster.
         for awaited in &mut input.awaited {
             let stored = self.node_file.former_members();
