@@ -374,6 +374,69 @@ fn a_carried_write_does_not_undo_a_deletion_that_its_node_has_missed() {
     });
 }
 
+/// Ends a second cut after n2 has started all slots, and so has received its own carried writes.
+fn heal_after_ring_grace(stage: &mut Stage) {
+    stage.run_for(Duration::from_secs(90));
+    assert!(stage.serves_all(&[2]), "n2 has started all slots");
+    stage.heal();
+    stage.settle();
+    stage.run_for(Duration::from_secs(10));
+}
+
+/// The deletion comes before n2 notices the second cut.
+#[test]
+fn a_carried_write_keeps_the_start_of_its_split_during_a_second_one() {
+    check(|seed| {
+        for millis in [500, 2_000] {
+            let mut stage = stage_during_carry_over(seed, "draft#", &"new".repeat(20_000));
+            stage.run_for(Duration::from_millis(millis));
+            stage.cut_off(&[2]);
+            stage.expect(0, "DEL draft# && EXISTS draft#", "0");
+            heal_after_ring_grace(&mut stage);
+            stage.expect(0, "EXISTS draft#", "0");
+            stage.expect(0, "GET session#", "nil");
+        }
+    });
+}
+
+#[test]
+fn writes_that_were_not_carried_over_yet_survive_a_long_second_split() {
+    check(|seed| {
+        let page = "new".repeat(10_000);
+        let mut stage = stage_during_carry_over(seed, "page#", &page);
+        stage.run_for(Duration::from_millis(500));
+        stage.cut_off(&[2]);
+        stage.expect(0, "SET majority# newer", "OK");
+        heal_after_ring_grace(&mut stage);
+        stage.expect(0, "GET session#", "nil");
+        stage.expect(0, "STRLEN page#", &page.len().to_string());
+        stage.expect(0, "GET majority#", "newer");
+    });
+}
+
+#[test]
+fn a_flush_that_was_not_carried_over_yet_survives_a_long_second_split() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET page# old", "OK");
+        stage.cut_off(&[2]);
+        stage.run_for(Duration::from_secs(90));
+        stage.expect(0, "SET majority# new", "OK");
+        assert_eq!(stage.run(2, vec!["FLUSHALL".into()]), ["OK"]);
+        stage.heal();
+        stage.delay(2, Duration::from_millis(40));
+        stage.run_until("n2 notices the others", |stage| !stage.serves_all(&[2]));
+        stage.run_for(Duration::from_secs(3));
+        stage.cut_off(&[2]);
+        stage.delay(2, Duration::ZERO);
+        stage.expect(0, "SET later# new", "OK");
+        heal_after_ring_grace(&mut stage);
+        stage.expect(0, "GET page#", "nil");
+        stage.expect(0, "GET majority#", "new");
+        stage.expect(0, "GET later#", "new");
+    });
+}
+
 #[test]
 fn a_crash_reports_the_writes_that_were_not_carried_over_yet() {
     check(|seed| {

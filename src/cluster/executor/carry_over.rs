@@ -1,4 +1,6 @@
 //! Repeats provisional writes at the primary, on the keys that have not changed since the split.
+//!
+//! At a primary without a majority they become provisional again, with the start of their split.
 
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{BodyRef, Key, Slot, Version};
@@ -50,6 +52,11 @@ impl SlotExecutor {
         {
             return (CarryOutcome::Retry, None);
         }
+        let provisional = &self.roles.provisional;
+        if provisional.is_open() {
+            provisional.list_flush(slot, db);
+            provisional.note_earlier_split(slot, split_clock);
+        }
         let Some(floor) = floor_before(&shard, slot, split_clock) else {
             return (CarryOutcome::Applied, None);
         };
@@ -88,9 +95,15 @@ impl SlotExecutor {
         {
             return (CarryOutcome::Retry, None);
         }
-        if let Some(outcome) = outcome_without_write(&shard, slot, &key, write) {
-            if outcome == CarryOutcome::Applied && self.roles.provisional.is_open() {
-                self.roles.provisional.list(&self.context.store, slot, write.db, &write.name);
+        let provisional = &self.roles.provisional;
+        let outcome = outcome_without_write(&shard, slot, &key, write);
+        let is_listed = provisional.is_open() && outcome != Some(CarryOutcome::Dropped);
+        if is_listed {
+            provisional.note_earlier_split(slot, write.split_clock);
+        }
+        if let Some(outcome) = outcome {
+            if is_listed {
+                provisional.list(&self.context.store, slot, write.db, &write.name);
             }
             return (outcome, None);
         }

@@ -87,7 +87,7 @@ struct SlotJournal {
     other_writes: u64,
     /// The writes that were reported as dropped in a merge.
     reported: u64,
-    /// The clock at which the split began, if that was before a restart or the journal is closed.
+    /// The clock at which the split began, if that was an earlier one or the journal is closed.
     earlier_split: Option<u64>,
 }
 
@@ -279,6 +279,15 @@ impl ProvisionalWrites {
     /// Lists a flush. It needs no capacity, because the numbers of slots and databases are fixed.
     pub(crate) fn list_flush(&self, slot: Slot, db: Option<Db>) {
         self.update(slot, |journal| journal.flushes.insert(db));
+    }
+
+    /// Records that a slot has a listed write of the split that began at `split_clock`. Its writes
+    /// then yield to whatever the majority has changed since.
+    pub(crate) fn note_earlier_split(&self, slot: Slot, split_clock: u64) {
+        self.update(slot, |journal| {
+            let earlier = journal.earlier_split.get_or_insert(split_clock);
+            *earlier = split_clock.min(*earlier);
+        });
     }
 
     /// Counts a write that cannot be carried over.

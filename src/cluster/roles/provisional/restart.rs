@@ -157,10 +157,7 @@ impl ProvisionalWrites {
                     flush.split_clock
                 }
             };
-            self.update(slot, |journal| {
-                let earlier = journal.earlier_split.get_or_insert(split_clock);
-                *earlier = split_clock.min(*earlier);
-            });
+            self.note_earlier_split(slot, split_clock);
         }
     }
 
