@@ -109,14 +109,19 @@ impl PlanInput<'_> {
     fn is_available(&self, node: NodeId) -> bool {
         self.view.liveness(node) != Liveness::Gone && !self.unreachable.contains(&node)
     }
+
+    /// Returns whether a paused member has not reported in this round. Its last report is void.
+    fn has_stopped(&self, node: NodeId) -> bool {
+        self.view.phase_of(node) == Some(Phase::Paused)
+            && self.peers.get(&node).is_some_and(|peer| !peer.fresh)
+    }
 }
 
 impl<'a> ReportSummary<'a> {
     fn new(known: &'a PlanInput<'a>) -> Self {
         let mut by_slot = vec![None; usize::from(SLOTS)];
         for (node, peer) in known.peers {
-            let stopped = known.view.phase_of(*node) == Some(Phase::Paused) && !peer.fresh;
-            if stopped || !known.is_available(*node) {
+            if known.has_stopped(*node) || !known.is_available(*node) {
                 continue;
             }
             for slot in peer.report.primary.iter() {
@@ -232,13 +237,16 @@ impl<'a> ReportSummary<'a> {
     /// node has the lowest id among the nodes with an in-sync copy. The set then syncs from it.
     fn is_only_source(&self, slot: Slot) -> bool {
         let PlanInput { view, peers, .. } = *self.known;
-        let is_other =
-            |placed: &&Placed| placed.node != view.me && placed.standing != Liveness::Gone;
+        let runs = |node| !self.known.has_stopped(node);
+        let is_other = |placed: &&Placed| {
+            placed.node != view.me && placed.standing != Liveness::Gone && runs(placed.node)
+        };
+        let mut lower = peers.range(..view.me).filter(|(node, _)| runs(**node));
         let mut others = view.replica_set(slot).filter(is_other).peekable();
         self.is_free(slot)
             && (view.phase != Phase::Paused || others.peek().is_some())
             && others.all(|placed| self.is_in_sync(placed.node, slot) == Some(false))
-            && !peers.range(..view.me).any(|(_, peer)| peer.report.in_sync.contains(slot))
+            && !lower.any(|(_, peer)| peer.report.in_sync.contains(slot))
     }
 }
 

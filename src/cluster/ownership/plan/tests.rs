@@ -309,6 +309,17 @@ fn a_node_that_is_not_active_takes_the_slots_that_a_returning_one_needs() {
 }
 
 #[test]
+fn the_last_report_of_a_stopped_member_keeps_no_slot_from_being_taken() {
+    let mut fixture = Fixture::new(1, &[Phase::Paused, Phase::Returning]);
+    for node in 0..2 {
+        fixture.word(node).in_sync.insert(Slot::LAST);
+    }
+    assert!(fixture.plan().takes.is_empty());
+    fixture.words.get_mut(&NodeId(0)).unwrap().fresh = false;
+    assert!(fixture.plan().takes.contains(Slot::LAST));
+}
+
+#[test]
 fn a_kept_copy_waits_for_a_member_that_has_just_fallen_silent() {
     let mut fixture = Fixture::new(0, &ACTIVE);
     fixture.word(0).kept = 7;
