@@ -562,6 +562,37 @@ impl ClusterState {
         }
     }
 
+    /// Waits until this node must store that it may serve.
+    #[doc(hidden)]
+    pub async fn activation_requested(&self) {
+        self.roles.activation.requested().await;
+    }
+
+    /// Lets this node promote copies, because its activation is on disk.
+    #[doc(hidden)]
+    pub fn finish_activation(&self) {
+        self.roles.activation.note_stored();
+        self.roles.request_round();
+    }
+
+    /// Returns the clock of the last activation that no orderly stop has followed, or 0.
+    #[doc(hidden)]
+    pub fn activated_at(&self) -> u64 {
+        self.roles.activated_at()
+    }
+
+    /// Returns the clock of the last write, if the data is still that of the loaded snapshot.
+    #[doc(hidden)]
+    pub fn unchanged_since(&self) -> Option<u64> {
+        self.roles.unchanged_since()
+    }
+
+    /// Returns whether the loaded snapshot could bring old values back, and has no last copy.
+    #[doc(hidden)]
+    pub fn is_snapshot_overtaken(&self) -> bool {
+        self.roles.is_snapshot_overtaken()
+    }
+
     /// Waits until this node's copies must be set aside.
     #[doc(hidden)]
     pub async fn set_aside_requested(&self) {

@@ -201,7 +201,7 @@ impl StatId {
     /// When the node's previous process started, if that has handed all its roles over.
     #[doc(hidden)]
     pub const HANDED_OVER_SINCE: Self = Self(98);
-    /// A clock that the node had reached after the snapshot with which it recovers from a crash.
+    /// A clock at which the node may have served before the crash from which it recovers.
     #[doc(hidden)]
     pub const RAN_UNTIL: Self = Self(99);
     /// 1 while the node recovers with a snapshot that it has taken without a majority.

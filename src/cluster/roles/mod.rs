@@ -74,6 +74,7 @@ pub(super) struct Roles {
     bypasses: bypass::Bypasses,
     wait: restart::wait::SharedWait,
     late: restart::late_members::SharedLateState,
+    pub(super) activation: restart::activation::Activation,
     pub(super) set_aside: set_aside::SetAsideRequest,
     has_held_keys: AtomicBool,
     /// Whether this node has run a write command that changed nothing.
@@ -124,6 +125,7 @@ impl Roles {
             bypasses: bypass::Bypasses::default(),
             wait: restart::wait::SharedWait::default(),
             late: Mutex::default(),
+            activation: restart::activation::Activation::default(),
             set_aside: set_aside::SetAsideRequest::default(),
             has_held_keys: AtomicBool::default(),
             has_run_void_write: AtomicBool::default(),

@@ -152,6 +152,7 @@ impl Bootstrap {
             // A snapshot that is behind may be of a later run than that stop.
             isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
             last_primary: history.last_primary.filter(|_| lag != SnapshotLag::Behind),
+            unchanged_since: history.unchanged_since.filter(|_| lag != SnapshotLag::Behind),
             lag,
             stopped_earlier,
             outlived_by: history.outlived_by,
@@ -387,6 +388,7 @@ impl Bootstrap {
             expects_snapshots: ring.has_held_keys && (self.has_snapshot || has_peer_snapshot),
             ring: self.placed_members(),
             handed_over_since: ring.handed_over_since.0.unwrap_or(0),
+            activated_at: ring.activated_at.0.unwrap_or(0),
         });
         Ok(cluster_state)
     }

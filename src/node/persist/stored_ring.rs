@@ -27,6 +27,8 @@ pub(crate) struct StoredRing {
     /// The clocks of the last period in which this node may have missed a majority's writes.
     /// Releases without level 7 omit this and the following fields.
     pub absence: Trailer<Option<Range<u64>>>,
+    /// The clock at which a restarted process began to serve, unless it has stopped in order.
+    pub activated_at: Trailer<u64>,
     pub snapshot: Trailer<SnapshotHistory>,
     /// When the process that wrote this started, if it has handed all its roles over.
     pub handed_over_since: Trailer<u64>,
@@ -45,6 +47,8 @@ pub(crate) struct SnapshotHistory {
     pub isolated_since: Option<u64>,
     /// The slots of which the node was the last primary. Only a cluster with one copy needs them.
     pub last_primary: Option<SlotSet>,
+    /// The clock of the last write, if the run has only served the data of an earlier snapshot.
+    pub unchanged_since: Option<u64>,
 }
 
 /// Returns the record that stands for a member until it appears.

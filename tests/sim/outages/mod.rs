@@ -171,6 +171,11 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (54_011, "only the snapshot of a minority is left, and it lacks slots"),
         (61_074, "a late member is stopped just after its sync"),
         (61_180, "a node that was never active is admitted twice"),
+        (62_309, "a node crashes just after the first writes of its resumption"),
+        (62_321, "a stopping node has the only copies that a stopped one has left"),
+        (62_331, "a node that has resumed without a write meets another that has resumed"),
+        (63_043, "that other node has written, and has stopped"),
+        (63_176, "a node that was stopped in its join returns before the last member"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

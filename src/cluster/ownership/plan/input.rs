@@ -72,7 +72,12 @@ impl Ownership {
         }
         let is_needed = plan.promotes.iter().any(is_kept);
         match self.roles.review_restart(view, is_needed) {
-            Decision::Use | Decision::UseAndReport => plan.drops.union_with(&surplus),
+            Decision::Use | Decision::UseAndReport => {
+                plan.drops.union_with(&surplus);
+                if !plan.promotes.is_empty() && !self.roles.activate() {
+                    plan.promotes = SlotSet::new();
+                }
+            }
             Decision::Wait(WaitReason::AbsentMembers) => plan.promotes = SlotSet::new(),
             Decision::Wait(WaitReason::Loading | WaitReason::EmptyStart)
             | Decision::SetAside(_) => {

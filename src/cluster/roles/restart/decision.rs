@@ -58,6 +58,8 @@ pub enum SnapshotLag {
 pub struct SnapshotFacts {
     /// The hybrid clock up to which it has all writes.
     pub clock: u64,
+    /// The clock of its last write, if its run has only served the data of an earlier snapshot.
+    pub unchanged_since: Option<u64>,
     /// The clock at which the cluster has last restarted with it; 0 if it never has.
     pub resumed_at: u64,
     /// Its node's highest timestamp at the stop. It exceeds `clock` if the clock was set back.
@@ -81,6 +83,11 @@ pub struct SnapshotFacts {
 }
 
 impl SnapshotFacts {
+    /// Returns a clock after which its data has not changed.
+    pub(super) fn changed_until(&self) -> u64 {
+        self.unchanged_since.unwrap_or(self.clock)
+    }
+
     /// Returns the clock from which its age counts. A cluster that is off misses no write.
     fn recent_at(&self) -> u64 {
         self.clock.max(self.resumed_at)
@@ -99,6 +106,8 @@ pub(super) struct OwnSnapshot {
     pub(super) newest_write: u64,
     /// Whether a member that was cut off at the stop has continued without its last writes.
     pub(super) is_undone: bool,
+    /// The digest of the store, once the snapshot is loaded completely.
+    pub(super) digest: Option<u64>,
 }
 
 /// The state of a running member.
@@ -109,7 +118,7 @@ pub(crate) struct Witness {
     /// The clock of its snapshot, or else the clock bound in its node file. It is 0 unless the
     /// member is recovering from a restart.
     pub(crate) clock: u64,
-    /// A clock that it has certainly reached after a snapshot that is behind; otherwise 0.
+    /// A clock at which it may have served, if it has crashed since; otherwise 0.
     pub(super) ran_until: u64,
     /// `None` without a snapshot.
     pub(crate) lag: Option<SnapshotLag>,
@@ -125,6 +134,8 @@ pub(crate) struct Witness {
     pub(super) resumption: Option<Resumption>,
     /// Whether it has only started slots empty, and has accepted no write.
     pub(super) is_blank: bool,
+    /// Whether it has no place on the ring yet.
+    pub(super) is_joining: bool,
 }
 
 impl Witness {
@@ -388,9 +399,11 @@ impl Evidence {
         // Blank nodes yield once the snapshot is loaded.
         let is_apart = self.is_served_apart && !self.peers.values().any(|peer| peer.is_blank);
         self.snapshot.as_ref().is_some_and(|OwnSnapshot { facts, resumption, .. }| {
-            // The writes of a provisional snapshot are carried over instead.
-            resumption.is_some_and(|record| record.complete_until < facts.clock)
-                || is_apart && !facts.is_provisional
+            // The writes of a provisional snapshot are carried over, and an unchanged one has none.
+            let has_own_history =
+                !facts.is_provisional && (facts.unchanged_since.is_none() || resumption.is_none());
+            resumption.is_some_and(|record| record.complete_until < facts.changed_until())
+                || is_apart && has_own_history
         })
     }
 
@@ -449,8 +462,9 @@ impl Evidence {
         let has_crashed_later = |peer: &Witness| {
             peer.has_crashed() && peer.crashed_after().max(peer.ran_until) > last_contact
         };
-        // Any member may have taken part in a resumption.
-        let mut members = self.ring.iter().chain(self.peers.keys());
+        // Any member with a place on the ring may have taken part in a resumption.
+        let placed = self.peers.iter().filter(|(_, peer)| !peer.is_joining);
+        let mut members = self.ring.iter().chain(placed.map(|(node, _)| node));
         facts.lag == SnapshotLag::Behind
             || snapshot.resumption.is_some() && members.any(has_lost_its_copies)
             || facts.outlived_by.iter().any(has_lost_its_copies)

@@ -40,6 +40,7 @@ impl Witness {
             absence: clock_of(StatId::ABSENT_FROM)..clock_of(StatId::ABSENT_UNTIL),
             resumption,
             is_blank: has(StatId::IS_BLANK),
+            is_joining: false,
         }
     }
 }
@@ -62,6 +63,8 @@ impl Roles {
                 .as_ref()
                 .is_some_and(|snapshot| snapshot.facts.isolated_since.is_some());
         drop(state);
+        let activated_at = self.restart_options().activated_at;
+        let ran_until = if self.recovers_from_crash() { ran_until.max(activated_at) } else { 0 };
         let lists_empty = has_ring && !self.context.options.former.is_empty();
         let absence = self.reported_absence().unwrap_or_default();
         [
@@ -128,7 +131,9 @@ impl Roles {
         let peers = reports.into_iter().filter_map(|(node, peer)| {
             let resumption = self.resumption_of(node);
             let by_node = lock(&self.stats.by_node);
-            Some((node, Witness::new(peer.report, &by_node.get(&node)?.stats, resumption)))
+            let witness = Witness::new(peer.report, &by_node.get(&node)?.stats, resumption);
+            let is_joining = view.phase_of(node) == Some(Phase::Joining);
+            Some((node, Witness { is_joining, ..witness }))
         });
         peers.chain([own])
     }

@@ -6,10 +6,12 @@
 //! - `decision`: the one pure function that decides, and the table of its rules.
 //! - `evidence`: gathers the input of that function, and applies its result.
 //! - `warm_restart`: the state of this node's kept copies.
+//! - `activation`: the record on disk that precedes the first promotion.
 //! - `wait`: the absent members, and the deadline of the wait for them.
 //! - `late_members`: the records of the slots that have started without a member.
 //! - `released`: the library's items for outdated snapshots.
 
+pub(crate) mod activation;
 pub(crate) mod decision;
 mod evidence;
 pub(crate) mod late_members;

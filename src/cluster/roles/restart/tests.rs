@@ -126,6 +126,11 @@ impl Evidence {
         self.with_snapshot(|snapshot| snapshot.resumption = Some(record))
     }
 
+    /// Lets this node's last run accept no write, after a start from a snapshot of that time.
+    fn idle_since(self, seconds: i64) -> Self {
+        self.with_snapshot(|snapshot| snapshot.facts.unchanged_since = Some(at(seconds)))
+    }
+
     fn written(self, seconds: i64) -> Self {
         self.with_snapshot(|snapshot| snapshot.newest_write = at(seconds))
     }
@@ -161,6 +166,13 @@ fn a_snapshot_that_lacks_no_write_is_used_at_any_age() {
             ("a crash before the stop", stop().with_peer(FIRST, crashed(-1)), Use),
             ("a host is lost that stopped earlier", stop().without(FIRST), Use),
             ("the others have begun to resume", stop().bypassed(at(5)), Use),
+            (
+                "beside a node that was stopped in its join",
+                stop()
+                    .bypassed(at(5))
+                    .with_peer(NodeId(9), Witness { is_joining: true, ..crashed(-1) }),
+                Use,
+            ),
         ]);
     }
 }
@@ -177,6 +189,11 @@ fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
             (
                 "a host has served from an older file",
                 stop().with_peer(FIRST, saved_earlier),
+                UseAndReport,
+            ),
+            (
+                "or from none",
+                stop().with_peer(FIRST, Witness { ran_until: at(30), ..crashed(-60) }),
                 UseAndReport,
             ),
             ("the last host was killed", outlived().with_peer(FIRST, crashed(20)), UseAndReport),
@@ -208,7 +225,11 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ("slots have started empty", stop().bypassed(0).unneeded(), SetAside(Late)),
         ("or from older snapshots", stop().bypassed(at(-5)).loading(0), SetAside(Late)),
         ("or from equal ones", stop().bypassed(at(5)).written(110).unneeded(), Use),
+        ("or from its own source", stop().idle_since(-60).bypassed(at(-55)).unneeded(), Use),
+        ("or from an older one", stop().idle_since(-60).bypassed(at(-65)), SetAside(Late)),
         ("another side serves", apart(), SetAside(Late)),
+        ("from that source", apart().idle_since(-60).bypassed(at(-55)), Use),
+        ("from an unknown one", apart().idle_since(-60), SetAside(Late)),
         ("and gets the writes", apart().with_snapshot(|it| it.facts.is_provisional = true), Use),
         ("a resumption, writes and a crash", resumed(), SetAside(Bypassed)),
         ("of all", stop().bypassed(at(5)).with_peers(&crashed(-1)), SetAside(Bypassed)),

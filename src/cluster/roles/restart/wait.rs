@@ -31,6 +31,8 @@ pub struct RestartOptions {
     pub ring: BTreeSet<NodeId>,
     /// When the previous process started, if it has handed all its roles over; otherwise 0.
     pub handed_over_since: u64,
+    /// The clock at which an earlier process began to serve, if it has crashed since; otherwise 0.
+    pub activated_at: u64,
 }
 
 /// A wait in progress.

@@ -266,10 +266,38 @@ impl Roles {
         }
     }
 
+    fn store_digest(&self) -> u64 {
+        let mut digest = 0;
+        self.context.store.each_header(|_, header| digest ^= header.digest());
+        digest
+    }
+
+    /// Returns the clock of the last write, if the data is still that of the loaded snapshot.
+    pub(crate) fn unchanged_since(&self) -> Option<u64> {
+        let OwnSnapshot { facts, digest, .. } = lock(&self.warm_restart.state).snapshot.clone()?;
+        // A write that has found no key may have missed one that another snapshot has.
+        let is_unchanged =
+            digest == Some(self.store_digest()) && !self.has_run_void_write.load(Ordering::Relaxed);
+        is_unchanged.then(|| facts.changed_until().max(self.newest_write()))
+    }
+
+    /// Returns whether this node has served and seen a write since its snapshot, and every copy of
+    /// that is in sync here or at a peer.
+    pub(crate) fn is_snapshot_overtaken(&self) -> bool {
+        let is_written = |it: SnapshotFacts| self.newest_write() > it.clock.max(it.newest_stamp);
+        self.warm_restart.has_served()
+            && self.warm_restart.facts().is_some_and(is_written)
+            && !self.has_unserved_copies()
+    }
+
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
     /// if there was none.
     pub(crate) fn loaded(&self, clock: u64) {
+        let digest = (clock > UNKNOWN_CLOCK).then(|| self.store_digest());
         let mut state = lock(&self.warm_restart.state);
+        if let Some(snapshot) = &mut state.snapshot {
+            snapshot.digest = digest;
+        }
         state.is_restored |= clock != 0;
         if clock > UNKNOWN_CLOCK && state.rejection.is_none() {
             state.last_run = clock.min(LOADING - 1);

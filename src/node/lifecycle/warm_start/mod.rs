@@ -18,6 +18,7 @@ use chickadee_base::types::{MemberState, Phase};
 use chickadee_cluster::{Loaded, Rejection, SnapshotFacts, SnapshotLag, UNKNOWN_CLOCK};
 use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::Executor;
+use futures_util::future::join;
 
 use self::load::LoadResult;
 use super::work_timeout::WorkTimeout;
@@ -80,9 +81,21 @@ impl NodeState {
             tokio::select! {
                 biased;
                 () = stop.stopped() => {}
-                () = work => {}
+                _ = join(work, node.store_activation()) => {}
             }
         });
+    }
+
+    /// Stores that this node may serve, when it is about to promote its first copy.
+    async fn store_activation(&self) {
+        self.cluster_state.activation_requested().await;
+        let _one_at_a_time = self.snapshots.disk.snapshot_lock.acquire().await;
+        // The stop may have written a new file under the same name.
+        if self.cluster_state.has_unproved_copies() && !self.shutdown.has_begun() {
+            self.snapshots.disk.set_lag(SnapshotLag::Behind).await;
+        }
+        self.update_node_file().await;
+        self.cluster_state.finish_activation();
     }
 
     /// Loads the snapshot and keeps its file until it is used, or sets it aside. Loading skips
@@ -205,9 +218,11 @@ impl NodeState {
                 }
                 // A second outage must find the resumption on disk.
                 self.update_node_file().await;
-                if retires && is_used && !self.snapshots.are_kept() {
+                let is_obsolete = is_used || self.cluster_state.is_snapshot_overtaken();
+                if retires && is_obsolete && !self.snapshots.are_kept() {
                     // No user has accepted that a crash brings deleted keys back.
                     disk.discard().await;
+                    is_in_place = false;
                 }
             }
             drop(one_at_a_time);

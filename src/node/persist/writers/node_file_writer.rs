@@ -178,9 +178,11 @@ impl NodeFileWriter {
         let snapshot = cluster_state.snapshot_under_review();
         let awaits_snapshots = cluster_state.awaits_snapshots();
         let absence = cluster_state.last_absence();
+        let activated_at = cluster_state.activated_at();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.absence = Trailer(Some(absence));
+        ring.activated_at = Trailer(Some(activated_at));
         // The member that has told of the snapshots may be absent after the next outage.
         ring.has_paused_member |= awaits_snapshots;
         ring.late_members = late_members;
@@ -191,6 +193,7 @@ impl NodeFileWriter {
                 newest_stamp: facts.newest_stamp,
                 isolated_since: facts.isolated_since,
                 last_primary: facts.last_primary,
+                unchanged_since: facts.unchanged_since,
             }));
         }
     }
@@ -206,6 +209,7 @@ impl NodeFileWriter {
             newest_stamp: cluster_state.newest_stamp(),
             isolated_since: cluster_state.isolated_since(),
             last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
+            unchanged_since: cluster_state.unchanged_since(),
         };
         let handed_over_since = cluster_state.handed_over_since();
         let indispensable = cluster_state.indispensable_joiners();

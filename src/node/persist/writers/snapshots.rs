@@ -244,8 +244,11 @@ impl Snapshots {
 
     fn snapshot_lag(&self, is_final: bool) -> SnapshotLag {
         if self.cluster_state.has_unproved_copies() {
-            // Such a file keeps the clock of the previous one.
-            if self.cluster_state.has_served() { SnapshotLag::Behind } else { self.disk.lag() }
+            // Such a file keeps the clock of the previous one. A stop takes back the marker of an
+            // activation that no promotion has followed.
+            let loaded = self.cluster_state.snapshot_under_review().filter(|_| is_final);
+            let lag = loaded.map_or_else(|| self.disk.lag(), |facts| facts.lag);
+            if self.cluster_state.has_served() { SnapshotLag::Behind } else { lag }
         } else if !is_final || self.cluster_state.recovers_from_crash() {
             SnapshotLag::Behind
         } else if self.cluster_state.has_serving_peer() {
