@@ -691,6 +691,12 @@ impl ClusterState {
         self.recovery.snapshot_piece(slot, from, body)
     }
 
+    /// Like [`Self::snapshot_piece`], for a file that is set aside. That has stale copies too.
+    #[doc(hidden)]
+    pub fn set_aside_piece(&self, slot: Slot, from: u64, body: &mut Vec<u8>) -> (u64, Option<u64>) {
+        self.recovery.set_aside_piece(slot, from, body)
+    }
+
     /// Loads a piece of a snapshot. Records of an unknown type are skipped and counted.
     pub fn load_piece(&self, piece: &[u8]) -> Result<Loaded, DecodeError> {
         self.recovery.load_piece(piece)

@@ -44,6 +44,7 @@
 //! `sides` covers ties and merges, `boots` restarts of most nodes, and `fleet` a random mix.
 //! `restarts` enumerates the restarts of three nodes, and `returns` covers replaced hosts.
 //! `outages` draws stories of several outages in a row, on disks that can stall (`disk`).
+//! `blackouts` covers crashes just after a restart, and those of a majority during a split.
 //! `sequels` has fixed ones, and breaks each rule of the decision on a snapshot.
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
@@ -57,6 +58,7 @@
 
 mod ballast;
 mod bank;
+mod blackouts;
 mod boots;
 mod client;
 mod clocks;

@@ -15,7 +15,8 @@
 //!
 //! Winners that have accepted no write take nothing away. The copies with writes that cannot be
 //! carried over, and those of slots that the winners have started empty, stay in sync, and a repair
-//! merges them. Otherwise the member first sets aside what may be the last copy of some keys.
+//! merges them. Otherwise the member first sets aside what may be the last copy of some keys. It
+//! always does so if the winners have lost data in a crash.
 //!
 //! A member that a majority has excluded only briefly keeps its copies, unless another follows a
 //! higher term. If such a stale copy still differs after two sync attempts, it is dropped, so that
@@ -24,12 +25,16 @@
 
 use std::collections::BTreeMap;
 
-use chickadee_base::log;
-use chickadee_base::types::{NodeId, Slot, SlotSet, Term};
+use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Term};
+use chickadee_base::{hlc, log};
 use chickadee_peer::wire::message::{CopyDescription, Terms};
+use chickadee_system::runtime::tasks::lock;
 
 use super::Ownership;
+use crate::roles::quorum_state::contest::NOTICED_WITHIN;
 use crate::roles::quorum_state::{Defeat, DefeatKind};
+use crate::roles::restart::decision::clock_span;
+use crate::roles::stats::ReportedStats;
 use crate::view::View;
 
 /// The other members' copies of the slots that this node held when it was fenced.
@@ -46,13 +51,14 @@ impl OtherCopies<'_> {
     }
 
     /// Returns the highest term among the winners' copies of each slot.
-    fn winning_terms(self, defeat: &Defeat) -> BTreeMap<Slot, Term> {
+    fn winning_terms(self, defeat: &Defeat, have_winners_crashed: bool) -> BTreeMap<Slot, Term> {
         let highest = |(index, slot)| {
             // A majority starts a slot empty only after it has removed its nodes from the ring.
             let counts_if_empty = defeat.kind > DefeatKind::Outvoted;
             let winners = self.at(index).filter(|(node, copy)| {
                 !defeat.companions.contains(node)
-                    && !copy.is_stale
+                    // A crash lowers their terms, so this node may just have deposed them.
+                    && (!copy.is_stale || have_winners_crashed)
                     && (counts_if_empty || !copy.term.is_hollow())
             });
             Some((slot, winners.map(|(_, copy)| copy.term).max()?))
@@ -72,6 +78,19 @@ impl Ownership {
         let mut winners = others.terms.keys().filter(|node| !defeat.companions.contains(node));
         defeat.kind < DefeatKind::Forgotten
             && !winners.any(|node| self.roles.has_written_since(*node, began))
+    }
+
+    /// Returns whether a winner has started during the split, and has lost data. That process may
+    /// never have heard of this node, and then has no record that it is late.
+    fn have_winners_crashed(&self, defeat: &Defeat, others: OtherCopies<'_>) -> bool {
+        let noticed = self.roles.provisional.winners_began();
+        let began = hlc::wall_of(noticed.saturating_sub(clock_span(NOTICED_WITHIN)));
+        let by_node = lock(&self.roles.stats.by_node);
+        let winners = others.terms.keys().filter(|node| !defeat.companions.contains(node));
+        winners.filter_map(|node| by_node.get(node)).any(|ReportedStats { stats, .. }| {
+            stats.get(StatId::STARTED_AT) > Some(began.0)
+                && (stats.lost > 0 || stats.get(StatId::ROLLED_BACK_SLOTS).is_some())
+        })
     }
 
     /// Returns the slots in which only this node's side has keys.
@@ -96,14 +115,17 @@ impl Ownership {
         let store = &self.context.store;
         let provisional = &self.roles.provisional;
         let is_ignorant = defeat.kind == DefeatKind::Ignorant;
-        let is_late =
-            defeat.kind > DefeatKind::Outvoted && self.roles.resumed_without_this_node().is_some();
+        let have_winners_crashed = self.have_winners_crashed(defeat, others);
+        let is_late = have_winners_crashed
+            || defeat.kind > DefeatKind::Outvoted
+                && self.roles.resumed_without_this_node().is_some();
         let is_idle = self.are_winners_idle(defeat, others);
         if defeat.kind == DefeatKind::Rival {
             provisional.resume_last_split();
         }
         let written = provisional.written_slots(store);
         let is_last_copy = is_ignorant
+            || have_winners_crashed
             || is_late && !is_idle
             || defeat.kind >= DefeatKind::Rival && !written.is_empty();
         let has_keys = || !store.slots_where(|it| it.copy.is_in_sync() && it.keys() > 0).is_empty();
@@ -115,7 +137,7 @@ impl Ownership {
             merged.union_with(&self.slots_that_winners_lack(defeat, others));
         }
         merged.intersect_with(&store.slots_where(|it| it.copy.is_fenced()));
-        let mut terms = others.winning_terms(defeat);
+        let mut terms = others.winning_terms(defeat, have_winners_crashed);
         let mut yielded = SlotSet::full();
         let is_only_copy = |slot: &Slot| !is_ignorant && !terms.contains_key(slot);
         yielded.subtract(&others.slots.iter().filter(is_only_copy).collect());

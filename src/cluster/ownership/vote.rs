@@ -23,7 +23,6 @@ use chickadee_system::runtime::tasks::lock;
 
 use crate::fault_injection::Rule;
 use crate::ownership::Ownership;
-use crate::roles::Roles;
 use crate::roles::quorum::VoteStart;
 use crate::roles::quorum_state::voters::Attendance;
 use crate::view::View;
@@ -116,7 +115,9 @@ impl Ownership {
         let has_stopped = member.state == MemberState::Left
             && !self.roles.is_rival(member.identity.node)
             || member.identity.phase == Phase::Paused && !member.is_gone();
-        (recorded.is_some() || !has_stopped).then(|| Roles::severity(member, quorum)).max(recorded)
+        (recorded.is_some() || !has_stopped)
+            .then(|| self.roles.severity(member, quorum))
+            .max(recorded)
     }
 
     /// Counts the witnesses' answers. With a quorum, stops waiting for the absent members. Returns

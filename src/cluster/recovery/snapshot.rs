@@ -73,6 +73,27 @@ impl Recovery {
         from: u64,
         body: &mut Vec<u8>,
     ) -> (u64, Option<u64>) {
+        self.encode_piece(slot, from, body, false)
+    }
+
+    /// Like [`Self::snapshot_piece`], for a file that only an operator reads. It has stale copies
+    /// too, because the first messages after a split make copies stale before the node yields.
+    pub(crate) fn set_aside_piece(
+        &self,
+        slot: Slot,
+        from: u64,
+        body: &mut Vec<u8>,
+    ) -> (u64, Option<u64>) {
+        self.encode_piece(slot, from, body, true)
+    }
+
+    fn encode_piece(
+        &self,
+        slot: Slot,
+        from: u64,
+        body: &mut Vec<u8>,
+        includes_stale: bool,
+    ) -> (u64, Option<u64>) {
         let wall = self.context.clock.wall();
         let shard = self.context.store.lock(slot);
         let header = shard.header(slot);
@@ -84,7 +105,7 @@ impl Recovery {
         let is_hollow = header.copy.term().is_hollow() && self.roles.has_provisional_data();
         let lists_empty = self.context.view.load().table.members.len() > 1 && !is_hollow;
         if is_empty && !lists_empty && (header.copy.is_in_sync() || !is_kept)
-            || !(header.copy.is_in_sync() || is_kept)
+            || !(header.copy.is_in_sync() || is_kept || includes_stale && header.copy.is_stale())
         {
             return (0, None);
         }

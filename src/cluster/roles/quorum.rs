@@ -488,12 +488,14 @@ impl Roles {
 /// The exclusion of other members.
 impl Roles {
     /// Returns the severity with which this node excludes a member under `quorum`.
-    pub(crate) fn severity(member: &MemberInfo, quorum: Quorum) -> Severity {
+    pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
+        // The terms of slots that a restart has begun empty do not exceed those of the member.
+        let must_yield = !member.identity.is_placeholder() || self.slots_lost() > 0;
         if quorum != Quorum::Majority {
             Severity::Bypassed
         } else if member.state == MemberState::Left {
             Severity::Forgotten
-        } else if member.is_gone() && !member.is_placed() && !member.identity.is_placeholder() {
+        } else if member.is_gone() && !member.is_placed() && must_yield {
             Severity::Removed
         } else {
             Severity::Outvoted

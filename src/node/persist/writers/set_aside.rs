@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use chickadee_base::types::SlotSet;
 use chickadee_base::{hlc, log};
+use chickadee_cluster::ClusterState;
 use chickadee_system::runtime::tasks::Stop;
 
 use super::disk::next_unused_name;
@@ -44,7 +44,7 @@ impl Snapshots {
                 .map(|it| (it, storage.describe(&name)))
         });
         let (writer, file) = begin.await?;
-        let (writer, keys) = self.write_slots(writer, &SlotSet::full(), true).await?;
+        let (writer, keys) = self.write_slots(writer, ClusterState::set_aside_piece, true).await?;
         self.disk.files.run(|_| writer.commit_durably()).await?;
         log::warn!(file, keys, "copies are set aside: the cluster has continued without them");
         self.disk.recount().await

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, NodeName, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{NodeId, NodeName, Slot, WallMillis};
 use chickadee_cluster::{ClusterState, SnapshotLag};
 use chickadee_peer::membership::service::Members;
 use chickadee_system::config::SnapshotConfig;
@@ -56,7 +56,7 @@ impl PieceBuffer {
             && let Some(slot) = walk.slots.front()
         {
             let start = self.bytes.len();
-            let (entries, next) = cluster.snapshot_piece(*slot, walk.hash, &mut self.bytes);
+            let (entries, next) = (walk.encode)(cluster, *slot, walk.hash, &mut self.bytes);
             self.entries += entries;
             walk.hash = next.unwrap_or(0);
             if next.is_none() {
@@ -75,10 +75,14 @@ impl PieceBuffer {
     }
 }
 
+/// A method that encodes the next piece of a slot, such as [`ClusterState::snapshot_piece`].
+type PieceEncoder = fn(&ClusterState, Slot, u64, &mut Vec<u8>) -> (u64, Option<u64>);
+
 /// The slots that are not encoded completely, and the position in the first of them.
 struct SlotWalk {
     slots: VecDeque<Slot>,
     hash: u64,
+    encode: PieceEncoder,
 }
 
 /// The size of a written snapshot.
@@ -286,7 +290,8 @@ impl Snapshots {
         let was_provisional = has_provisional_data();
         let is_kept = self.are_kept();
         let writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
-        let (writer, keys) = self.write_slots(writer, &SlotSet::full(), is_kept).await?;
+        let (writer, keys) =
+            self.write_slots(writer, ClusterState::snapshot_piece, is_kept).await?;
         let is_provisional = was_provisional || has_provisional_data();
         let commit = files.run(move |storage| {
             if is_provisional {
@@ -301,17 +306,17 @@ impl Snapshots {
         Ok(SnapshotSize { keys, bytes: commit.await? })
     }
 
-    /// Appends this node's copies of `slots` to a file, and returns it with the number of entries.
+    /// Appends this node's copies to a file, and returns it with the number of entries.
     /// `is_durable` says whether the caller will commit it durably.
     pub(crate) async fn write_slots(
         &self,
         writer: SnapshotWriter,
-        slots: &SlotSet,
+        encode: PieceEncoder,
         is_durable: bool,
     ) -> Result<(SnapshotWriter, u64), StorageError> {
-        let meter = self.activities.begin(ActivityKind::Saving, self.count_entries(slots));
+        let meter = self.activities.begin(ActivityKind::Saving, self.count_entries());
         let mut writer = self.meter_saving(writer, is_durable);
-        let mut walk = SlotWalk { slots: slots.iter().collect(), hash: 0 };
+        let mut walk = SlotWalk { slots: Slot::all().collect(), hash: 0, encode };
         let mut entries = 0;
         let mut full = PieceBuffer::default();
         let mut spare = PieceBuffer::default();
@@ -328,12 +333,10 @@ impl Snapshots {
         Ok((writer, entries))
     }
 
-    fn count_entries(&self, slots: &SlotSet) -> u64 {
+    fn count_entries(&self) -> u64 {
         let mut entries = 0;
-        self.cluster_state.store().each_header(|slot, header| {
-            if slots.contains(slot) {
-                entries += u64::from(header.keys()) + u64::from(header.tombstones());
-            }
+        self.cluster_state.store().each_header(|_, header| {
+            entries += u64::from(header.keys()) + u64::from(header.tombstones());
         });
         entries
     }

@@ -1,0 +1,251 @@
+//! Crashes of all nodes that serve: just after their restart, or while another node is cut off.
+
+use std::time::Duration;
+
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::ByteSize;
+use chickadee_system::config::{Config, MinorityPolicy};
+
+use super::restarts::BOOT_GAP;
+use super::splits::{check, defaults, short_wait};
+use super::stage::Stage;
+
+const RING_GRACE: Duration = Duration::from_secs(10);
+/// The durations of a cut after which the majority has the other node on its ring, and has not.
+const CUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(25)];
+
+const fn serving(config: &mut Config) {
+    short_wait(config);
+    config.cluster.ring_grace = RING_GRACE;
+}
+
+const fn refusing(config: &mut Config) {
+    serving(config);
+    config.cluster.minority = MinorityPolicy::Refuse;
+}
+
+/// Cuts n2 off, and lets the others crash and serve again. Returns the number of n2's
+/// keys `idle#`.
+fn crash_majority(stage: &mut Stage, cut: Duration) -> usize {
+    stage.expect(0, "SET idle{#} lonely && SET page{#} old && SET session{#} old", "OK");
+    stage.run_for(Duration::from_secs(2));
+    let keys = stage.node(2).store().totals(stage.node(2).wall()).keys / 3;
+    stage.cut_off(&[2]);
+    stage.run_for(cut);
+    (0..2).for_each(|node| stage.crash(node));
+    (0..2).for_each(|node| stage.restart(node));
+    stage.await_roles(&[0, 1]);
+    keys.try_into().expect("few keys")
+}
+
+fn restart_minority(stage: &mut Stage) {
+    stage.stop(2);
+    stage.restart(2);
+    stage.await_roles(&[2]);
+}
+
+/// Runs `end` after each kind of split in which the majority has crashed.
+fn after_each_blackout(seed: u64, end: fn(&mut Stage, usize)) {
+    for cut in CUTS {
+        for configure in [serving, refusing] {
+            let mut stage = Stage::start(seed, 3, configure);
+            let keys = crash_majority(&mut stage, cut);
+            end(&mut stage, keys);
+        }
+    }
+    let mut stage = Stage::start(seed, 3, serving);
+    let keys = crash_majority(&mut stage, CUTS[1]);
+    restart_minority(&mut stage);
+    end(&mut stage, keys);
+}
+
+fn heal_and_expect_file(stage: &mut Stage, keys: usize) {
+    stage.heal();
+    stage.settle();
+    stage.expect_set_aside(2, &["lonely"]);
+    let file = &stage.disk(2).files()["snapshot-unused-1"];
+    assert_eq!(file.windows(6).filter(|bytes| bytes == b"lonely").count(), keys);
+}
+
+fn write_and_heal(stage: &mut Stage, keys: usize) {
+    stage.expect(0, "DEL session{#} && SET page{#} new", "OK");
+    heal_and_expect_file(stage, keys);
+    stage.expect(2, "GET page{#}", "new");
+    stage.expect(2, "GET session{#}", "nil");
+}
+
+#[test]
+fn a_cut_off_node_keeps_a_file_and_undoes_no_write_of_a_majority_that_has_crashed() {
+    check(|seed| after_each_blackout(seed, write_and_heal));
+}
+
+#[test]
+fn a_cut_off_node_brings_keys_back_if_that_majority_has_not_written() {
+    check(|seed| {
+        after_each_blackout(seed, |stage, keys| {
+            heal_and_expect_file(stage, keys);
+            assert!(stage.each(0, "GET idle{#}").iter().any(|value| value == "lonely"));
+        });
+    });
+}
+
+#[test]
+fn a_cut_off_node_keeps_a_file_if_the_majority_has_gone_back_to_snapshots() {
+    check(|seed| {
+        for cut in CUTS {
+            for end in [heal_and_expect_file, write_and_heal] {
+                let mut stage = Stage::start(seed, 3, serving);
+                stage.expect(0, "SET idle{#} saved", "OK");
+                assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
+                let keys = crash_majority(&mut stage, cut);
+                end(&mut stage, keys);
+            }
+        }
+    });
+}
+
+#[test]
+fn slots_that_only_the_minority_has_survive_a_crash_in_the_majority() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 5, defaults);
+        stage.expect(0, "SET idle# old", "OK");
+        let holds = |node: usize, key: &str| {
+            let view = stage.node(node).view();
+            view.placement.holds(view.me, slot_of(key.as_bytes()))
+        };
+        let keys = (0..60).map(|key| format!("idle{key}"));
+        let of_minority = keys.filter(|key| holds(3, key) && holds(4, key));
+        let reads: Vec<_> = of_minority.map(|key| format!("GET {key}")).collect();
+        stage.cut_off(&[3, 4]);
+        (0..2).for_each(|node| stage.crash(node));
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_for(Duration::from_secs(22));
+        assert!(stage.verdicts()[0].contains("were lost"), "{:?}", stage.verdicts());
+        stage.heal();
+        stage.settle();
+        let values = stage.run(0, reads);
+        assert!(!values.is_empty() && values.iter().all(|value| value == "old"), "{values:?}");
+    });
+}
+
+/// Sets `page#` at a node as soon as it serves, and crashes that node.
+fn write_and_crash(stage: &mut Stage, node: usize) {
+    stage.run_until("it serves", |stage| stage.serves_all(&[node]));
+    stage.expect(node, "SET page# new", "OK");
+    stage.crash(node);
+}
+
+#[test]
+fn a_crash_after_the_first_writes_of_a_restart_is_reported() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, serving);
+        stage.expect(0, "SET page# old", "OK");
+        stage.stop(1);
+        stage.stop(0);
+        stage.disk(0).set_latency(Duration::from_millis(400));
+        stage.restart(0);
+        write_and_crash(&mut stage, 0);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect_verdict("later writes may have been lost");
+    });
+}
+
+#[test]
+fn a_crash_after_the_first_writes_of_an_empty_start_is_reported() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, serving);
+        stage.expect(0, "SET page# old", "OK");
+        stage.run_for(Duration::from_secs(2));
+        stage.crash(0);
+        stage.await_roles(&[1]);
+        stage.stop(1);
+        stage.disk(0).set_latency(Duration::from_millis(400));
+        stage.restart(0);
+        write_and_crash(&mut stage, 0);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect_verdict("later writes may have been lost");
+    });
+}
+
+#[test]
+fn an_empty_start_without_writes_leaves_no_report_after_an_orderly_stop() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, serving);
+        stage.expect(0, "SET page# old", "OK");
+        stage.run_for(Duration::from_secs(2));
+        stage.crash(0);
+        stage.await_roles(&[1]);
+        stage.stop(1);
+        stage.restart(0);
+        stage.await_roles(&[0]);
+        stage.stop(0);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET page#", "old");
+        stage.expect_verdict("All well");
+    });
+}
+
+/// Returns a cluster whose only running node is about to serve, and waits for its disk.
+fn stage_with_stalled_activation(seed: u64, stall: Duration) -> Stage {
+    let mut stage = Stage::start(seed, 2, defaults);
+    stage.expect(0, "SET page# old", "OK");
+    stage.stop(1);
+    stage.stop(0);
+    stage.restart(0);
+    stage.run_until("n0 has loaded its snapshot", |stage| {
+        let node = stage.running_node(0);
+        node.is_some_and(|(node, _)| node.store().totals(node.wall()).keys > 0)
+    });
+    stage.disk(0).set_stall(stall);
+    stage.run_until("n0 is about to serve", |stage| stage.node(0).activated_at() != 0);
+    stage
+}
+
+#[test]
+fn a_stalled_disk_keeps_no_loaded_snapshot_from_being_served() {
+    check(|seed| {
+        let mut stage = stage_with_stalled_activation(seed, Duration::from_mins(10));
+        stage.run_within(BOOT_GAP, "n0 serves", |stage| stage.serves_all(&[0]));
+        stage.expect(0, "GET page#", "old");
+    });
+}
+
+#[test]
+fn a_stop_just_before_the_first_promotion_leaves_no_report() {
+    check(|seed| {
+        let mut stage = stage_with_stalled_activation(seed, Duration::from_secs(1));
+        assert!(stage.node(0).primary_slots().is_empty());
+        stage.stop(0);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET page#", "old");
+        stage.expect_verdict("All well");
+    });
+}
+
+/// n0 serves the slots of the absent n2, and needs long to sync the others from n1.
+#[test]
+fn a_crash_during_the_syncs_of_a_restart_revives_no_key() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| {
+            short_wait(config);
+            config.peer.sync_rate = ByteSize(64 << 10);
+        });
+        stage.expect(0, "SET session# old", "OK");
+        stage.stop(0);
+        stage.expect(1, &format!("SET page# {}", "x".repeat(60_000)), "OK");
+        stage.stop_together(&[1, 2]);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_until("all slots are served", |stage| stage.serves_all(&[0, 1]));
+        stage.expect(1, "DEL session#", "1");
+        stage.run_for(Duration::from_secs(2));
+        assert!(stage.node(0).has_served() && stage.node(0).has_unproved_copies());
+        (0..2).for_each(|node| stage.crash(node));
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_until("all slots are served again", |stage| stage.serves_all(&[0, 1]));
+        stage.expect(1, "GET session#", "nil");
+    });
+}
