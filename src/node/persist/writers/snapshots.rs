@@ -248,11 +248,15 @@ impl Snapshots {
 
     fn snapshot_lag(&self, is_final: bool) -> SnapshotLag {
         if self.cluster_state.has_unproved_copies() {
-            // Such a file keeps the clock of the previous one. A stop takes back the marker of an
-            // activation that no promotion has followed.
-            let loaded = self.cluster_state.snapshot_under_review().filter(|_| is_final);
-            let lag = loaded.map_or_else(|| self.disk.lag(), |facts| facts.lag);
-            if self.cluster_state.has_served() { SnapshotLag::Behind } else { lag }
+            // Such a file keeps the clock of the previous one. A stop also gives it the marker of
+            // that one, unless this node has served and changed the data.
+            let state = &self.cluster_state;
+            let has_own_writes = || state.has_served() && state.unchanged_since().is_none();
+            match state.snapshot_under_review() {
+                Some(loaded) if is_final && !has_own_writes() => loaded.lag,
+                _ if state.has_served() => SnapshotLag::Behind,
+                _ => self.disk.lag(),
+            }
         } else if !is_final || self.cluster_state.recovers_from_crash() {
             SnapshotLag::Behind
         } else if self.cluster_state.has_serving_peer() {
