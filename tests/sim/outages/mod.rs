@@ -176,6 +176,8 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (62_331, "a node that has resumed without a write meets another that has resumed"),
         (63_043, "that other node has written, and has stopped"),
         (63_176, "a node that was stopped in its join returns before the last member"),
+        (70_242, "the slots that start empty after the wait have no watched key"),
+        (70_287, "all stop while a node has served only the slots that it has synced"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

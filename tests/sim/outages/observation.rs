@@ -31,8 +31,8 @@ pub(super) struct KeyCopy {
 pub(super) struct NodeView {
     pub(super) copies: Vec<KeyCopy>,
     pub(super) primary_slots: SlotSet,
-    /// Whether it has any slot in sync. Most slots have no watched key.
-    pub(super) has_copies: bool,
+    /// The slots that it has in sync. Most have no watched key.
+    pub(super) synced_slots: SlotSet,
     pub(super) ring_size: usize,
     pub(super) ring_id: u64,
     pub(super) is_active: bool,
@@ -166,7 +166,7 @@ impl Observer {
         NodeView {
             copies: self.keys.iter().map(copy_of).collect(),
             primary_slots,
-            has_copies: cluster.own_held() > 0,
+            synced_slots: cluster.store().slots_where(|header| header.copy.is_in_sync()),
             ring_size: view.placement.members().len(),
             ring_id: view.placement.id().get(),
             is_active: view.phase == Phase::Active,

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use chickadee_base::types::{SLOTS, SlotSet};
+
 use super::Event;
 use super::keys::KeyRecord;
 use crate::outages::observation::{HostView, Observation};
@@ -51,6 +53,8 @@ pub(super) struct Host {
     pub(super) boot_era: u32,
     /// The last era in which the node had a copy in sync, if only of a slot without keys.
     live_era: u32,
+    /// The slots that it has last had in sync.
+    slots: SlotSet,
     /// The size of its ring when it was last live.
     ring_size: usize,
     /// Whether its last live process has ended without a snapshot, or its disk was replaced.
@@ -154,6 +158,13 @@ impl Hosts {
         self.since(self.waiting_since) + CONTACT_TIME >= RESTART_WAIT
     }
 
+    /// Returns whether only hosts that are switched off have had some slot.
+    pub(super) fn lacks_a_slot(&self) -> bool {
+        let mut slots = SlotSet::new();
+        self.all.iter().filter(|it| it.power.is_on()).for_each(|it| slots.union_with(&it.slots));
+        slots.len() < usize::from(SLOTS)
+    }
+
     pub(super) fn is_minority(&self) -> bool {
         self.those(|it| it.is_live).count() * 2 <= self.all.len()
     }
@@ -247,8 +258,9 @@ impl Hosts {
             }
             let Some(node) = &view.node else { continue };
             host.was_active |= node.is_active;
-            if has_live_node && node.has_copies {
+            if has_live_node && !node.synced_slots.is_empty() {
                 host.live_era = self.era;
+                host.slots.clone_from(&node.synced_slots);
             }
             if host.is_live {
                 host.ring_size = node.ring_size;

@@ -20,7 +20,7 @@ pub(super) struct ReportChecker {
     has_mishap: bool,
     /// The hosts that have crashed or lost their disk since the cluster was whole.
     casualties: BTreeSet<usize>,
-    /// Whether writes were lost, or a crash or an empty disk has hit every copy of a slot.
+    /// Whether writes were lost, or every copy of a slot was destroyed or has missed the wait.
     may_be_certain: bool,
 }
 
@@ -45,6 +45,7 @@ impl ReportChecker {
         self.has_mishap |= hosts.is_forked
             || hosts.is_wait_over()
             || hosts.seen.hosts.iter().any(|host| host.is_disk_stalled);
+        self.may_be_certain |= hosts.is_wait_over() && hosts.lacks_a_slot();
         let verdicts = || hosts.seen.nodes().map(|(_, node)| &node.verdict);
         let reports_loss =
             verdicts().any(|it| it.reports_definite_loss() || it.reports_possible_loss());
