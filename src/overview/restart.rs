@@ -35,7 +35,7 @@ pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
         Verdict { level: Level::Care, said, cost, advice: format!("{advice} {NOT_NOW}") }
     } else {
         let cost = "Keys are not served until every slot has a current copy. After the wait, the \
-                    slots without one begin empty.";
+                    slots without one use an older snapshot, or begin empty.";
         Verdict { level: Level::Bad, said, cost: cost.to_owned(), advice }
     })
 }
@@ -131,7 +131,7 @@ pub(super) fn has_unused_snapshots(input: &HealthInput) -> Option<Verdict> {
     };
     let has = if holders.len() == 1 { "has" } else { "have" };
     let said = format!("{} {has} set aside {files}.", named(&holders));
-    let mut cost = "Keys that no other node had may be missing.".to_owned();
+    let mut cost = "Keys that no other node had may be missing or outdated.".to_owned();
     if input.snapshots.is_blocked {
         cost.push_str(" This node could not rename its file, and writes no snapshot.");
     }

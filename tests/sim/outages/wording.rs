@@ -6,7 +6,7 @@ const DEFINITE_LOSS: [&str; 4] = ["were lost", "went back", "was dropped", "were
 const POSSIBLE_LOSS: [&str; 2] = ["may be missing", "may have"];
 const SET_ASIDE: &str = "set aside";
 /// The impact of a file that was set aside. It reports only the keys of that file.
-const SET_ASIDE_COST: &str = "Keys that no other node had may be missing.";
+const SET_ASIDE_COST: &str = "Keys that no other node had may be missing or outdated.";
 const WELL: &str = "All well";
 /// The words by which a node refers to another one, which knows more of the cause.
 const DEFERS: [&str; 3] = ["waiting for node", "not admitted by", "The other hosts know the names"];
