@@ -581,6 +581,18 @@ impl ClusterState {
         self.roles.activated_at()
     }
 
+    /// Returns the clock at which a restart has last lost data for good, or 0.
+    #[doc(hidden)]
+    pub fn lasting_loss(&self) -> u64 {
+        self.roles.lasting_loss()
+    }
+
+    /// Sets that clock from the node file.
+    #[doc(hidden)]
+    pub fn restore_loss(&self, clock: u64) {
+        self.roles.settle_loss(clock);
+    }
+
     /// Returns the clock of the last write, if the data is still that of the loaded snapshot.
     #[doc(hidden)]
     pub fn unchanged_since(&self) -> Option<u64> {

@@ -92,9 +92,11 @@ fn a_cut_off_node_brings_keys_back_if_that_majority_has_not_written() {
 #[test]
 fn a_cut_off_node_keeps_a_file_if_the_majority_has_gone_back_to_snapshots() {
     check(|seed| {
-        for cut in CUTS {
+        let [short, long] = CUTS;
+        for (cut, configure) in [(short, serving as fn(&mut _)), (short, refusing), (long, serving)]
+        {
             for end in [heal_and_expect_file, write_and_heal] {
-                let mut stage = Stage::start(seed, 3, serving);
+                let mut stage = Stage::start(seed, 3, configure);
                 stage.expect(0, "SET idle{#} saved", "OK");
                 assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
                 let keys = crash_majority(&mut stage, cut);
@@ -247,5 +249,93 @@ fn a_crash_during_the_syncs_of_a_restart_revives_no_key() {
         (0..2).for_each(|node| stage.restart(node));
         stage.run_until("all slots are served again", |stage| stage.serves_all(&[0, 1]));
         stage.expect(1, "GET session#", "nil");
+    });
+}
+
+/// Stops n2, and lets the others take it off the ring, crash, and serve again.
+fn stage_with_forgotten_snapshot(seed: u64, has_saved: bool) -> Stage {
+    let mut stage = Stage::start(seed, 3, serving);
+    if has_saved {
+        assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
+    }
+    stage.expect(0, "SET idle# lonely && SET page# old && SET session# old", "OK");
+    stage.run_for(Duration::from_secs(2));
+    stage.stop(2);
+    stage.await_roles(&[0, 1]);
+    (0..2).for_each(|node| stage.crash(node));
+    (0..2).for_each(|node| stage.restart(node));
+    stage.await_roles(&[0, 1]);
+    stage
+}
+
+#[test]
+fn a_host_that_was_off_the_ring_keeps_its_file_if_the_others_have_crashed() {
+    check(|seed| {
+        for (has_saved, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
+            let mut stage = stage_with_forgotten_snapshot(seed, has_saved);
+            stage.expect(0, "DEL session# && SET page# new", "OK");
+            if restarts {
+                stage.stop_together(&[0, 1]);
+                (0..2).for_each(|node| stage.restart(node));
+            }
+            stage.restart(2);
+            stage.settle();
+            stage.expect(2, "GET session#", "nil");
+            stage.expect(2, "GET page#", "new");
+            stage.expect_set_aside(2, &["lonely"]);
+        }
+    });
+}
+
+#[test]
+fn a_cut_off_node_keeps_its_file_if_all_restart_after_the_crash_of_the_majority() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, serving);
+        let keys = crash_majority(&mut stage, CUTS[1]);
+        stage.expect(0, "SET page{#} new", "OK");
+        stage.stop_together(&[0, 1, 2]);
+        (0..3).for_each(|node| stage.restart(node));
+        heal_and_expect_file(&mut stage, keys);
+        stage.expect(2, "GET page{#}", "new");
+    });
+}
+
+#[test]
+fn a_host_that_has_served_after_a_power_cut_sets_no_snapshot_aside_later() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, serving);
+        stage.expect(0, "SET idle# saved", "OK");
+        assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
+        for crashed in [&[0, 1, 2][..], &[0], &[1], &[2], &[0, 1, 2]] {
+            crashed.iter().for_each(|node| stage.crash(*node));
+            crashed.iter().for_each(|node| stage.restart(*node));
+            stage.settle();
+            stage.expect(0, "GET idle#", "saved");
+            assert!(!stage.verdicts().concat().contains("set aside"), "{:?}", stage.verdicts());
+        }
+    });
+}
+
+/// The stop comes before, while and after n2 sets its copies aside.
+#[test]
+fn a_cut_off_node_undoes_no_write_of_that_majority_if_all_stop_as_the_cut_ends() {
+    check(|seed| {
+        for (millis, configure) in [0, 700, 1_400].into_iter().zip([refusing, serving, refusing]) {
+            let mut stage = Stage::start(seed, 3, configure);
+            crash_majority(&mut stage, CUTS[0]);
+            stage.expect(0, "DEL session{#} && SET page{#} new", "OK");
+            stage.disk(2).set_latency(Duration::from_millis(150));
+            stage.heal();
+            stage.run_until("n2 has met the others", |stage| {
+                stage.node(0).view().others().count() > 1
+            });
+            stage.run_for(Duration::from_millis(millis));
+            stage.stop_together(&[0, 1, 2]);
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(2, "GET page{#}", "new");
+            stage.expect(2, "GET session{#}", "nil");
+            stage.expect_set_aside(2, &["lonely"]);
+        }
     });
 }

@@ -213,6 +213,9 @@ impl StatId {
     /// The clock at which that absence has ended.
     #[doc(hidden)]
     pub const ABSENT_UNTIL: Self = Self(102);
+    /// The clock at which a restart of the cluster has last lost data.
+    #[doc(hidden)]
+    pub const LAST_LOSS: Self = Self(103);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

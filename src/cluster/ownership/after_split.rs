@@ -25,16 +25,12 @@
 
 use std::collections::BTreeMap;
 
-use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Term};
-use chickadee_base::{hlc, log};
+use chickadee_base::log;
+use chickadee_base::types::{NodeId, Slot, SlotSet, Term};
 use chickadee_peer::wire::message::{CopyDescription, Terms};
-use chickadee_system::runtime::tasks::lock;
 
 use super::Ownership;
-use crate::roles::quorum_state::contest::NOTICED_WITHIN;
 use crate::roles::quorum_state::{Defeat, DefeatKind};
-use crate::roles::restart::decision::clock_span;
-use crate::roles::stats::ReportedStats;
 use crate::view::View;
 
 /// The other members' copies of the slots that this node held when it was fenced.
@@ -80,19 +76,6 @@ impl Ownership {
             && !winners.any(|node| self.roles.has_written_since(*node, began))
     }
 
-    /// Returns whether a winner has started during the split, and has lost data. That process may
-    /// never have heard of this node, and then has no record that it is late.
-    fn have_winners_crashed(&self, defeat: &Defeat, others: OtherCopies<'_>) -> bool {
-        let noticed = self.roles.provisional.winners_began();
-        let began = hlc::wall_of(noticed.saturating_sub(clock_span(NOTICED_WITHIN)));
-        let by_node = lock(&self.roles.stats.by_node);
-        let winners = others.terms.keys().filter(|node| !defeat.companions.contains(node));
-        winners.filter_map(|node| by_node.get(node)).any(|ReportedStats { stats, .. }| {
-            stats.get(StatId::STARTED_AT) > Some(began.0)
-                && (stats.lost > 0 || stats.get(StatId::ROLLED_BACK_SLOTS).is_some())
-        })
-    }
-
     /// Returns the slots in which only this node's side has keys.
     fn slots_that_winners_lack(&self, defeat: &Defeat, others: OtherCopies<'_>) -> SlotSet {
         let is_lacked = |(index, slot): &(usize, Slot)| {
@@ -115,7 +98,8 @@ impl Ownership {
         let store = &self.context.store;
         let provisional = &self.roles.provisional;
         let is_ignorant = defeat.kind == DefeatKind::Ignorant;
-        let have_winners_crashed = self.have_winners_crashed(defeat, others);
+        let mut winners = others.terms.keys().filter(|node| !defeat.companions.contains(node));
+        let have_winners_crashed = winners.any(|node| self.roles.has_missed_loss_of(*node));
         let is_late = have_winners_crashed
             || defeat.kind > DefeatKind::Outvoted
                 && self.roles.resumed_without_this_node().is_some();

@@ -222,6 +222,7 @@ impl Ownership {
             log::warn!(slots = rolled_back, "slots went back to a snapshot");
         }
         if lost + rolled_back > 0 {
+            self.roles.note_loss();
             self.has_new_loss.store(true, Ordering::Relaxed);
             self.roles.request_round();
         }

@@ -445,6 +445,7 @@ impl Roles {
                 QuorumEffect::FenceAlone => self.fence_off(FenceReason::Alone),
                 QuorumEffect::FenceExcluded => self.fence_off(FenceReason::Suspected),
                 QuorumEffect::OpenJournal(age) => {
+                    self.settle_loss(self.last_loss());
                     self.provisional.open(store, self.clock_before(age));
                     let earlier = *lock(&self.quorum_state.earlier_isolation);
                     if let Some(clock) = earlier {
@@ -489,13 +490,17 @@ impl Roles {
 impl Roles {
     /// Returns the severity with which this node excludes a member under `quorum`.
     pub(crate) fn severity(&self, member: &MemberInfo, quorum: Quorum) -> Severity {
-        // The terms of slots that a restart has begun empty do not exceed those of the member.
-        let must_yield = !member.identity.is_placeholder() || self.slots_lost() > 0;
+        let must_yield = if member.identity.is_placeholder() {
+            // The terms of slots that have lost data in the restart may be below the member's.
+            self.slots_lost() > 0 || self.warm_restart.rolled_back() > 0
+        } else {
+            !member.is_placed()
+        };
         if quorum != Quorum::Majority {
             Severity::Bypassed
         } else if member.state == MemberState::Left {
             Severity::Forgotten
-        } else if member.is_gone() && !member.is_placed() && must_yield {
+        } else if member.is_gone() && must_yield {
             Severity::Removed
         } else {
             Severity::Outvoted

@@ -378,6 +378,7 @@ impl Bootstrap {
             cluster_state.note_held_keys();
         }
         cluster_state.restore_absence(ring.absence.0.flatten());
+        cluster_state.restore_loss(ring.last_loss.0.unwrap_or(0));
         for (node, resumption) in ring.late_members {
             cluster_state.restore_late_member(node, resumption);
         }

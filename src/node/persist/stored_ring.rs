@@ -29,6 +29,8 @@ pub(crate) struct StoredRing {
     pub absence: Trailer<Option<Range<u64>>>,
     /// The clock at which a restarted process began to serve, unless it has stopped in order.
     pub activated_at: Trailer<u64>,
+    /// The clock at which a restart of the cluster has last lost data.
+    pub last_loss: Trailer<u64>,
     pub snapshot: Trailer<SnapshotHistory>,
     /// When the process that wrote this started, if it has handed all its roles over.
     pub handed_over_since: Trailer<u64>,

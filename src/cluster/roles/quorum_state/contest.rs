@@ -19,7 +19,7 @@ use super::{DefeatKind, NoticeContext, QuorumState, ServiceState};
 use crate::limits::ABSENCE_MAX;
 
 /// The time within which both sides notice a split, if they run.
-pub(crate) const NOTICED_WITHIN: Duration = Duration::from_secs(5);
+const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 
 /// This node's side of the split that a notice describes.
 #[derive(Clone, Copy, Debug)]

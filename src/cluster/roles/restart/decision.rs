@@ -120,6 +120,8 @@ pub(crate) struct Witness {
     pub(crate) clock: u64,
     /// A clock at which it may have served, if it has crashed since; otherwise 0.
     pub(super) ran_until: u64,
+    /// The clock of the last restart that it knows to have lost data; 0 if there was none.
+    pub(super) last_loss: u64,
     /// `None` without a snapshot.
     pub(crate) lag: Option<SnapshotLag>,
     /// Whether no absent member may have served after its snapshot.
@@ -171,6 +173,8 @@ impl Witness {
 pub(crate) struct Evidence {
     /// The present time, as a hybrid clock.
     pub(super) now: u64,
+    /// The start of this process, likewise.
+    pub(super) started_at: u64,
     pub(super) ring_grace: Duration,
     pub(super) tombstone_grace: Duration,
     pub(super) restart_wait: Duration,
@@ -404,7 +408,17 @@ impl Evidence {
                 !facts.is_provisional && (facts.unchanged_since.is_none() || resumption.is_none());
             resumption.is_some_and(|record| record.complete_until < facts.changed_until())
                 || is_apart && has_own_history
+                || resumption.is_none() && self.has_missed_loss(facts) && self.is_dispensable()
         })
+    }
+
+    /// Returns whether the peers have lost data while this host was away.
+    pub(super) fn has_missed_loss(&self, facts: &SnapshotFacts) -> bool {
+        let last_contact = facts.isolated_since.unwrap_or(facts.clock).max(self.own.last_loss);
+        let is_missed = |peer: &Witness| {
+            !peer.is_blank && last_contact < peer.last_loss && peer.last_loss < self.started_at
+        };
+        self.own.in_sync.is_empty() && self.peers.values().any(is_missed)
     }
 
     /// Returns whether the peers have every slot, in sync or from the last node to stop.

@@ -33,6 +33,7 @@ impl Witness {
             kept_slots: report.kept_slots,
             clock: report.kept,
             ran_until: clock_of(StatId::RAN_UNTIL),
+            last_loss: clock_of(StatId::LAST_LOSS),
             lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
             is_current: has(StatId::SNAPSHOT_CURRENT),
             lists_empty_slots: has(StatId::SNAPSHOT_LISTS_EMPTY),
@@ -48,7 +49,7 @@ impl Witness {
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
-    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 11] {
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 12] {
         let lag = self.warm_restart.lag();
         let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
         let state = lock(&self.warm_restart.state);
@@ -77,6 +78,7 @@ impl Roles {
             (StatId::SNAPSHOT_LISTS_EMPTY, (lag.is_some() && lists_empty).into()),
             (StatId::SNAPSHOT_ISOLATED, (lag.is_some() && was_isolated).into()),
             (StatId::RAN_UNTIL, ran_until),
+            (StatId::LAST_LOSS, self.last_loss()),
             (StatId::IS_BLANK, self.is_blank().into()),
             (StatId::LOAD_STATE, load_stall.map_or(0, |stall| 1 + u64::from(!stall.is_zero()))),
         ]
@@ -93,6 +95,7 @@ impl Roles {
         let state = lock(&self.warm_restart.state);
         Evidence {
             now: hlc::reading_at(self.context.wall()),
+            started_at: hlc::reading_at(self.stats.started),
             ring_grace: view.table.facts.ring_grace,
             tombstone_grace: view.table.facts.tombstone_grace,
             restart_wait,
@@ -362,6 +365,7 @@ impl Roles {
         }
         state.is_void |= snapshot.resumption.is_some()
             || view.phase == Phase::Joining
+            || evidence.has_missed_loss(facts)
             || evidence.is_outdated(snapshot.facts.clock);
     }
 }

@@ -138,6 +138,7 @@ impl Roles {
 
     /// Merges the records of a peer whose slot report has just been stored.
     pub(crate) fn record_quorum_report(&self, node: NodeId, report: Option<QuorumReport>) {
+        self.adopt_loss_of(node);
         let mut theirs = report.and_then(|it| it.late_members.0).unwrap_or_default();
         let own = theirs.remove(&self.context.options.me);
         let view = self.context.view();
@@ -168,6 +169,7 @@ impl Roles {
     /// Forgets the records of a cluster that this node has abandoned, and rejects its snapshot.
     pub(crate) fn forget_late_members(&self) {
         self.warm_restart.abandon();
+        self.retract_own_loss();
         let state = &mut *lock(&self.late);
         state.members.clear();
         state.own.clear();
@@ -297,6 +299,9 @@ impl Roles {
             set.subtract(slots);
         }
         members.retain(|_, it| !it.is_provisional || !started.all.is_empty());
+        if started.all.is_empty() {
+            self.retract_own_loss();
+        }
         self.stats.note_own_change();
         found
     }

@@ -9,11 +9,13 @@
 //! - `activation`: the record on disk that precedes the first promotion.
 //! - `wait`: the absent members, and the deadline of the wait for them.
 //! - `late_members`: the records of the slots that have started without a member.
+//! - `last_loss`: the same for the hosts that the cluster no longer knows.
 //! - `released`: the library's items for outdated snapshots.
 
 pub(crate) mod activation;
 pub(crate) mod decision;
 mod evidence;
+pub(crate) mod last_loss;
 pub(crate) mod late_members;
 pub(crate) mod released;
 #[cfg(test)]

@@ -56,6 +56,7 @@ impl Evidence {
         };
         Self {
             now: at(600),
+            started_at: at(590),
             ring_grace: Duration::from_secs(30),
             tombstone_grace: Duration::from_hours(1),
             restart_wait: Duration::from_mins(10),
@@ -220,6 +221,8 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
     let ran_on = |days| stop().days_later(days).outlived_by(FIRST).with_peer(FIRST, crashed(900));
     let alone = || stop().outlived_by(FIRST).without(FIRST).without(SECOND);
     let set_back = restored(1, Complete, -4 * DAY);
+    let after_loss =
+        |seconds| stop().unneeded().with_peers(&Witness { last_loss: at(seconds), ..serving() });
     let apart = || Evidence { is_served_apart: true, ..stop().unneeded() };
     check(vec![
         ("slots have started empty", stop().bypassed(0).unneeded(), SetAside(Late)),
@@ -227,6 +230,19 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ("or from equal ones", stop().bypassed(at(5)).written(110).unneeded(), Use),
         ("or from its own source", stop().idle_since(-60).bypassed(at(-55)).unneeded(), Use),
         ("or from an older one", stop().idle_since(-60).bypassed(at(-65)), SetAside(Late)),
+        ("a crash has lost data without this host", after_loss(100), SetAside(Late)),
+        ("before its snapshot", after_loss(-100), Use),
+        ("or since its start", after_loss(595), Use),
+        (
+            "or in an earlier run of it",
+            Evidence { own: Witness { last_loss: at(100), ..stop().own }, ..after_loss(100) },
+            Use,
+        ),
+        (
+            "and the others lack slots",
+            stop().with_peers(&Witness { last_loss: at(100), ..crashed(-1) }),
+            Use,
+        ),
         ("another side serves", apart(), SetAside(Late)),
         ("from that source", apart().idle_since(-60).bypassed(at(-55)), Use),
         ("from an unknown one", apart().idle_since(-60), SetAside(Late)),

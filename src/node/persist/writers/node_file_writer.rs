@@ -179,10 +179,12 @@ impl NodeFileWriter {
         let awaits_snapshots = cluster_state.awaits_snapshots();
         let absence = cluster_state.last_absence();
         let activated_at = cluster_state.activated_at();
+        let last_loss = cluster_state.lasting_loss();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.absence = Trailer(Some(absence));
         ring.activated_at = Trailer(Some(activated_at));
+        ring.last_loss = Trailer(Some(last_loss));
         // The member that has told of the snapshots may be absent after the next outage.
         ring.has_paused_member |= awaits_snapshots;
         ring.late_members = late_members;
