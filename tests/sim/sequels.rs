@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use chickadee_base::types::ByteSize;
 use chickadee_cluster::fault_injection::Rule;
 
 use super::disk::Trigger;
@@ -182,6 +183,27 @@ fn resumed_host_crashes(seed: u64) {
 #[test]
 fn a_late_host_revives_no_key_after_one_of_the_others_has_crashed() {
     check(resumed_host_crashes);
+}
+
+#[test]
+fn a_late_host_that_is_stopped_in_its_sync_saves_only_the_synced_slots() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| config.peer.sync_rate = ByteSize(64 << 10));
+        stage.expect(0, "SET session{#} old", "OK");
+        stage.stop_together(&[0, 1, 2]);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.run_until("n0 and n1 serve", |stage| stage.serves_all(&[0, 1]));
+        stage.expect(0, &format!("DEL session{{#}} && SET page{{#}} {}", "x".repeat(60_000)), "OK");
+        stage.restart(2);
+        stage.run_for(BOOT_GAP);
+        assert!(stage.node(2).own_held() > 0 && stage.node(2).has_unproved_copies());
+        stage.stop_together(&[0, 1, 2]);
+        stage.wipe(0);
+        (0..3).for_each(|node| stage.restart(node));
+        stage.run_until("all slots are served", |stage| stage.serves_all(&[0, 1, 2]));
+        stage.expect(1, "GET session{#}", "nil");
+        assert!(!stage.verdicts().concat().contains("set aside"), "{:?}", stage.verdicts());
+    });
 }
 
 #[test]

@@ -100,6 +100,8 @@ pub(super) struct OwnSnapshot {
     pub(super) facts: SnapshotFacts,
     /// A clock that an earlier process of this node has certainly reached.
     pub(super) ran_until: u64,
+    /// Whether the data folder says that other members have served after it.
+    pub(super) was_outlived: bool,
     /// The record that slots have started without it.
     pub(super) resumption: Option<Resumption>,
     /// The clock of the newest write that the members had accepted without it.
@@ -173,8 +175,6 @@ impl Witness {
 pub(crate) struct Evidence {
     /// The present time, as a hybrid clock.
     pub(super) now: u64,
-    /// The start of this process, likewise.
-    pub(super) started_at: u64,
     pub(super) ring_grace: Duration,
     pub(super) tombstone_grace: Duration,
     pub(super) restart_wait: Duration,
@@ -415,8 +415,9 @@ impl Evidence {
     /// Returns whether the peers have lost data while this host was away.
     pub(super) fn has_missed_loss(&self, facts: &SnapshotFacts) -> bool {
         let last_contact = facts.isolated_since.unwrap_or(facts.clock).max(self.own.last_loss);
+        let returned_at = self.now.saturating_sub(clock_span(self.quorum_age));
         let is_missed = |peer: &Witness| {
-            !peer.is_blank && last_contact < peer.last_loss && peer.last_loss < self.started_at
+            !peer.is_blank && last_contact < peer.last_loss && peer.last_loss < returned_at
         };
         self.own.in_sync.is_empty() && self.peers.values().any(is_missed)
     }

@@ -95,7 +95,6 @@ impl Roles {
         let state = lock(&self.warm_restart.state);
         Evidence {
             now: hlc::reading_at(self.context.wall()),
-            started_at: hlc::reading_at(self.stats.started),
             ring_grace: view.table.facts.ring_grace,
             tombstone_grace: view.table.facts.tombstone_grace,
             restart_wait,
@@ -148,10 +147,7 @@ impl Roles {
         evidence.waited = self.restart_wait(view).map(|wait| wait.waited);
         evidence.is_needed = is_needed;
         // The members that have outlived this node may have given its data to a late one.
-        let is_outlived = evidence
-            .snapshot
-            .as_ref()
-            .is_some_and(|snapshot| snapshot.facts.lag == SnapshotLag::Outlived);
+        let is_outlived = evidence.snapshot.as_ref().is_some_and(|snapshot| snapshot.was_outlived);
         let late_members = if is_outlived { BTreeMap::new() } else { self.late_members() };
         // A node that has joined after the last stop can have its data only through a resumption.
         let is_unresumed = evidence.snapshot.as_ref().is_some_and(|snapshot| {

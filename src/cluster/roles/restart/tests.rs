@@ -56,7 +56,6 @@ impl Evidence {
         };
         Self {
             now: at(600),
-            started_at: at(590),
             ring_grace: Duration::from_secs(30),
             tombstone_grace: Duration::from_hours(1),
             restart_wait: Duration::from_mins(10),
@@ -232,7 +231,7 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ("or from an older one", stop().idle_since(-60).bypassed(at(-65)), SetAside(Late)),
         ("a crash has lost data without this host", after_loss(100), SetAside(Late)),
         ("before its snapshot", after_loss(-100), Use),
-        ("or since its start", after_loss(595), Use),
+        ("or since its return", after_loss(599), Use),
         (
             "or in an earlier run of it",
             Evidence { own: Witness { last_loss: at(100), ..stop().own }, ..after_loss(100) },

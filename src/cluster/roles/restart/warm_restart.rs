@@ -116,6 +116,14 @@ impl WarmRestart {
         lock(&self.state).is_void
     }
 
+    /// Returns whether the cluster has resumed and written without the snapshot, which no slot may
+    /// then use.
+    fn is_bypassed(&self) -> bool {
+        lock(&self.state).snapshot.as_ref().is_some_and(|it| {
+            it.resumption.is_some() && it.newest_write > it.facts.clock && !it.facts.is_kept
+        })
+    }
+
     pub(crate) fn is_undone(&self) -> bool {
         lock(&self.state).snapshot.as_ref().is_some_and(|snapshot| snapshot.is_undone)
     }
@@ -147,7 +155,10 @@ impl WarmRestart {
         let mut state = lock(&self.state);
         let last_write = state.last_run.saturating_sub(clock_span(CLOCK_RESERVE));
         let ran_until = last_write.max(facts.resumed_at);
-        state.snapshot = Some(OwnSnapshot { facts, ran_until, ..OwnSnapshot::default() });
+        let was_outlived = facts.lag == SnapshotLag::Outlived
+            || facts.lag == SnapshotLag::Complete && !facts.outlived_by.is_empty();
+        state.snapshot =
+            Some(OwnSnapshot { facts, ran_until, was_outlived, ..OwnSnapshot::default() });
         state.is_under_review = true;
         // No entry has been loaded yet, so none has expired under a clock that was corrected since.
         state.clock_was_ahead = false;
@@ -331,10 +342,12 @@ impl Roles {
 
     /// Prepares the snapshot of a stop, and returns whether to write one.
     ///
-    /// A file has one clock. A node that has served needs a new one for its writes, so it omits the
-    /// kept copies that others have, and promotes the rest. If it may not, the file keeps its
-    /// clock. A crashed node without data writes no file, which would suggest that its slots were
-    /// empty. Nor does a node that stays off the ring, because no restart would wait for its file.
+    /// A file has one clock. A node that has served needs a new one for its writes, as does one
+    /// that has synced slots and has no other usable copy. It then omits the kept copies that
+    /// others have, and promotes the rest. If it may not, the file keeps its clock.
+    ///
+    /// A crashed node without data writes no file, which would suggest that its slots were empty.
+    /// Nor does a node that stays off the ring, because no restart would wait for its file.
     pub(crate) fn prepare_final_snapshot(&self) -> bool {
         let own = self.own_report();
         let last_copies = self.last_copies();
@@ -342,8 +355,9 @@ impl Roles {
             return false;
         }
         let last = last_copies.intersection(&own.kept_slots);
-        let has_synced_all = own.kept_slots.is_empty() && !own.in_sync.is_empty();
-        if (self.warm_restart.has_served() || has_synced_all)
+        let has_only_synced_copies = !own.in_sync.is_empty()
+            && (own.kept_slots.is_empty() || self.warm_restart.is_bypassed());
+        if (self.warm_restart.has_served() || has_only_synced_copies)
             && (last.is_empty() || self.is_snapshot_undisputed(&self.context.view()))
         {
             for slot in last.iter() {
