@@ -178,6 +178,8 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (63_176, "a node that was stopped in its join returns before the last member"),
         (70_242, "the slots that start empty after the wait have no watched key"),
         (70_287, "all stop while a node has served only the slots that it has synced"),
+        (71_104, "a late member's sync ends while it saves, and its source gets a new disk"),
+        (71_213, "a node with a record of a late member is stopped before its own sync"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

@@ -316,15 +316,16 @@ impl KeyRecord {
             *missed + CONTACT_TIME < hosts.settings.ring_grace
                 && (self.is_in_memory(view.copy(self.index)) || may_load)
         });
-        holders.extend(in_sync.iter().map(|host| (*host, Duration::ZERO)));
-        self.holders = holders;
-        // The sync of a joiner continues during its stop.
-        for host in hosts.those(|it| it.power == Power::Stopping && !it.was_active) {
+        // A sync continues during a stop, and can end after the snapshot has begun.
+        for host in hosts.those(|it| it.power == Power::Stopping) {
+            let is_new = !hosts.all[host].was_active || !holders.contains_key(&host);
             let has_spare_copy = in_sync.contains(&host) && in_sync.len() > 1;
-            if has_spare_copy && !self.stopping_replicas.contains(&host) {
+            if is_new && has_spare_copy && !self.stopping_replicas.contains(&host) {
                 self.stopping_replicas.push(host);
             }
         }
+        holders.extend(in_sync.iter().map(|host| (*host, Duration::ZERO)));
+        self.holders = holders;
         if is_served {
             in_sync.retain(is_running);
         }
