@@ -180,6 +180,8 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
         (70_287, "all stop while a node has served only the slots that it has synced"),
         (71_104, "a late member's sync ends while it saves, and its source gets a new disk"),
         (71_213, "a node with a record of a late member is stopped before its own sync"),
+        (71_423, "one of two late members takes all roles before the other has synced"),
+        (71_424, "a host off the ring has the oldest snapshot, and the resumed node crashes"),
     ];
     let failures = in_parallel(&stories, |(seed, overlap)| {
         let outcome = outcome_of(*seed, BootClocks::Right, None);

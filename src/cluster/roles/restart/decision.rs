@@ -282,12 +282,17 @@ impl Evidence {
     fn weigh_incomplete(&self, snapshot: &OwnSnapshot) -> Decision {
         let facts = &snapshot.facts;
         // The node file of a crashed member misses the writes of its last moments.
-        let is_bypassed = snapshot.resumption.is_some_and(|record| {
-            let has_survived = |peer: &Witness| {
+        let has_written = self.newest_write(snapshot) > facts.clock;
+        let has_no_survivor = |record: Resumption| {
+            !self.peers.values().any(|peer| {
                 !peer.has_crashed() && (!peer.in_sync.is_empty() || peer.clock > record.at)
-            };
-            self.newest_write(snapshot) > facts.clock || !self.peers.values().any(has_survived)
-        });
+            })
+        };
+        // No record names a node that is off the ring.
+        let has_missed_activation = self.own.is_joining
+            && self.peers.values().any(|peer| peer.ran_until > facts.clock && peer.has_crashed());
+        let is_bypassed = (snapshot.resumption.is_some() || has_missed_activation) && has_written
+            || snapshot.resumption.is_some_and(has_no_survivor);
         if is_bypassed && !facts.is_kept && !Rule::BypassedStaysOut.is_broken() {
             return Decision::SetAside(Rejection::Bypassed);
         }

@@ -133,11 +133,12 @@ impl Roles {
         let peers = reports.into_iter().filter_map(|(node, peer)| {
             let resumption = self.resumption_of(node);
             let by_node = lock(&self.stats.by_node);
-            let witness = Witness::new(peer.report, &by_node.get(&node)?.stats, resumption);
-            let is_joining = view.phase_of(node) == Some(Phase::Joining);
-            Some((node, Witness { is_joining, ..witness }))
+            Some((node, Witness::new(peer.report, &by_node.get(&node)?.stats, resumption)))
         });
-        peers.chain([own])
+        peers.chain([own]).map(|(node, witness)| {
+            let is_joining = view.phase_of(node) == Some(Phase::Joining);
+            (node, Witness { is_joining, ..witness })
+        })
     }
 
     pub(super) fn restart_evidence(&self, view: &View, is_needed: bool) -> Evidence {
@@ -146,9 +147,11 @@ impl Roles {
         evidence.own = evidence.peers.remove(&view.me).unwrap_or_default();
         evidence.waited = self.restart_wait(view).map(|wait| wait.waited);
         evidence.is_needed = is_needed;
-        // The members that have outlived this node may have given its data to a late one.
-        let is_outlived = evidence.snapshot.as_ref().is_some_and(|snapshot| snapshot.was_outlived);
-        let late_members = if is_outlived { BTreeMap::new() } else { self.late_members() };
+        // Only a member that was late for this snapshot's own run lacks its data, and the members
+        // that have outlived this node may have given it that.
+        let last_run = evidence.snapshot.as_ref().filter(|snapshot| !snapshot.was_outlived);
+        let mut late_members = self.late_members();
+        late_members.retain(|_, record| last_run.is_some_and(|it| record.at <= it.facts.clock));
         // A node that has joined after the last stop can have its data only through a resumption.
         let is_unresumed = evidence.snapshot.as_ref().is_some_and(|snapshot| {
             snapshot.facts.lag == SnapshotLag::Complete

@@ -222,6 +222,10 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
     let set_back = restored(1, Complete, -4 * DAY);
     let after_loss =
         |seconds| stop().unneeded().with_peers(&Witness { last_loss: at(seconds), ..serving() });
+    let off_ring = |peer| {
+        Evidence { own: Witness { is_joining: true, ..stop().own }, ..stop() }
+            .with_peer(FIRST, peer)
+    };
     let apart = || Evidence { is_served_apart: true, ..stop().unneeded() };
     check(vec![
         ("slots have started empty", stop().bypassed(0).unneeded(), SetAside(Late)),
@@ -248,6 +252,12 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ("and gets the writes", apart().with_snapshot(|it| it.facts.is_provisional = true), Use),
         ("a resumption, writes and a crash", resumed(), SetAside(Bypassed)),
         ("of all", stop().bypassed(at(5)).with_peers(&crashed(-1)), SetAside(Bypassed)),
+        (
+            "while this host was off the ring",
+            off_ring(Witness { ran_until: at(50), ..crashed(60) }),
+            SetAside(Bypassed),
+        ),
+        ("a crash without a resumption", off_ring(crashed(60)), UseAndReport),
         (
             "with kept snapshots",
             resumed().with_snapshot(|it| it.facts.is_kept = true),
