@@ -1,4 +1,4 @@
-//! Crashes of all nodes that serve: just after their restart, or while another node is cut off.
+//! Crashes of all nodes that serve: just after their restart, or while another node is away.
 
 use std::time::Duration;
 
@@ -307,8 +307,10 @@ fn a_host_that_has_served_after_a_power_cut_sets_no_snapshot_aside_later() {
         stage.expect(0, "SET idle# saved", "OK");
         assert_eq!(stage.run(0, vec!["SAVE".into()]), ["OK"]);
         for crashed in [&[0, 1, 2][..], &[0], &[1], &[2], &[0, 1, 2]] {
-            crashed.iter().for_each(|node| stage.crash(*node));
-            crashed.iter().for_each(|node| stage.restart(*node));
+            for node in crashed {
+                stage.crash(*node);
+                stage.restart(*node);
+            }
             stage.settle();
             stage.expect(0, "GET idle#", "saved");
             assert!(!stage.verdicts().concat().contains("set aside"), "{:?}", stage.verdicts());

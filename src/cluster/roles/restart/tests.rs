@@ -220,12 +220,6 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
     let ran_on = |days| stop().days_later(days).outlived_by(FIRST).with_peer(FIRST, crashed(900));
     let alone = || stop().outlived_by(FIRST).without(FIRST).without(SECOND);
     let set_back = restored(1, Complete, -4 * DAY);
-    let after_loss =
-        |seconds| stop().unneeded().with_peers(&Witness { last_loss: at(seconds), ..serving() });
-    let off_ring = |peer| {
-        Evidence { own: Witness { is_joining: true, ..stop().own }, ..stop() }
-            .with_peer(FIRST, peer)
-    };
     let apart = || Evidence { is_served_apart: true, ..stop().unneeded() };
     check(vec![
         ("slots have started empty", stop().bypassed(0).unneeded(), SetAside(Late)),
@@ -233,31 +227,12 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ("or from equal ones", stop().bypassed(at(5)).written(110).unneeded(), Use),
         ("or from its own source", stop().idle_since(-60).bypassed(at(-55)).unneeded(), Use),
         ("or from an older one", stop().idle_since(-60).bypassed(at(-65)), SetAside(Late)),
-        ("a crash has lost data without this host", after_loss(100), SetAside(Late)),
-        ("before its snapshot", after_loss(-100), Use),
-        ("or since its return", after_loss(599), Use),
-        (
-            "or in an earlier run of it",
-            Evidence { own: Witness { last_loss: at(100), ..stop().own }, ..after_loss(100) },
-            Use,
-        ),
-        (
-            "and the others lack slots",
-            stop().with_peers(&Witness { last_loss: at(100), ..crashed(-1) }),
-            Use,
-        ),
         ("another side serves", apart(), SetAside(Late)),
         ("from that source", apart().idle_since(-60).bypassed(at(-55)), Use),
         ("from an unknown one", apart().idle_since(-60), SetAside(Late)),
         ("and gets the writes", apart().with_snapshot(|it| it.facts.is_provisional = true), Use),
         ("a resumption, writes and a crash", resumed(), SetAside(Bypassed)),
         ("of all", stop().bypassed(at(5)).with_peers(&crashed(-1)), SetAside(Bypassed)),
-        (
-            "while this host was off the ring",
-            off_ring(Witness { ran_until: at(50), ..crashed(60) }),
-            SetAside(Bypassed),
-        ),
-        ("a crash without a resumption", off_ring(crashed(60)), UseAndReport),
         (
             "with kept snapshots",
             resumed().with_snapshot(|it| it.facts.is_kept = true),
@@ -284,6 +259,38 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         ("a minority with a recent snapshot", alone(), UseAndReport),
         ("with an outdated one", alone().days_later(3), SetAside(Outdated)),
         ("a clock set back", stop().days_later(-3).with_peer(FIRST, set_back), SetAside(Outdated)),
+    ]);
+}
+
+#[test]
+fn a_host_that_no_record_names_is_judged_by_the_losses_and_activations_of_its_peers() {
+    let stop = Evidence::orderly;
+    let after_loss =
+        |seconds| stop().unneeded().with_peers(&Witness { last_loss: at(seconds), ..serving() });
+    let off_ring = |peer| {
+        Evidence { own: Witness { is_joining: true, ..stop().own }, ..stop() }
+            .with_peer(FIRST, peer)
+    };
+    check(vec![
+        ("a crash has lost data without this host", after_loss(100), SetAside(Late)),
+        ("before its snapshot", after_loss(-100), Use),
+        ("or since its return", after_loss(599), Use),
+        (
+            "or in an earlier run of it",
+            Evidence { own: Witness { last_loss: at(100), ..stop().own }, ..after_loss(100) },
+            Use,
+        ),
+        (
+            "and the others lack slots",
+            stop().with_peers(&Witness { last_loss: at(100), ..crashed(-1) }),
+            Use,
+        ),
+        (
+            "while this host was off the ring",
+            off_ring(Witness { ran_until: at(50), ..crashed(60) }),
+            SetAside(Bypassed),
+        ),
+        ("a crash without a resumption", off_ring(crashed(60)), UseAndReport),
     ]);
 }
 
