@@ -1,8 +1,8 @@
 //! The clock at which a restart of the cluster has last lost data.
 //!
 //! A restarted cluster does not know the hosts that had left its ring, so no record names them as
-//! late. They may still have the lost data. Each member therefore stores this clock, and reports it.
-//! A node that finds a later one than its own has missed that loss, and sets its copies aside.
+//! late. They may still have the lost data. Each member therefore stores and reports this clock. A
+//! node that finds a later one than its own has missed that loss, and sets its copies aside.
 
 use std::sync::Mutex;
 
