@@ -106,6 +106,45 @@ fn a_lone_host_serves_no_outdated_snapshot_that_others_have_outlived() {
     check(old_host_boots_alone);
 }
 
+/// Stops nodes that all have every slot, and lets n1 and n2 run once more.
+fn stage_after_run_of_majority(seed: u64) -> Stage {
+    let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+    stage.expect(0, "SET session# old", "OK");
+    stage.stop_together(&stage.hosts());
+    (1..3).for_each(|node| stage.restart(node));
+    stage.run_until("n1 and n2 serve", |stage| stage.serves_all(&[1, 2]));
+    stage.expect(1, "DEL session#", "1");
+    stage.stop_together(&[1, 2]);
+    stage
+}
+
+#[test]
+fn a_minority_with_all_slots_waits_for_the_majority_that_may_have_resumed() {
+    check(|seed| {
+        let mut stage = stage_after_run_of_majority(seed);
+        stage.restart(0);
+        stage.run_for(BOOT_GAP * 6);
+        stage.expect_verdict("waits for n1 and n2");
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET session#", "nil");
+        stage.expect_verdict("All well");
+    });
+}
+
+#[test]
+fn a_minority_that_is_told_to_continue_reports_that_writes_may_be_missing() {
+    check(|seed| {
+        let mut stage = stage_after_run_of_majority(seed);
+        stage.restart(0);
+        stage.await_verdict("waits for n1 and n2");
+        stage.form(0);
+        stage.await_roles(&[0]);
+        stage.expect(0, "GET session#", "old");
+        stage.await_verdict("later writes may have been lost");
+    });
+}
+
 #[test]
 fn a_lone_survivor_serves_soon_after_its_restart() {
     check(|seed| {

@@ -8,7 +8,7 @@
 //! | a stalled load, and others have all slots or the waits have passed | set aside |
 //! | a load in progress | wait |
 //! | absent members, and a slot whose newest copy is not current | wait |
-//! | no slot needs the snapshot, or it lacks no write | use |
+//! | no slot needs the snapshot, or it lacks no write and most hosts are back | use |
 //! | the cluster has resumed after it, was not seen idle, and snapshots are not kept | set aside |
 //! | it is outdated, and the cluster has written much later or lacks a majority | set aside |
 //! | none of these | use and report |
@@ -274,6 +274,7 @@ impl Evidence {
             Some(snapshot) if self.is_needed && self.may_lack_writes(snapshot) => {
                 self.weigh_incomplete(snapshot)
             }
+            Some(_) if self.is_needed && self.lacks_most_hosts() => Decision::UseAndReport,
             Some(_) | None => Decision::Use,
         }
     }
@@ -507,17 +508,21 @@ impl Evidence {
     }
 
     /// Returns whether this node's snapshot need not wait for the absent members. A majority of
-    /// them may have served without it, over a long time or while this node was cut off.
+    /// them may have resumed without it. Neither node of a pair is one.
     pub(super) fn is_snapshot_current(&self) -> bool {
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let facts = &snapshot.facts;
-            let is_outnumbered =
-                facts.is_provisional && self.absent.len() * 2 > self.ring.len() + 1;
             facts.lag != SnapshotLag::Behind
                 && facts.stopped_earlier.is_some()
                 && !self.may_be_outlived_by_absent(snapshot)
-                && (self.has_majority || !is_outnumbered && !self.is_outdated(facts.clock))
+                && (self.has_majority || self.absent.len() < 2 && !self.is_outdated(facts.clock))
         })
+    }
+
+    /// Returns whether the wait has ended without enough hosts of the ring to have resumed alone.
+    fn lacks_most_hosts(&self) -> bool {
+        let missing = self.ring.iter().filter(|node| !self.peers.contains_key(node));
+        self.waited.is_none() && missing.count() > self.witnesses().count()
     }
 
     /// Returns whether the tombstones of deletions after `clock` may be gone.

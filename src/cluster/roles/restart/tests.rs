@@ -301,6 +301,7 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
         evidence.own.kept_slots = SlotSet::full();
         evidence.without(FIRST)
     };
+    let pair = || Evidence { ring: [FIRST].into(), absent: [FIRST].into(), ..everything(two()) };
     let newer = Witness { is_current: false, ..restored(1, Outlived, 50) };
     let older_has_all = Evidence { own: everything(two()).own, ..two() };
     let saved = || Evidence::orderly().saved().without(SECOND);
@@ -313,9 +314,11 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
         ("two current snapshots, at first", two().waiting(1), Wait(AbsentMembers)),
         ("and then", two().waiting(2), Use),
         ("one, which lacks slots", two().without(FIRST).waiting(599), Wait(AbsentMembers)),
-        ("one with all slots, at first", everything(two()).waiting(29), Wait(AbsentMembers)),
-        ("and then", everything(two()).waiting(30), Use),
-        ("outdated", everything(two()).days_later(3).waiting(599), Wait(AbsentMembers)),
+        ("or has them all", everything(two()).waiting(599), Wait(AbsentMembers)),
+        ("until the wait has passed", everything(two()).days_later(3), UseAndReport),
+        ("one of a pair, at first", pair().waiting(29), Wait(AbsentMembers)),
+        ("and then", pair().waiting(30), Use),
+        ("outdated", pair().days_later(3).waiting(599), Wait(AbsentMembers)),
         ("the last to stop is absent", two().outlived_by(SECOND).waiting(599), Wait(AbsentMembers)),
         ("it may have rejoined", successor_crashed(20).waiting(599), Wait(AbsentMembers)),
         ("but nothing was written", successor_crashed(-60).waiting(2), UseAndReport),
