@@ -52,10 +52,12 @@ impl FileView {
     }
 }
 
+pub(super) type Files = BTreeMap<String, FileView>;
+
 #[derive(Clone, Default)]
 pub(super) struct HostView {
     pub(super) node: Option<NodeView>,
-    pub(super) files: BTreeMap<String, FileView>,
+    pub(super) files: Files,
     pub(super) is_disk_instant: bool,
     is_disk_slow: bool,
     pub(super) is_disk_stalled: bool,
@@ -121,23 +123,27 @@ impl Observer {
         Self { keys: (0..KEYS).map(watch).collect() }
     }
 
-    /// Observes a stage. Only files that `last` does not have are searched for writes.
+    /// Returns the files of a host. Only those that `last` does not have are searched for writes.
+    pub(super) fn files(stage: &Stage, host: usize, last: &Observation) -> Files {
+        let known = |bytes: &Arc<[u8]>| {
+            let mut files = last.hosts.get(host)?.files.values();
+            files.find(|file| Arc::ptr_eq(&file.bytes, bytes)).cloned()
+        };
+        let view_of = |(name, bytes): (String, Arc<[u8]>)| {
+            let file = known(&bytes)
+                .unwrap_or_else(|| FileView { writes: Rc::new(writes_in(&bytes)), bytes });
+            (name, file)
+        };
+        stage.disk(host).files().into_iter().map(view_of).collect()
+    }
+
     pub(super) fn observe(&self, stage: &Stage, hosts: usize, last: &Observation) -> Observation {
         let now = stage.elapsed();
         let view_of = |host: usize| {
             let disk = stage.disk(host);
-            let known = |bytes: &Arc<[u8]>| {
-                let mut files = last.hosts.get(host)?.files.values();
-                files.find(|file| Arc::ptr_eq(&file.bytes, bytes)).cloned()
-            };
-            let files = disk.files().into_iter().map(|(name, bytes)| {
-                let file = known(&bytes)
-                    .unwrap_or_else(|| FileView { writes: Rc::new(writes_in(&bytes)), bytes });
-                (name, file)
-            });
             HostView {
                 node: stage.running_node(host).map(|node| self.node_view(&node)),
-                files: files.collect(),
+                files: Self::files(stage, host, last),
                 is_disk_instant: disk.is_instant(),
                 is_disk_slow: disk.is_slow(),
                 is_disk_stalled: disk.is_stalled(now),

@@ -330,10 +330,11 @@ impl Runner {
         for host in 0..self.hosts {
             let Some(exit) = self.stage.exit(host) else { continue };
             self.stage.crash(host);
+            let files = Observer::files(&self.stage, host, &self.seen);
             if exit == Exit::Left {
                 self.stage.retire(host);
             }
-            self.oracle.note(Event::Ended(host, exit));
+            self.oracle.note_end(host, exit, files);
         }
     }
 

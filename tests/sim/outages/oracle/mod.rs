@@ -25,7 +25,7 @@ use self::keys::KeyRecord;
 use self::reports::ReportChecker;
 use self::service::ServiceChecker;
 use super::StoryOutcome;
-use super::observation::Observation;
+use super::observation::{Files, Observation};
 use super::story::Settings;
 use super::workload::{KEYS, Write, WriteId};
 use crate::stage::Exit;
@@ -178,6 +178,14 @@ impl Oracle {
             Event::FinalRead(values) => self.count_final(values),
             _ => {}
         }
+    }
+
+    /// Records the end of a node that has left `files`. It may have saved since the last
+    /// observation, with which the next one is still compared.
+    pub(super) fn note_end(&mut self, host: usize, exit: Exit, files: Files) {
+        let observed = std::mem::replace(&mut self.hosts.seen.hosts[host].files, files);
+        self.note(Event::Ended(host, exit));
+        self.hosts.seen.hosts[host].files = observed;
     }
 
     pub(super) fn observe(&mut self, seen: Observation) {
