@@ -56,6 +56,11 @@ impl Roles {
         lock(&self.last_loss).own = 0;
     }
 
+    /// Forgets the losses of a cluster that this node has abandoned.
+    pub(super) fn forget_losses(&self) {
+        *lock(&self.last_loss) = LastLoss::default();
+    }
+
     /// Adopts the clock of a peer that has just reported, if both serve the same data.
     pub(super) fn adopt_loss_of(&self, node: NodeId) {
         let stat = |id| self.stats.stat(node, id);

@@ -169,7 +169,7 @@ impl Roles {
     /// Forgets the records of a cluster that this node has abandoned, and rejects its snapshot.
     pub(crate) fn forget_late_members(&self) {
         self.warm_restart.abandon();
-        self.retract_own_loss();
+        self.forget_losses();
         let state = &mut *lock(&self.late);
         state.members.clear();
         state.own.clear();
