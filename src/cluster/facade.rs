@@ -568,10 +568,10 @@ impl ClusterState {
         self.roles.activation.requested().await;
     }
 
-    /// Lets this node promote copies, because its activation is on disk.
+    /// Lets this node promote copies, because its activation is on disk or overdue.
     #[doc(hidden)]
     pub fn finish_activation(&self) {
-        self.roles.activation.note_stored();
+        self.roles.activation.finish();
         self.roles.request_round();
     }
 

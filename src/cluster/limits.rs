@@ -325,9 +325,6 @@ pub const CLOCK_RESERVE: Duration = Duration::from_secs(10);
 /// The time within which the nodes that look for a cluster join it, once it is formed.
 pub const JOIN_DELAY: Duration = Duration::from_secs(2);
 
-/// How long the first promotion after a restart waits for the disk to store the activation.
-pub(crate) const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// How long a stopping node waits for others that are stopping too to drop their roles. Their
 /// snapshots then have the same writes.
 pub const RESIGN_WAIT: Duration = Duration::from_secs(5);

@@ -207,11 +207,15 @@ fn stage_with_stalled_activation(seed: u64, stall: Duration) -> Stage {
 }
 
 #[test]
-fn a_stalled_disk_keeps_no_loaded_snapshot_from_being_served() {
+fn a_loaded_snapshot_is_served_despite_a_stalled_disk_with_a_warning() {
     check(|seed| {
-        let mut stage = stage_with_stalled_activation(seed, Duration::from_mins(10));
+        let mut stage = stage_with_stalled_activation(seed, BOOT_GAP * 3);
         stage.run_within(BOOT_GAP, "n0 serves", |stage| stage.serves_all(&[0]));
         stage.expect(0, "GET page#", "old");
+        stage.restart(1);
+        stage.await_verdict("The disk of n0 is full or failing");
+        stage.disk(0).repair();
+        stage.await_verdict("All well");
     });
 }
 

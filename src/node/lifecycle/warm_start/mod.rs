@@ -24,7 +24,7 @@ use futures_util::future::join;
 use self::load::LoadResult;
 use super::work_timeout::WorkTimeout;
 use crate::NodeState;
-use crate::limits::STALL_TIMEOUT;
+use crate::limits::{ACTIVATION_TIMEOUT, STALL_TIMEOUT};
 use crate::persist::{SnapshotHead, SnapshotReader};
 
 /// How often unused files are counted again while there are any.
@@ -87,16 +87,25 @@ impl NodeState {
         });
     }
 
-    /// Stores that this node may serve, when it is about to promote its first copy.
+    /// Stores that this node may serve, when it is about to promote its first copy. A stalled disk
+    /// delays that by [`ACTIVATION_TIMEOUT`] only, and counts as failing until the write ends.
     async fn store_activation(&self) {
         self.cluster_state.activation_requested().await;
-        let _one_at_a_time = self.snapshots.disk.snapshot_lock.acquire().await;
-        // The stop may have written a new file under the same name.
-        if self.cluster_state.has_unproved_copies() && !self.shutdown.has_begun() {
-            self.snapshots.disk.set_lag(SnapshotLag::Behind).await;
-        }
-        self.update_node_file().await;
+        let mut storing = pin!(async {
+            let _one_at_a_time = self.snapshots.disk.snapshot_lock.acquire().await;
+            // The stop may have written a new file under the same name.
+            if self.cluster_state.has_unproved_copies() && !self.shutdown.has_begun() {
+                self.snapshots.disk.set_lag(SnapshotLag::Behind).await;
+            }
+            self.update_node_file().await;
+        });
+        let is_overdue = within(ACTIVATION_TIMEOUT, &mut storing).await.is_none();
         self.cluster_state.finish_activation();
+        if is_overdue {
+            log::warn!("slots start before the disk has a record of it: a crash may go unreported");
+            self.node_file.count_failure();
+            storing.await;
+        }
     }
 
     /// Loads the snapshot and keeps its file until it is used, or sets it aside. Loading skips

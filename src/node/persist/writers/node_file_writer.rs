@@ -300,6 +300,11 @@ impl NodeFileWriter {
         lock(&self.state).failures
     }
 
+    /// Counts a write that has failed, or is overdue.
+    pub(crate) fn count_failure(&self) {
+        lock(&self.state).failures += 1;
+    }
+
     /// Applies `change`, and writes the file if it differs. A failed write is logged, and retried
     /// by the next call.
     async fn update(&self, change: impl FnOnce(&mut Content)) {
@@ -327,7 +332,7 @@ impl NodeFileWriter {
         match written.await {
             Ok(()) => lock(&self.state).failures = 0,
             Err(error) => {
-                lock(&self.state).failures += 1;
+                self.count_failure();
                 log::error!(%error, "node file could not be written");
             }
         }
