@@ -163,6 +163,7 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (43_035, "a joining node is stopped just after its source has crashed"),
     (43_130, "nodes that have abandoned an empty cluster join an old snapshot"),
     (43_202, "an older snapshot lists the empty slots of a minority's"),
+    (44_107, "a node crashes as it activates, before another has promoted its only copies"),
     (45_334, "crashed nodes with kept snapshots see the survivor stop"),
     (45_350, "the ring changes while a save has stalled"),
     (52_120, "the only snapshot is still being loaded beside an empty start when all stop"),
@@ -195,6 +196,12 @@ fn stories_with_rare_overlaps_keep_the_invariants() {
 fn a_survivor_that_booted_with_its_clock_behind_keeps_its_later_writes() {
     let outcome = outcome_of(16_905, BootClocks::Wrong, None);
     assert!(outcome.holds(), "{outcome}");
+}
+
+#[test]
+fn a_host_that_regains_its_place_from_an_empty_start_brings_no_old_value() {
+    let outcome = outcome_of(44_147, BootClocks::Right, None);
+    assert!(outcome.holds() && outcome.old == 0, "{outcome}");
 }
 
 #[test]

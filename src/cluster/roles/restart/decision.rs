@@ -102,6 +102,8 @@ pub(super) struct OwnSnapshot {
     pub(super) ran_until: u64,
     /// Whether the data folder says that other members have served after it.
     pub(super) was_outlived: bool,
+    /// Whether its node has found itself off the ring, even if it has a place again.
+    pub(super) was_off_ring: bool,
     /// The record that slots have started without it.
     pub(super) resumption: Option<Resumption>,
     /// The clock of the newest write that the members had accepted without it.
@@ -290,7 +292,7 @@ impl Evidence {
             })
         };
         // No record names a node that is off the ring.
-        let has_missed_activation = self.own.is_joining
+        let has_missed_activation = snapshot.was_off_ring
             && self.peers.values().any(|peer| peer.ran_until > facts.clock && peer.has_crashed());
         let is_bypassed = (snapshot.resumption.is_some() || has_missed_activation) && has_written
             || snapshot.resumption.is_some_and(has_no_survivor);

@@ -342,6 +342,7 @@ impl Roles {
         let state = &mut *lock(&self.warm_restart.state);
         let Some(snapshot) = &mut state.snapshot else { return };
         snapshot.facts.outlived_by.extend(outlived_by);
+        snapshot.was_off_ring |= view.phase == Phase::Joining;
         // Once this node has a copy in sync, the rules for splits apply instead.
         if evidence.own.in_sync.is_empty() {
             snapshot.resumption = record
@@ -363,7 +364,7 @@ impl Roles {
             snapshot.facts.resumed_at = evidence.now;
         }
         state.is_void |= snapshot.resumption.is_some()
-            || view.phase == Phase::Joining
+            || snapshot.was_off_ring
             || evidence.has_missed_loss(facts)
             || evidence.is_outdated(snapshot.facts.clock);
     }

@@ -267,10 +267,7 @@ fn a_host_that_no_record_names_is_judged_by_the_losses_and_activations_of_its_pe
     let stop = Evidence::orderly;
     let after_loss =
         |seconds| stop().unneeded().with_peers(&Witness { last_loss: at(seconds), ..serving() });
-    let off_ring = |peer| {
-        Evidence { own: Witness { is_joining: true, ..stop().own }, ..stop() }
-            .with_peer(FIRST, peer)
-    };
+    let off_ring = |peer| stop().with_snapshot(|it| it.was_off_ring = true).with_peer(FIRST, peer);
     check(vec![
         ("a crash has lost data without this host", after_loss(100), SetAside(Late)),
         ("before its snapshot", after_loss(-100), Use),
