@@ -455,17 +455,21 @@ impl ClusterSearch {
         let equals = || {
             self.starters.iter().filter(|(_, it)| it.rank.is_none_or(|rank| rank == self.rank()))
         };
+        // That node may itself wait for a seed.
+        let defer_to = |former: String| {
+            Decision::Wait(format!("{former} will form the cluster: {}", self.summary()))
+        };
         let other_first = equals().find(|(_, starter)| starter.first);
         if self.is_first() {
             return match other_first {
-                Some((node, _)) if *node < self.me => Decision::Wait(format!(
-                    "node {node}, first in its list of seeds, will form the cluster"
-                )),
+                Some((node, _)) if *node < self.me => {
+                    defer_to(format!("node {node}, first in its list of seeds,"))
+                }
                 Some(_) | None => Decision::Form,
             };
         }
         if let Some((node, _)) = other_first {
-            return Decision::Wait(format!("first seed, node {node}, will form the cluster"));
+            return defer_to(format!("first seed, node {node},"));
         }
         let reached = self
             .seeds
@@ -485,7 +489,7 @@ impl ClusterSearch {
             ));
         }
         match equals().map(|(node, _)| node).next().filter(|lowest| **lowest < self.me) {
-            Some(lowest) => Decision::Wait(format!("node {lowest} will form the cluster")),
+            Some(lowest) => defer_to(format!("node {lowest}")),
             None => Decision::Form,
         }
     }
