@@ -475,7 +475,7 @@ impl ClusterState {
     /// Returns whether this node may have a copy that no other node can replace.
     #[doc(hidden)]
     pub fn has_last_copies(&self) -> bool {
-        !self.roles.last_copies().is_empty()
+        self.roles.has_last_copies(&self.context.view())
     }
 
     /// Prepares a snapshot, and returns whether to write it. `is_final` says whether it is that of

@@ -181,6 +181,8 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (71_213, "a node with a record of a late member is stopped before its own sync"),
     (71_423, "one of two late members takes all roles before the other has synced"),
     (71_424, "a host off the ring has the oldest snapshot, and the resumed node crashes"),
+    (72_244, "a joining node is stopped after its source was killed in its save"),
+    (72_423, "an empty node leaves the forming to one that waits for a seed"),
 ];
 
 #[test]

@@ -233,8 +233,20 @@ impl Roles {
         joiners.into_keys().collect()
     }
 
+    /// Returns whether a slot needs this node's copy. A stopping member that is silent may have been
+    /// killed before its save.
+    pub(crate) fn has_last_copies(&self, view: &View) -> bool {
+        let mut unconfirmed = self.own_report().in_sync;
+        for (node, peer) in self.reports.peers() {
+            if self.links.is_answering(view, node) {
+                unconfirmed.subtract(&peer.report.in_sync);
+            }
+        }
+        !unconfirmed.is_empty() || !self.last_copies().is_empty()
+    }
+
     /// Returns the slots of which no peer has a copy that is as good as this node's.
-    pub(crate) fn last_copies(&self) -> SlotSet {
+    pub(super) fn last_copies(&self) -> SlotSet {
         let own = self.own_report();
         let mut kept =
             if self.warm_restart.is_loading() { SlotSet::full() } else { own.kept_slots };
