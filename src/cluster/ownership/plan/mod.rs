@@ -87,6 +87,9 @@ struct ReportSummary<'a> {
     /// Whether a node has restored copies, and a dead or unreachable member is still on the ring.
     /// That may have been the custodian of any slot, and any start would make its snapshot late.
     awaits_dead: bool,
+    /// Whether the cluster has stopped during this node's join. Its next start will not expect any
+    /// write here.
+    is_left_joining: bool,
 }
 
 /// Plans this node's next syncs and role changes.
@@ -152,7 +155,19 @@ impl<'a> ReportSummary<'a> {
         let mut reports = known.peers.values().map(|peer| &peer.report).chain([known.own]);
         let awaits_dead = reports.any(|it| it.kept == LOADING || !it.kept_slots.is_empty())
             && known.view.dead_ring_members().chain(silent).any(|it| !known.excused.contains(&it));
-        Self { by_slot, known, all_reported: all_heard, awaits_paused, awaits_dead }
+        let runs =
+            |node| matches!(known.view.phase_of(node), Some(Phase::Active | Phase::Returning));
+        let is_left_joining = known.view.phase == Phase::Joining
+            && known.view.awaits_paused(&BTreeSet::new())
+            && !known.view.peers().any(runs);
+        Self {
+            by_slot,
+            known,
+            all_reported: all_heard,
+            awaits_paused,
+            awaits_dead,
+            is_left_joining,
+        }
     }
 
     /// Returns whether all members have reported, and none of them reports being the slot's
@@ -245,6 +260,7 @@ impl<'a> ReportSummary<'a> {
         let mut others = view.replica_set(slot).filter(is_other).peekable();
         self.is_free(slot)
             && (view.phase != Phase::Paused || others.peek().is_some())
+            && !self.is_left_joining
             && others.all(|placed| self.is_in_sync(placed.node, slot) == Some(false))
             && !lower.any(|(_, peer)| peer.report.in_sync.contains(slot))
     }
