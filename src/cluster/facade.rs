@@ -331,10 +331,11 @@ impl ClusterState {
     pub fn start_over(&self) {
         self.roles.start_over();
         self.registry.start_over();
-        let RestartOptions { wait, has_snapshots, .. } = self.roles.restart_options();
+        let RestartOptions { wait, has_snapshots, had_snapshot, .. } = self.roles.restart_options();
         self.roles.expect_restart(RestartOptions {
             wait,
             has_snapshots,
+            had_snapshot,
             ..RestartOptions::default()
         });
     }
@@ -475,7 +476,7 @@ impl ClusterState {
     /// Returns whether this node may have a copy that no other node can replace.
     #[doc(hidden)]
     pub fn has_last_copies(&self) -> bool {
-        self.roles.has_last_copies(&self.context.view())
+        self.roles.has_last_copies()
     }
 
     /// Prepares a snapshot, and returns whether to write it. `is_final` says whether it is that of

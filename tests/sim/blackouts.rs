@@ -172,6 +172,49 @@ fn a_crash_after_the_first_writes_of_an_empty_start_is_reported() {
 }
 
 #[test]
+fn a_crash_after_the_first_writes_without_a_cut_off_node_is_reported() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+        stage.expect(0, "SET page# old", "OK");
+        stage.run_for(BOOT_GAP);
+        stage.cut_off(&[2]);
+        stage.await_takeover(&[0, 1]);
+        stage.await_takeover(&[2]);
+        stage.stop(2);
+        (0..2).for_each(|node| stage.disk(node).set_latency(Duration::from_secs(1)));
+        stage.expect(0, "SET page# new", "OK");
+        (0..2).for_each(|node| stage.crash(node));
+        stage.heal();
+        (0..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect_verdict("later writes may have been lost");
+    });
+}
+
+#[test]
+fn a_majority_that_crashes_beside_a_serving_minority_reports_its_writes() {
+    check(|seed| {
+        for has_written in [true, false] {
+            let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+            stage.expect(0, "SET page# old", "OK");
+            stage.cut_off(&[2]);
+            stage.await_takeover(&[0, 1]);
+            stage.await_takeover(&[2]);
+            if has_written {
+                stage.expect(0, "SET page# new", "OK");
+            }
+            stage.run_for(Duration::from_secs(1));
+            (0..2).for_each(|node| stage.crash(node));
+            stage.heal();
+            (0..2).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET page#", "old");
+            stage.expect_verdict(if has_written { "Any recent writes" } else { "All well" });
+        }
+    });
+}
+
+#[test]
 fn an_empty_start_without_writes_leaves_no_report_after_an_orderly_stop() {
     check(|seed| {
         let mut stage = Stage::start(seed, 2, serving);

@@ -146,6 +146,21 @@ fn a_minority_that_is_told_to_continue_reports_that_writes_may_be_missing() {
 }
 
 #[test]
+fn a_minority_that_has_stopped_last_with_all_slots_waits_briefly_and_reports_nothing() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+        stage.expect(0, "SET idle# old", "OK");
+        (0..3).rev().for_each(|node| stage.stop(node));
+        stage.restart(0);
+        stage.run_within(BOOT_GAP * 5, "n0 serves", |stage| stage.serves_all(&[0]));
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET idle#", "old");
+        stage.expect_verdict("All well");
+    });
+}
+
+#[test]
 fn a_lone_survivor_serves_soon_after_its_restart() {
     check(|seed| {
         let mut stage = Stage::start(seed, 2, small_cache);
@@ -186,6 +201,50 @@ fn an_old_host_brings_no_user_and_no_function_to_a_rebuilt_cluster() {
             }
             stage.crash(2);
         }
+    });
+}
+
+#[test]
+fn an_old_host_that_joins_a_rebuilt_cluster_in_its_restart_reports_only_its_file() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET idle# old", "OK");
+        stage.stop_together(&[0, 1, 2]);
+        (0..2).for_each(|node| stage.wipe(node));
+        (0..2).for_each(|node| stage.restart(node));
+        stage.await_roles(&[0, 1]);
+        stage.expect(0, "SET page# new", "OK");
+        stage.expect(0, "DEL page#", "1");
+        stage.stop_together(&[0, 1]);
+        stage.restart(2);
+        stage.run_for(BOOT_GAP);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(2, "GET idle#", "nil");
+        stage.await_verdict("set aside");
+        assert!(!stage.verdicts().concat().contains("were lost"), "{:?}", stage.verdicts());
+    });
+}
+
+#[test]
+fn a_joining_node_serves_no_slot_of_members_that_have_stopped() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, |config| config.peer.sync_rate = ByteSize(16 << 10));
+        stage.expect(0, &format!("SET page# old && SET ballast# {}", "x".repeat(8_000)), "OK");
+        stage.add_node();
+        stage.run_until("n2 has some keys", |stage| {
+            let node = stage.running_node(2);
+            node.is_some_and(|(node, _)| node.store().totals(node.wall()).keys > 20)
+        });
+        stage.run_for(Duration::from_secs(1));
+        (0..2).for_each(|node| stage.stop(node));
+        stage.run_for(BOOT_GAP * 2);
+        assert!(stage.node(2).primary_slots().is_empty());
+        stage.expect_verdict("waits for n0 and n1");
+        stage.stop(2);
+        (0..3).for_each(|node| stage.restart(node));
+        stage.run_until("all slots are served", |stage| stage.serves_all(&[0, 1, 2]));
+        stage.expect(0, "GET page#", "old");
     });
 }
 

@@ -386,6 +386,7 @@ impl Bootstrap {
         cluster_state.expect_restart(RestartOptions {
             wait: self.config.cluster.restart_wait,
             has_snapshots: self.config.snapshot.enabled,
+            had_snapshot: self.has_snapshot,
             expects_snapshots: ring.has_held_keys && (self.has_snapshot || has_peer_snapshot),
             ring: self.placed_members(),
             handed_over_since: ring.handed_over_since.0.unwrap_or(0),

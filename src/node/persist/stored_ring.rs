@@ -47,7 +47,7 @@ pub(crate) struct SnapshotHistory {
     pub newest_stamp: u64,
     /// The clock from which the node lacked a majority until the stop.
     pub isolated_since: Option<u64>,
-    /// The slots of which the node was the last primary. Only a cluster with one copy needs them.
+    /// The slots of which the node was the last primary.
     pub last_primary: Option<SlotSet>,
     /// The clock of the last write, if the run has only served the data of an earlier snapshot.
     pub unchanged_since: Option<u64>,

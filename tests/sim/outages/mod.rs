@@ -183,6 +183,8 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (71_424, "a host off the ring has the oldest snapshot, and the resumed node crashes"),
     (72_244, "a joining node is stopped after its source was killed in its save"),
     (72_423, "an empty node leaves the forming to one that waits for a seed"),
+    (73_448, "a node serves its synced slots after the source of the others was killed"),
+    (73_494, "a joining node outlives the last member, writes, and gets a new disk"),
 ];
 
 #[test]

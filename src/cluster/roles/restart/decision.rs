@@ -8,7 +8,7 @@
 //! | a stalled load, and others have all slots or the waits have passed | set aside |
 //! | a load in progress | wait |
 //! | absent members, and a slot whose newest copy is not current | wait |
-//! | no slot needs the snapshot, or it lacks no write and most hosts are back | use |
+//! | no slot needs the snapshot, or nobody can have written after it | use |
 //! | the cluster has resumed after it, was not seen idle, and snapshots are not kept | set aside |
 //! | it is outdated, and the cluster has written much later or lacks a majority | set aside |
 //! | none of these | use and report |
@@ -86,6 +86,11 @@ impl SnapshotFacts {
     /// Returns a clock after which its data has not changed.
     pub(super) fn changed_until(&self) -> u64 {
         self.unchanged_since.unwrap_or(self.clock)
+    }
+
+    /// Returns whether its node had taken over all slots, so that any other member waits for it.
+    fn has_outlived_all(&self) -> bool {
+        self.last_primary.as_ref().is_some_and(|slots| slots.len() == usize::from(SLOTS))
     }
 
     /// Returns the clock from which its age counts. A cluster that is off misses no write.
@@ -276,7 +281,7 @@ impl Evidence {
             Some(snapshot) if self.is_needed && self.may_lack_writes(snapshot) => {
                 self.weigh_incomplete(snapshot)
             }
-            Some(_) if self.is_needed && self.lacks_most_hosts() => Decision::UseAndReport,
+            Some(it) if self.is_needed && self.may_be_bypassed(&it.facts) => Decision::UseAndReport,
             Some(_) | None => Decision::Use,
         }
     }
@@ -364,6 +369,17 @@ impl Evidence {
         let had_majority = facts.lag != SnapshotLag::Behind && facts.isolated_since.is_none();
         let mut gone = facts.stopped_earlier.iter().flatten().filter_map(|it| self.peers.get(it));
         had_majority && gone.any(|peer| peer.absence.contains(&facts.clock))
+    }
+
+    /// Returns whether this node has crashed with writes that all members with copies have missed,
+    /// because they were cut off until lately.
+    pub(super) fn has_lost_writes_in_split(&self) -> bool {
+        let lately = self.now.saturating_sub(clock_span(self.ring_grace));
+        let has_missed_them = |peer: &Witness| {
+            peer.absence.contains(&self.own.crashed_after()) && peer.absence.end > lately
+        };
+        let mut holders = self.peers.values().filter(|peer| !peer.in_sync.is_empty()).peekable();
+        self.own.has_crashed() && holders.peek().is_some() && holders.all(has_missed_them)
     }
 
     /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring
@@ -514,17 +530,22 @@ impl Evidence {
     pub(super) fn is_snapshot_current(&self) -> bool {
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let facts = &snapshot.facts;
+            let is_outnumbered =
+                self.absent.len() > 1 && (facts.is_provisional || !facts.has_outlived_all());
             facts.lag != SnapshotLag::Behind
                 && facts.stopped_earlier.is_some()
                 && !self.may_be_outlived_by_absent(snapshot)
-                && (self.has_majority || self.absent.len() < 2 && !self.is_outdated(facts.clock))
+                && (self.has_majority || !is_outnumbered && !self.is_outdated(facts.clock))
         })
     }
 
-    /// Returns whether the wait has ended without enough hosts of the ring to have resumed alone.
-    fn lacks_most_hosts(&self) -> bool {
-        let missing = self.ring.iter().filter(|node| !self.peers.contains_key(node));
-        self.waited.is_none() && missing.count() > self.witnesses().count()
+    /// Returns whether a majority may have served without the snapshot, and left no record: it has
+    /// missed the wait, or has crashed while this node was cut off.
+    fn may_be_bypassed(&self, facts: &SnapshotFacts) -> bool {
+        let missing = self.ring.iter().filter(|node| !self.peers.contains_key(node)).count();
+        let crashed = self.peers.values().filter(|peer| peer.has_crashed()).count();
+        self.waited.is_none() && missing > self.witnesses().count() && !facts.has_outlived_all()
+            || facts.isolated_since.is_some() && crashed > 1
     }
 
     /// Returns whether the tombstones of deletions after `clock` may be gone.

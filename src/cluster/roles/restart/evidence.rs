@@ -200,14 +200,22 @@ impl Roles {
         surplus
     }
 
+    /// Returns whether a peer that answers has each of `slots` in sync. A silent one may have been
+    /// killed, even during its stop.
+    pub(super) fn are_in_sync_elsewhere(&self, mut slots: SlotSet) -> bool {
+        if !slots.is_empty() {
+            let view = self.context.view();
+            let mut peers = self.reports.peers();
+            peers.retain(|node, _| self.links.is_answering(&view, *node));
+            peers.values().for_each(|peer| slots.subtract(&peer.report.in_sync));
+        }
+        slots.is_empty()
+    }
+
     /// Returns whether no peer has a slot in sync of which this node has a kept copy. That copy may
     /// be needed even if it is neither assigned to this node nor the newest, which can be given up.
     pub(crate) fn has_unserved_copies(&self) -> bool {
-        let mut unserved = self.own_report().kept_slots;
-        if !unserved.is_empty() {
-            self.reports.peers().values().for_each(|peer| unserved.subtract(&peer.report.in_sync));
-        }
-        !unserved.is_empty()
+        !self.are_in_sync_elsewhere(self.own_report().kept_slots)
     }
 
     /// Returns the joining members that have reported the only copies of some slots.
@@ -233,16 +241,9 @@ impl Roles {
         joiners.into_keys().collect()
     }
 
-    /// Returns whether a slot needs this node's copy. A stopping member that is silent may have been
-    /// killed before its save.
-    pub(crate) fn has_last_copies(&self, view: &View) -> bool {
-        let mut unconfirmed = self.own_report().in_sync;
-        for (node, peer) in self.reports.peers() {
-            if self.links.is_answering(view, node) {
-                unconfirmed.subtract(&peer.report.in_sync);
-            }
-        }
-        !unconfirmed.is_empty() || !self.last_copies().is_empty()
+    /// Returns whether a slot may need this node's copy.
+    pub(crate) fn has_last_copies(&self) -> bool {
+        !self.are_in_sync_elsewhere(self.own_report().in_sync) || !self.last_copies().is_empty()
     }
 
     /// Returns the slots of which no peer has a copy that is as good as this node's.

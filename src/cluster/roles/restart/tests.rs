@@ -183,7 +183,7 @@ fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
         let stop = || Evidence::orderly().days_later(days);
         let outlived = || stop().outlived_by(FIRST);
         let resumed = stop().bypassed(at(5)).with_peers(&serving()).with_peer(FIRST, crashed(-1));
-        let cut_off = stop().with_snapshot(|it| it.facts.isolated_since = Some(at(-20)));
+        let cut_off = || stop().with_snapshot(|it| it.facts.isolated_since = Some(at(-20)));
         let saved_earlier = Witness { ran_until: at(30), ..restored(1, Behind, -1) };
         check(vec![
             (
@@ -203,9 +203,10 @@ fn a_snapshot_that_may_lack_writes_is_reported_at_any_age() {
             ("a host has returned and written", stop().with_peer(FIRST, crashed(9)), UseAndReport),
             (
                 "a host has written during a cut",
-                cut_off.with_peer(FIRST, crashed(-9)),
+                cut_off().with_peer(FIRST, crashed(-9)),
                 UseAndReport,
             ),
+            ("or may have", cut_off().with_peers(&crashed(-60)), UseAndReport),
             ("a power cut after SAVE", stop().saved(), UseAndReport),
             ("a host of an idle resumption has crashed", resumed, UseAndReport),
         ]);
@@ -299,6 +300,8 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
         evidence.without(FIRST)
     };
     let pair = || Evidence { ring: [FIRST].into(), absent: [FIRST].into(), ..everything(two()) };
+    let last =
+        || everything(two()).with_snapshot(|it| it.facts.last_primary = Some(SlotSet::full()));
     let newer = Witness { is_current: false, ..restored(1, Outlived, 50) };
     let older_has_all = Evidence { own: everything(two()).own, ..two() };
     let saved = || Evidence::orderly().saved().without(SECOND);
@@ -313,6 +316,13 @@ fn slots_wait_for_an_absent_member_that_may_have_later_writes() {
         ("one, which lacks slots", two().without(FIRST).waiting(599), Wait(AbsentMembers)),
         ("or has them all", everything(two()).waiting(599), Wait(AbsentMembers)),
         ("until the wait has passed", everything(two()).days_later(3), UseAndReport),
+        ("unless it has outlived them", last().waiting(30), Use),
+        ("also after the wait", last(), Use),
+        (
+            "during a cut",
+            last().with_snapshot(|it| it.facts.is_provisional = true).waiting(599),
+            Wait(AbsentMembers),
+        ),
         ("one of a pair, at first", pair().waiting(29), Wait(AbsentMembers)),
         ("and then", pair().waiting(30), Use),
         ("outdated", pair().days_later(3).waiting(599), Wait(AbsentMembers)),
@@ -370,6 +380,22 @@ fn an_empty_start_without_writes_yields_to_a_snapshot() {
         ("and the blank node follows", blank(yielded()).with_peer(FIRST, serving()), Use),
         ("no snapshot arrives", blank(started()).with_peers(&crashed(0)), Use),
     ]);
+}
+
+#[test]
+fn a_crashed_node_has_lost_the_writes_that_only_cut_off_members_could_have_had() {
+    let cut_off = |absence| Witness { absence, ..serving() };
+    let returned = |peer| Evidence { own: crashed(50), ..Evidence::orderly().with_peers(&peer) };
+    for (story, evidence, expected) in [
+        ("they were cut off", returned(cut_off(at(0)..u64::MAX)), true),
+        ("until just now", returned(cut_off(at(0)..at(599))), true),
+        ("or until long ago", returned(cut_off(at(0)..at(100))), false),
+        ("since its last write", returned(cut_off(at(51)..u64::MAX)), false),
+        ("one was not", returned(cut_off(at(0)..u64::MAX)).with_peer(FIRST, serving()), false),
+        ("none has copies", returned(crashed(0)), false),
+    ] {
+        assert_eq!(evidence.has_lost_writes_in_split(), expected, "{story}");
+    }
 }
 
 #[test]

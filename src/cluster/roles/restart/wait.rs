@@ -25,6 +25,8 @@ pub struct RestartOptions {
     pub wait: Duration,
     /// `snapshot.enabled`.
     pub has_snapshots: bool,
+    /// Whether this node has started with a snapshot.
+    pub had_snapshot: bool,
     /// Whether this node has a snapshot with keys, or knows that another has.
     pub expects_snapshots: bool,
     /// The other members that had a place on the stored ring.

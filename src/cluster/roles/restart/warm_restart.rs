@@ -292,13 +292,20 @@ impl Roles {
         is_unchanged.then(|| facts.changed_until().max(self.newest_write()))
     }
 
-    /// Returns whether this node has served and seen a write since its snapshot, and every copy of
-    /// that is in sync here or at a peer.
+    /// Returns whether this node has served and seen a write since its snapshot, and every slot of
+    /// that is in sync here or at a peer. Provisional copies are dropped before their sync.
     pub(crate) fn is_snapshot_overtaken(&self) -> bool {
         let is_written = |it: SnapshotFacts| self.newest_write() > it.clock.max(it.newest_stamp);
+        let are_assigned_slots_served = || {
+            let view = self.context.view();
+            let mut unsynced = view.target.slots_of(view.me).clone();
+            unsynced.subtract(&self.own_report().in_sync);
+            self.are_in_sync_elsewhere(unsynced)
+        };
         self.warm_restart.has_served()
             && self.warm_restart.facts().is_some_and(is_written)
             && !self.has_unserved_copies()
+            && (!self.has_provisional_snapshot() || are_assigned_slots_served())
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
@@ -373,19 +380,33 @@ impl Roles {
     /// Stops reporting the clock of the run before the restart, once every slot has a primary.
     pub(crate) fn forget_last_run(&self, own: &SlotSet) {
         let is_recovering = ![0, LOADING].contains(&self.warm_restart.reported_clock());
-        if is_recovering
-            && self.reports().cover_all(own)
-            && !std::mem::replace(&mut lock(&self.warm_restart.state).has_recovered, true)
-        {
+        let is_pending = is_recovering && !lock(&self.warm_restart.state).has_recovered;
+        if is_pending && self.reports().cover_all(own) {
+            self.report_writes_lost_in_split();
+            lock(&self.warm_restart.state).has_recovered = true;
             self.reports().changed();
             self.report_abandoned_keys();
+        }
+    }
+
+    /// Reports this node's share of the slots, if the cluster continues with the copies of members
+    /// that have missed its last writes.
+    fn report_writes_lost_in_split(&self) {
+        let view = self.context.view();
+        if self.restart_evidence(&view, false).has_lost_writes_in_split() {
+            let slots = view.target.slots_of(view.me);
+            self.count_stale(slots);
+            log::warn!(
+                slots = slots.len(),
+                "the remaining copies lack writes of this node's last run"
+            );
         }
     }
 
     /// Reports the loss of all keys, if this node has given its cluster up for an empty one. With a
     /// snapshot, the file that is set aside does that. The other nodes know of no earlier cluster.
     fn report_abandoned_keys(&self) {
-        let had_snapshot = lock(&self.warm_restart.state).snapshot.is_some();
+        let had_snapshot = self.restart_options().had_snapshot;
         let is_empty = || lock(&self.stats.by_node).values().all(|node| node.stats.keys == 0);
         if self.has_started_over() && !had_snapshot && self.has_held_keys() && is_empty() {
             self.count_lost(SLOTS.into());

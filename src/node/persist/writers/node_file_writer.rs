@@ -204,13 +204,12 @@ impl NodeFileWriter {
     /// the next [`Self::note`].
     pub(crate) fn remember_stop(&self, cluster_state: &ClusterState) {
         let stopped_earlier = cluster_state.stopped_members();
-        let has_one_copy = cluster_state.view().table.facts.replicas == 1;
         let history = SnapshotHistory {
             outlived_by: cluster_state.outliving_members(),
             resumed_at: 0,
             newest_stamp: cluster_state.newest_stamp(),
             isolated_since: cluster_state.isolated_since(),
-            last_primary: has_one_copy.then(|| cluster_state.dropped_roles()),
+            last_primary: Some(cluster_state.dropped_roles()),
             unchanged_since: cluster_state.unchanged_since(),
         };
         let handed_over_since = cluster_state.handed_over_since();
@@ -221,6 +220,15 @@ impl NodeFileWriter {
         ring.handed_over_since = Trailer(Some(handed_over_since));
         ring.stopped_earlier = Some(stopped_earlier);
         ring.snapshot = Trailer(Some(history));
+    }
+
+    /// Adds the members that have begun to outlive this node during its last save, by a sync
+    /// that has ended meanwhile.
+    pub(crate) fn remember_successors(&self, cluster_state: &ClusterState) {
+        let successors = cluster_state.outliving_members();
+        if let Some(history) = &mut lock(&self.state).ring.snapshot.0 {
+            history.outlived_by.extend(successors);
+        }
     }
 
     /// Writes the file if it is out of date. `served` is the clock up to which the node has served.

@@ -215,7 +215,8 @@ impl Snapshots {
             return Err(SnapshotError::Blocked);
         }
         let lag = self.snapshot_lag(is_final);
-        if is_final && !self.cluster_state.has_unproved_copies() {
+        let ends_run = is_final && !self.cluster_state.has_unproved_copies();
+        if ends_run {
             self.node_file.remember_stop(&self.cluster_state);
         }
         // The snapshot needs its ring. And a release that does not support the level in the node
@@ -235,6 +236,9 @@ impl Snapshots {
                 self.show(head);
                 log::info!(keys, bytes, ?took, "snapshot written");
                 self.disk.set_lag(lag).await;
+                if ends_run {
+                    self.node_file.remember_successors(&self.cluster_state);
+                }
                 Ok(())
             }
             Err(error) => {
