@@ -226,25 +226,38 @@ fn an_old_host_that_joins_a_rebuilt_cluster_in_its_restart_reports_only_its_file
     });
 }
 
+/// Stops both members while n2 joins, and lets it wait for longer than `cluster.ring_grace`.
+fn stage_with_lone_joiner(seed: u64) -> Stage {
+    let mut stage = Stage::start(seed, 2, |config| config.peer.sync_rate = ByteSize(16 << 10));
+    stage.expect(0, &format!("SET page# old && SET ballast# {}", "x".repeat(8_000)), "OK");
+    stage.add_node();
+    stage.run_until("n2 has some keys", |stage| {
+        let node = stage.running_node(2);
+        node.is_some_and(|(node, _)| node.store().totals(node.wall()).keys > 20)
+    });
+    stage.run_for(Duration::from_secs(1));
+    (0..2).for_each(|node| stage.stop(node));
+    stage.run_for(BOOT_GAP * 6);
+    stage
+}
+
 #[test]
-fn a_joining_node_serves_no_slot_of_members_that_have_stopped() {
+fn a_joining_node_serves_nothing_and_waits_for_the_members_that_have_stopped() {
     check(|seed| {
-        let mut stage = Stage::start(seed, 2, |config| config.peer.sync_rate = ByteSize(16 << 10));
-        stage.expect(0, &format!("SET page# old && SET ballast# {}", "x".repeat(8_000)), "OK");
-        stage.add_node();
-        stage.run_until("n2 has some keys", |stage| {
-            let node = stage.running_node(2);
-            node.is_some_and(|(node, _)| node.store().totals(node.wall()).keys > 20)
-        });
-        stage.run_for(Duration::from_secs(1));
-        (0..2).for_each(|node| stage.stop(node));
-        stage.run_for(BOOT_GAP * 2);
-        assert!(stage.node(2).primary_slots().is_empty());
-        stage.expect_verdict("waits for n0 and n1");
-        stage.stop(2);
-        (0..3).for_each(|node| stage.restart(node));
-        stage.run_until("all slots are served", |stage| stage.serves_all(&[0, 1, 2]));
-        stage.expect(0, "GET page#", "old");
+        for restarts_too in [false, true] {
+            let mut stage = stage_with_lone_joiner(seed);
+            assert!(stage.node(2).primary_slots().is_empty());
+            stage.expect_verdict("waits for n0 and n1");
+            stage.reconfigure(defaults);
+            if restarts_too {
+                stage.stop(2);
+                stage.restart(2);
+            }
+            (0..2).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET page#", "old");
+            stage.expect_verdict("All well");
+        }
     });
 }
 

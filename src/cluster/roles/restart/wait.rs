@@ -123,7 +123,7 @@ impl Roles {
         let has_saved = |node: &NodeId| {
             state.options.has_snapshots
                 && has_held_keys
-                && !is_served
+                && (!is_served || view.phase == Phase::Joining)
                 && view.phase_of(*node) == Some(Phase::Paused)
         };
         let is_for_snapshots =
