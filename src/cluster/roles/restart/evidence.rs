@@ -207,7 +207,9 @@ impl Roles {
             let view = self.context.view();
             let mut peers = self.reports.peers();
             peers.retain(|node, _| self.links.is_answering(&view, *node));
-            peers.values().for_each(|peer| slots.subtract(&peer.report.in_sync));
+            for peer in peers.values() {
+                slots.subtract(&peer.report.in_sync);
+            }
         }
         slots.is_empty()
     }
