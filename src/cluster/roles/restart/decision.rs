@@ -9,6 +9,7 @@
 //! | a load in progress | wait |
 //! | absent members, and a slot whose newest copy is not current | wait |
 //! | no slot needs the snapshot, or nobody can have written after it | use |
+//! | only a majority that has left no record can have | use and report |
 //! | the cluster has resumed after it, was not seen idle, and snapshots are not kept | set aside |
 //! | it is outdated, and the cluster has written much later or lacks a majority | set aside |
 //! | none of these | use and report |
