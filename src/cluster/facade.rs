@@ -582,6 +582,18 @@ impl ClusterState {
         self.roles.activated_at()
     }
 
+    /// Returns the members without which this node serves, with the clocks from which it does.
+    #[doc(hidden)]
+    pub fn left_out_members(&self) -> BTreeMap<NodeId, u64> {
+        self.roles.left_out_members()
+    }
+
+    /// Waits until this node has left out another member.
+    #[doc(hidden)]
+    pub async fn member_left_out(&self) {
+        self.roles.left_out.grown().await;
+    }
+
     /// Returns the clock at which a restart has last lost data for good, or 0.
     #[doc(hidden)]
     pub fn lasting_loss(&self) -> u64 {

@@ -191,26 +191,65 @@ fn a_crash_after_the_first_writes_without_a_cut_off_node_is_reported() {
     });
 }
 
+/// The crash comes before n2 notices the cut, while it is fenced, and while it serves.
 #[test]
-fn a_majority_that_crashes_beside_a_serving_minority_reports_its_writes() {
+fn a_majority_that_crashes_during_a_cut_reports_its_writes() {
     check(|seed| {
-        for has_written in [true, false] {
+        for (seconds, heal_delay) in [(0, 0), (0, 10), (2, 0), (2, 10), (15, 0)] {
             let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
             stage.expect(0, "SET page# old", "OK");
+            stage.run_for(BOOT_GAP);
             stage.cut_off(&[2]);
-            stage.await_takeover(&[0, 1]);
-            stage.await_takeover(&[2]);
-            if has_written {
-                stage.expect(0, "SET page# new", "OK");
-            }
-            stage.run_for(Duration::from_secs(1));
+            stage.expect(0, "SET page# new", "OK");
+            stage.run_for(Duration::from_secs(seconds));
             (0..2).for_each(|node| stage.crash(node));
-            stage.heal();
             (0..2).for_each(|node| stage.restart(node));
+            stage.run_for(Duration::from_secs(heal_delay));
+            stage.heal();
             stage.settle();
             stage.expect(0, "GET page#", "old");
-            stage.expect_verdict(if has_written { "Any recent writes" } else { "All well" });
+            stage.await_verdict("Any recent writes");
         }
+    });
+}
+
+#[test]
+fn a_majority_that_crashes_after_the_end_of_a_cut_reports_nothing() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+        stage.cut_off(&[2]);
+        stage.expect(0, "SET page# new", "OK");
+        stage.crash(0);
+        stage.heal();
+        stage.await_roles(&[1, 2]);
+        stage.run_for(BOOT_GAP);
+        stage.crash(1);
+        (0..2).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET page#", "new");
+        stage.expect_verdict("All well");
+    });
+}
+
+#[test]
+fn hosts_that_have_resumed_and_crashed_report_that_to_the_one_that_had_stopped_last() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+        stage.expect(0, "SET page# old", "OK");
+        (0..3).rev().for_each(|node| stage.stop(node));
+        (1..3).for_each(|node| stage.restart(node));
+        stage.await_verdict("waits for n0");
+        stage.form(1);
+        stage.await_roles(&[1, 2]);
+        stage.expect(1, "SET page# new", "OK");
+        stage.run_for(Duration::from_secs(2));
+        (1..3).for_each(|node| stage.crash(node));
+        stage.restart(0);
+        stage.run_until("n0 serves", |stage| stage.serves_all(&[0]));
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET page#", "old");
+        stage.expect_verdict("Any recent writes");
     });
 }
 

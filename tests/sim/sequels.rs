@@ -146,6 +146,32 @@ fn a_minority_that_is_told_to_continue_reports_that_writes_may_be_missing() {
 }
 
 #[test]
+fn a_minority_that_has_served_after_its_wait_waits_again_at_its_next_start() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, |config| {
+            short_wait(config);
+            config.cluster.replicas = 3;
+        });
+        stage.expect(0, "SET session# old", "OK");
+        stage.stop_together(&stage.hosts());
+        stage.restart(0);
+        stage.await_roles(&[0]);
+        stage.stop(0);
+        (1..3).for_each(|node| stage.restart(node));
+        stage.run_until("n1 and n2 serve", |stage| stage.serves_all(&[1, 2]));
+        stage.expect(1, "DEL session#", "1");
+        stage.stop_together(&[1, 2]);
+        stage.restart(0);
+        stage.await_verdict("waits for n1 and n2");
+        stage.run_for(Duration::from_secs(3));
+        (1..3).for_each(|node| stage.restart(node));
+        stage.settle();
+        stage.expect(0, "GET session#", "nil");
+        stage.expect_verdict("All well");
+    });
+}
+
+#[test]
 fn a_minority_that_has_stopped_last_with_all_slots_waits_briefly_and_reports_nothing() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
@@ -257,6 +283,28 @@ fn a_joining_node_serves_nothing_and_waits_for_the_members_that_have_stopped() {
             stage.settle();
             stage.expect(0, "GET page#", "old");
             stage.expect_verdict("All well");
+        }
+    });
+}
+
+#[test]
+fn a_joining_node_keeps_no_role_after_members_have_returned_and_stopped_again() {
+    check(|seed| {
+        for returning in [&[0][..], &[0, 1]] {
+            let mut stage = stage_with_lone_joiner(seed);
+            for node in returning {
+                stage.restart(*node);
+            }
+            stage.run_for(Duration::from_secs(3));
+            let has_roles = |stage: &Stage| !stage.node(2).primary_slots().is_empty();
+            assert_eq!(has_roles(&stage), returning.len() == 2, "n0 alone waits for n1");
+            stage.stop_together(returning);
+            assert!(!has_roles(&stage), "after {returning:?}");
+            stage.reconfigure(defaults);
+            stage.crash(2);
+            (0..3).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET page#", "old");
         }
     });
 }

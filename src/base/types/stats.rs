@@ -216,6 +216,9 @@ impl StatId {
     /// The clock at which a restart of the cluster has last lost data.
     #[doc(hidden)]
     pub const LAST_LOSS: Self = Self(103);
+    /// The clock at which the node has last received an exclusion notice.
+    #[doc(hidden)]
+    pub const TOLD_AT: Self = Self(104);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

@@ -17,6 +17,7 @@ use super::round::effect::{
 };
 use crate::fault_injection::Rule;
 use crate::link::{Link, ToDrive};
+use crate::roles::fence::FenceReason;
 use crate::view::View;
 
 /// Begins a round under the current view, and carries out its first effects.
@@ -166,6 +167,9 @@ fn start_plan(
     view: &View,
     RoundPlan { plan, peers, .. }: &RoundPlan,
 ) -> PlanStart {
+    if plan.drops_roles {
+        ownership.roles.fence_off(FenceReason::Alone);
+    }
     let mut to_drive = ToDrive::new();
     let is_settling = ownership.replication.update_former_replicas(view, peers, &mut to_drive);
     ownership.renew_terms(view, &mut to_drive);

@@ -76,6 +76,7 @@ pub(super) struct Roles {
     late: restart::late_members::SharedLateState,
     last_loss: restart::last_loss::SharedLastLoss,
     pub(super) activation: restart::activation::Activation,
+    pub(super) left_out: restart::left_out::LeftOut,
     pub(super) set_aside: set_aside::SetAsideRequest,
     has_held_keys: AtomicBool,
     /// Whether this node has run a write command that changed nothing.
@@ -128,6 +129,7 @@ impl Roles {
             late: Mutex::default(),
             last_loss: Mutex::default(),
             activation: restart::activation::Activation::default(),
+            left_out: restart::left_out::LeftOut::default(),
             set_aside: set_aside::SetAsideRequest::default(),
             has_held_keys: AtomicBool::default(),
             has_run_void_write: AtomicBool::default(),

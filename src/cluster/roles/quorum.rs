@@ -348,6 +348,7 @@ impl Roles {
     pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
         let now = self.context.clock.now();
         self.note_exclusion(now);
+        self.note_told();
         let quorum_state = &mut *lock(&self.quorum_state.machine);
         let context = self.notice_context(quorum_state, sender, notice);
         let is_current = quorum_state.handle_exclusion(notice, context, now);
@@ -511,10 +512,14 @@ impl Roles {
     pub(crate) fn exclude(&self, absent: &BTreeMap<NodeId, Severity>, by: NodeId) {
         for (node, severity) in absent {
             let Some(link) = self.links.link(*node) else { continue };
-            if !link.health.exclusion.is_set() && by != self.context.options.me {
+            let is_new = !link.health.exclusion.is_set();
+            if is_new && by != self.context.options.me {
                 self.request_round();
             }
             link.health.exclusion.declare(*severity, by, self.context.clock.now());
+            if is_new {
+                self.leave_out(*node);
+            }
         }
     }
 

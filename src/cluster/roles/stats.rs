@@ -78,7 +78,6 @@ impl MemberStats {
             (StatId::RESTART_WAIT_MILLIS, wait),
             (StatId::NEWEST_WRITE, roles.newest_write().max(1)),
             (StatId::HAS_HELD_KEYS, roles.has_held_keys().into()),
-            (StatId::STARTED_AT, self.started.0),
             (StatId::HANDED_OVER_SINCE, roles.restart_options().handed_over_since),
             (StatId::ROLLED_BACK_SLOTS, roles.warm_restart().rolled_back()),
             (StatId::CUSTODY_DECLINED, roles.custody_declined_under()),

@@ -391,6 +391,7 @@ impl Bootstrap {
             ring: self.placed_members(),
             handed_over_since: ring.handed_over_since.0.unwrap_or(0),
             activated_at: ring.activated_at.0.unwrap_or(0),
+            left_out: ring.left_out.0.unwrap_or_default(),
         });
         Ok(cluster_state)
     }

@@ -23,7 +23,7 @@ use chickadee_system::config::Config;
 use chickadee_system::metrics::Metrics;
 use chickadee_system::metrics::striped::StripedMetrics;
 use chickadee_system::runtime::beat;
-use chickadee_system::runtime::clock::SystemClock;
+use chickadee_system::runtime::clock::{SystemClock, within};
 use chickadee_system::runtime::net::Net;
 use chickadee_system::runtime::platform::resident_memory;
 use chickadee_system::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
@@ -321,7 +321,7 @@ async fn maintain_node_file(inner: Arc<NodeState>) {
     loop {
         let noted = async {
             inner.update_node_file().await;
-            tokio::time::sleep(beat::pause(CHECK_INTERVAL)).await;
+            within(beat::pause(CHECK_INTERVAL), inner.cluster_state.member_left_out()).await;
         };
         tokio::select! {
             biased;

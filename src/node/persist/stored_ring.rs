@@ -31,6 +31,8 @@ pub(crate) struct StoredRing {
     pub activated_at: Trailer<u64>,
     /// The clock at which a restart of the cluster has last lost data.
     pub last_loss: Trailer<u64>,
+    /// The members that the node has excluded, with the clocks at which it did.
+    pub left_out: Trailer<BTreeMap<NodeId, u64>>,
     pub snapshot: Trailer<SnapshotHistory>,
     /// When the process that wrote this started, if it has handed all its roles over.
     pub handed_over_since: Trailer<u64>,

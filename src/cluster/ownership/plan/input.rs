@@ -71,19 +71,26 @@ impl Ownership {
             plan.promotes.subtract(&surplus);
         }
         let is_needed = plan.promotes.iter().any(is_kept);
-        match self.roles.review_restart(view, is_needed) {
+        // A joining node starts its slots like a restarted one: no other node file expects that.
+        let is_joining = view.phase == Phase::Joining;
+        let starts_slots = !plan.promotes.is_empty() || is_joining && !plan.takes.is_empty();
+        let may_start = match self.roles.review_restart(view, is_needed) {
             Decision::Use | Decision::UseAndReport => {
                 plan.drops.union_with(&surplus);
-                if !plan.promotes.is_empty() && !self.roles.activate() {
-                    plan.promotes = SlotSet::new();
-                }
+                !starts_slots || self.roles.activate(is_joining)
             }
-            Decision::Wait(WaitReason::AbsentMembers) => plan.promotes = SlotSet::new(),
+            Decision::Wait(WaitReason::AbsentMembers) => false,
             Decision::Wait(WaitReason::Loading | WaitReason::EmptyStart)
             | Decision::SetAside(_) => {
-                plan.promotes = SlotSet::new();
                 plan.drops = SlotSet::new();
                 plan.syncs.clear();
+                false
+            }
+        };
+        if !may_start {
+            plan.promotes = SlotSet::new();
+            if is_joining {
+                plan.takes = SlotSet::new();
             }
         }
     }

@@ -58,6 +58,8 @@ pub(crate) struct Plan {
     /// Slots whose copies may differ: they lack a primary, this node's copy is not in sync, or it
     /// is the primary of too few copies.
     pub(crate) unsettled: SlotSet,
+    /// Whether to drop all primary roles, because the cluster has stopped during this node's join.
+    pub(crate) drops_roles: bool,
     /// The sync progress of this node's slots.
     pub(crate) progress: Progress,
 }
@@ -95,7 +97,8 @@ struct ReportSummary<'a> {
 /// Plans this node's next syncs and role changes.
 pub(crate) fn plan(known: &PlanInput<'_>) -> Plan {
     let summary = ReportSummary::new(known);
-    let mut plan = Plan::default();
+    let drops_roles = summary.is_left_joining && !known.own.primary.is_empty();
+    let mut plan = Plan { drops_roles, ..Plan::default() };
     // Only the slots that are assigned to this node, or of which it has a copy, need a decision.
     let mut slots = known.view.target.slots_of(known.view.me).clone();
     for held in [&known.own.primary, &known.own.in_sync, known.stored] {

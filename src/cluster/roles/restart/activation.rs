@@ -1,4 +1,5 @@
-//! The *activation* of a restarted node: before it promotes a copy, it stores that it may serve.
+//! The *activation* of a restarted or joining node: before it starts a slot, it stores that it may
+//! serve.
 //!
 //! A crash just after the first writes would otherwise leave a data folder that shows none, and the
 //! next start would use old values without a report.
@@ -31,8 +32,9 @@ impl Activation {
 
 impl Roles {
     /// Requests that the activation be stored. Returns whether copies may be promoted now.
-    pub(crate) fn activate(&self) -> bool {
-        if !self.warm_restart.is_recovering() || !self.restart_options().has_snapshots {
+    pub(crate) fn activate(&self, is_joining: bool) -> bool {
+        let is_unexpected = is_joining || self.warm_restart.is_recovering();
+        if !is_unexpected || !self.restart_options().has_snapshots {
             return true;
         }
         if self.activation.clock.set(hlc::reading_at(self.context.wall())).is_ok() {

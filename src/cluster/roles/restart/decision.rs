@@ -132,6 +132,10 @@ pub(crate) struct Witness {
     pub(super) ran_until: u64,
     /// The clock of the last restart that it knows to have lost data; 0 if there was none.
     pub(super) last_loss: u64,
+    /// The clock at which its process has started.
+    pub(super) started_at: u64,
+    /// The clock at which it has last received an exclusion notice; 0 if it never has.
+    pub(super) told_at: u64,
     /// `None` without a snapshot.
     pub(crate) lag: Option<SnapshotLag>,
     /// Whether no absent member may have served after its snapshot.
@@ -196,6 +200,8 @@ pub(crate) struct Evidence {
     pub(super) ring: BTreeSet<NodeId>,
     /// The members that are down, and may return.
     pub(super) absent: BTreeSet<NodeId>,
+    /// The members that this node's last process had excluded, with the clocks at which it did.
+    pub(super) left_out: BTreeMap<NodeId, u64>,
     /// Whether a member was seen to stop in order, and has not returned.
     pub(super) has_paused_member: bool,
     /// The duration of the wait for absent members, while it lasts.
@@ -372,15 +378,33 @@ impl Evidence {
         had_majority && gone.any(|peer| peer.absence.contains(&facts.clock))
     }
 
-    /// Returns whether this node has crashed with writes that all members with copies have missed,
-    /// because they were cut off until lately.
-    pub(super) fn has_lost_writes_in_split(&self) -> bool {
-        let lately = self.now.saturating_sub(clock_span(self.ring_grace));
-        let has_missed_them = |peer: &Witness| {
-            peer.absence.contains(&self.own.crashed_after()) && peer.absence.end > lately
+    /// Returns whether the cluster continues with the copies of members that this node's last
+    /// process had left out, and that nobody has told of that since.
+    fn is_survived_by_excluded(&self) -> bool {
+        let has_missed_writes = |(node, since): (&NodeId, &u64)| {
+            // A later process has its copies from an earlier one, or has judged its own snapshot.
+            let survives = |peer: &Witness| !peer.in_sync.is_empty() && peer.started_at < *since;
+            self.peers.get(node).is_some_and(survives)
+                && self.peers.iter().filter(|(_, peer)| survives(peer)).all(|(node, peer)| {
+                    self.left_out.contains_key(node)
+                        && !(*since..self.own.started_at).contains(&peer.told_at)
+                })
         };
-        let mut holders = self.peers.values().filter(|peer| !peer.in_sync.is_empty()).peekable();
-        self.own.has_crashed() && holders.peek().is_some() && holders.all(has_missed_them)
+        self.left_out.iter().any(has_missed_writes)
+    }
+
+    /// Returns whether this node has crashed with writes that the running members lack, and have
+    /// not reported.
+    pub(super) fn has_lost_last_writes(&self) -> bool {
+        let ran_until = self.own.crashed_after().max(self.own.ran_until);
+        let has_resumed_earlier = |peer: &Witness| {
+            // A node that has been down may have stored a record from before this node's last run.
+            let record = peer.resumption.filter(|it| it.at > ran_until.min(peer.started_at));
+            record.is_some_and(|it| (1..ran_until).contains(&it.complete_until))
+                && peer.last_loss < ran_until
+        };
+        self.own.has_crashed()
+            && (self.is_survived_by_excluded() || self.peers.values().any(has_resumed_earlier))
     }
 
     /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chickadee_base::hlc;
 use chickadee_base::types::{
-    MemberState, NodeId, NodeStats, Phase, Quorum, SLOTS, SlotSet, StatId,
+    MemberState, NodeId, NodeStats, Phase, Quorum, SLOTS, SlotSet, StatId, WallMillis,
 };
 use chickadee_peer::wire::message::SlotReport;
 use chickadee_peer::wire::split::Resumption;
@@ -34,6 +34,8 @@ impl Witness {
             clock: report.kept,
             ran_until: clock_of(StatId::RAN_UNTIL),
             last_loss: clock_of(StatId::LAST_LOSS),
+            started_at: hlc::reading_at(WallMillis(clock_of(StatId::STARTED_AT))),
+            told_at: clock_of(StatId::TOLD_AT),
             lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
             is_current: has(StatId::SNAPSHOT_CURRENT),
             lists_empty_slots: has(StatId::SNAPSHOT_LISTS_EMPTY),
@@ -49,7 +51,7 @@ impl Witness {
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
-    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 12] {
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 14] {
         let lag = self.warm_restart.lag();
         let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
         let state = lock(&self.warm_restart.state);
@@ -79,6 +81,8 @@ impl Roles {
             (StatId::SNAPSHOT_ISOLATED, (lag.is_some() && was_isolated).into()),
             (StatId::RAN_UNTIL, ran_until),
             (StatId::LAST_LOSS, self.last_loss()),
+            (StatId::STARTED_AT, self.stats.started.0),
+            (StatId::TOLD_AT, self.left_out.told_at()),
             (StatId::IS_BLANK, self.is_blank().into()),
             (StatId::LOAD_STATE, load_stall.map_or(0, |stall| 1 + u64::from(!stall.is_zero()))),
         ]
@@ -90,7 +94,7 @@ impl Roles {
         let dead = view.table.members.iter().filter(|member| member.state == MemberState::Dead);
         let had_slots = dead.filter(|member| member.identity.phase != Phase::Joining);
         absent.extend(had_slots.map(|member| member.identity.node));
-        let RestartOptions { wait: restart_wait, ring, .. } = self.restart_options();
+        let RestartOptions { wait: restart_wait, ring, left_out, .. } = self.restart_options();
         let (tally, quorum_age) = self.tally();
         let state = lock(&self.warm_restart.state);
         Evidence {
@@ -102,6 +106,7 @@ impl Roles {
             quorum_age,
             ring,
             absent,
+            left_out,
             has_paused_member: view.awaits_paused(&BTreeSet::new()),
             snapshot: state.snapshot.clone().filter(|_| state.is_under_review),
             load_stall: state.load_stall(),

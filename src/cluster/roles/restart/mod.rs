@@ -10,6 +10,7 @@
 //! - `wait`: the absent members, and the deadline of the wait for them.
 //! - `late_members`: the records of the slots that have started without a member.
 //! - `last_loss`: the same for the hosts that the cluster no longer knows.
+//! - `left_out`: the records of the running members that have missed this node's writes.
 //! - `released`: the library's items for outdated snapshots.
 
 pub(crate) mod activation;
@@ -17,6 +18,7 @@ pub(crate) mod decision;
 mod evidence;
 pub(crate) mod last_loss;
 pub(crate) mod late_members;
+pub(crate) mod left_out;
 pub(crate) mod released;
 #[cfg(test)]
 mod tests;

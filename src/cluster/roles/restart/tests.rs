@@ -383,18 +383,36 @@ fn an_empty_start_without_writes_yields_to_a_snapshot() {
 }
 
 #[test]
-fn a_crashed_node_has_lost_the_writes_that_only_cut_off_members_could_have_had() {
-    let cut_off = |absence| Witness { absence, ..serving() };
-    let returned = |peer| Evidence { own: crashed(50), ..Evidence::orderly().with_peers(&peer) };
+fn a_crashed_node_has_lost_the_writes_that_no_running_member_has_had() {
+    let own = || Witness { started_at: at(590), ..crashed(50) };
+    let returned = |peer| Evidence { own: own(), ..Evidence::orderly().with_peers(&peer) };
+    let after_cut = |peer| Evidence {
+        left_out: [(SECOND, at(40))].into(),
+        ..returned(crashed(0)).with_peer(SECOND, peer)
+    };
+    let told = |seconds| Witness { told_at: at(seconds), ..serving() };
+    let restarted = || Witness { started_at: at(500), ..serving() };
+    let resumed = |seconds, complete_until| {
+        let record = Resumption { at: at(seconds), complete_until, is_provisional: false };
+        Witness { resumption: Some(record), ..restarted() }
+    };
     for (story, evidence, expected) in [
-        ("they were cut off", returned(cut_off(at(0)..u64::MAX)), true),
-        ("until just now", returned(cut_off(at(0)..at(599))), true),
-        ("or until long ago", returned(cut_off(at(0)..at(100))), false),
-        ("since its last write", returned(cut_off(at(51)..u64::MAX)), false),
-        ("one was not", returned(cut_off(at(0)..u64::MAX)).with_peer(FIRST, serving()), false),
-        ("none has copies", returned(crashed(0)), false),
+        ("a member was cut off", after_cut(serving()), true),
+        ("and had been told of an earlier cut", after_cut(told(30)), true),
+        ("or is told by restarted nodes", after_cut(told(595)), true),
+        ("it was told in time", after_cut(told(60)), false),
+        ("another was not cut off", after_cut(serving()).with_peer(FIRST, serving()), false),
+        ("or has synced from it", after_cut(serving()).with_peer(FIRST, restarted()), true),
+        ("it has restarted", after_cut(restarted()), false),
+        ("it has no copies", after_cut(crashed(0)), false),
+        ("nobody was cut off", returned(serving()), false),
+        ("they have resumed from earlier snapshots", returned(resumed(510, at(0))), true),
+        ("from later ones", returned(resumed(510, at(60))), false),
+        ("or before this node's last run", returned(resumed(20, at(0))), false),
+        ("they have started empty", returned(resumed(510, 0)), false),
+        ("or reported it", returned(Witness { last_loss: at(510), ..resumed(510, at(0)) }), false),
     ] {
-        assert_eq!(evidence.has_lost_writes_in_split(), expected, "{story}");
+        assert_eq!(evidence.has_lost_last_writes(), expected, "{story}");
     }
 }
 

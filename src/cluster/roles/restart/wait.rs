@@ -6,7 +6,7 @@
 //! a peer reports. A member that loads or saves is not absent. `decision` says whether slots may
 //! start meanwhile.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,6 +35,8 @@ pub struct RestartOptions {
     pub handed_over_since: u64,
     /// The clock at which an earlier process began to serve, if it has crashed since; otherwise 0.
     pub activated_at: u64,
+    /// The members that the previous process had excluded, with the clocks at which it did.
+    pub left_out: BTreeMap<NodeId, u64>,
 }
 
 /// A wait in progress.

@@ -382,7 +382,7 @@ impl Roles {
         let is_recovering = ![0, LOADING].contains(&self.warm_restart.reported_clock());
         let is_pending = is_recovering && !lock(&self.warm_restart.state).has_recovered;
         if is_pending && self.reports().cover_all(own) {
-            self.report_writes_lost_in_split();
+            self.report_lost_writes();
             lock(&self.warm_restart.state).has_recovered = true;
             self.reports().changed();
             self.report_abandoned_keys();
@@ -391,9 +391,9 @@ impl Roles {
 
     /// Reports this node's share of the slots, if the cluster continues with the copies of members
     /// that have missed its last writes.
-    fn report_writes_lost_in_split(&self) {
+    fn report_lost_writes(&self) {
         let view = self.context.view();
-        if self.restart_evidence(&view, false).has_lost_writes_in_split() {
+        if self.restart_evidence(&view, false).has_lost_last_writes() {
             let slots = view.target.slots_of(view.me);
             self.count_stale(slots);
             log::warn!(

@@ -58,13 +58,11 @@ struct State {
 }
 
 impl State {
-    /// Returns the voters that have vanished while they served, if they are a majority. This node
-    /// may be the one that is cut off, so its next start must wait for them.
+    /// Returns the voters that have vanished while they served, or have never appeared, if they are
+    /// a majority. They may serve without this node, so its next start must wait for them.
     fn vanished_majority(&self, table: &MemberTable) -> BTreeSet<NodeId> {
         let has_vanished = |member: &MemberInfo| {
-            member.state == MemberState::Dead
-                && member.identity.phase == Phase::Active
-                && !member.identity.is_placeholder()
+            member.state == MemberState::Dead && member.identity.phase == Phase::Active
         };
         let mut vanished = self.remembered.clone();
         vanished.retain(|node| table.get(*node).is_some_and(has_vanished));
@@ -180,11 +178,13 @@ impl NodeFileWriter {
         let absence = cluster_state.last_absence();
         let activated_at = cluster_state.activated_at();
         let last_loss = cluster_state.lasting_loss();
+        let left_out = cluster_state.left_out_members();
         let ring = &mut lock(&self.state).ring;
         ring.has_held_keys = has_held_keys;
         ring.absence = Trailer(Some(absence));
         ring.activated_at = Trailer(Some(activated_at));
         ring.last_loss = Trailer(Some(last_loss));
+        ring.left_out = Trailer(Some(left_out));
         // The member that has told of the snapshots may be absent after the next outage.
         ring.has_paused_member |= awaits_snapshots;
         ring.late_members = late_members;
