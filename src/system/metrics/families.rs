@@ -555,7 +555,7 @@ family! {
             snapshots_failing;
         }
         Gauge "chickadee_node_file_consecutive_failures" {
-            "Writes of the node file that failed since the last one that succeeded."
+            "Writes of the node file that failed or stalled since the last success."
             node_file_failing;
         }
         Gauge "chickadee_disk_shortfall_bytes" {

@@ -11,6 +11,7 @@
 //! instead, whose release must then find the folder as it was.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Phase, Trailer};
@@ -18,8 +19,10 @@ use chickadee_base::{hlc, log};
 use chickadee_cluster::ClusterState;
 use chickadee_cluster::limits::CLOCK_RESERVE;
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable, Members};
+use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::{Latch, lock};
 
+use crate::limits::STALL_TIMEOUT;
 use crate::persist::node_file::History;
 use crate::persist::stored_ring::{SnapshotHistory, StoredRing, placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
@@ -314,7 +317,7 @@ impl NodeFileWriter {
     }
 
     /// Applies `change`, and writes the file if it differs. A failed write is logged, and retried
-    /// by the next call.
+    /// by the next call. A stalled one counts as failed until it ends.
     async fn update(&self, change: impl FnOnce(&mut Content)) {
         {
             let mut state = lock(&self.state);
@@ -327,7 +330,7 @@ impl NodeFileWriter {
         }
         let state = Arc::clone(&self.state);
         let writable = self.writable.clone();
-        let written = self.files.run(move |storage| {
+        let mut writing = pin!(self.files.run(move |storage| {
             let wanted = lock(&state).wanted.clone();
             // An earlier queued write may have stored this content already.
             if wanted != lock(&state).stored {
@@ -336,8 +339,15 @@ impl NodeFileWriter {
                 writable.open();
             }
             Ok::<(), NodeFileError>(())
-        });
-        match written.await {
+        }));
+        let written = if let Some(written) = within(STALL_TIMEOUT, &mut writing).await {
+            written
+        } else {
+            self.count_failure();
+            log::warn!("writing the node file has stalled: a crash may go unreported");
+            writing.await
+        };
+        match written {
             Ok(()) => lock(&self.state).failures = 0,
             Err(error) => {
                 self.count_failure();
@@ -437,6 +447,19 @@ mod tests {
             let actual = [false, true].map(|is_voter| is_expected(&member, is_voter));
             assert_eq!(actual, expected, "{member:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_write_counts_as_a_failure_until_it_ends() {
+        let storage = MemoryStorage::default();
+        let (_, node_file) = new_writer(&storage);
+        storage.set_stall(STALL_TIMEOUT * 3);
+        let (table, name, ids) = (table(), name(), ids());
+        let mut noting = pin!(node_file.note(&table, &name, &ids, 0));
+        assert!(within(STALL_TIMEOUT * 2, &mut noting).await.is_none());
+        assert_eq!(node_file.failures(), 1);
+        noting.await;
+        assert_eq!(node_file.failures(), 0);
     }
 
     /// The periodic update must not write and sync an unchanged file.
