@@ -185,6 +185,7 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (72_423, "an empty node leaves the forming to one that waits for a seed"),
     (73_448, "a node serves its synced slots after the source of the others was killed"),
     (73_494, "a joining node outlives the last member, writes, and gets a new disk"),
+    (74_292, "a former member is stopped while it joins again, and its source gets a new disk"),
 ];
 
 #[test]

@@ -36,6 +36,7 @@ pub(super) struct NodeView {
     pub(super) ring_size: usize,
     pub(super) ring_id: u64,
     pub(super) is_active: bool,
+    pub(super) is_joining: bool,
     pub(super) is_ready: bool,
     pub(super) verdict: VerdictText,
 }
@@ -176,6 +177,7 @@ impl Observer {
             ring_size: view.placement.members().len(),
             ring_id: view.placement.id().get(),
             is_active: view.phase == Phase::Active,
+            is_joining: view.phase == Phase::Joining,
             is_ready: status.ready,
             verdict: VerdictText::of(status),
         }

@@ -169,10 +169,13 @@ impl KeyRecord {
             {
                 self.lose_memory(host, hosts, findings);
             }
-            // A node that has never been active leaves if it stops beside other holders.
+            // A node without a place on the ring leaves if it stops beside other holders.
             Event::StopBegins(stopping) if self.holders.len() > 1 => {
-                let joiners = stopping.iter().filter(|host| !hosts.all[**host].was_active);
-                self.stopping_replicas.extend(joiners);
+                let is_joining =
+                    |host| hosts.view(host).node.as_ref().is_some_and(|it| it.is_joining);
+                let has_no_place =
+                    |host: &&usize| !hosts.all[**host].was_active || is_joining(**host);
+                self.stopping_replicas.extend(stopping.iter().filter(has_no_place));
             }
             Event::Booted(host) => self.stopping_replicas.retain(|replica| *replica != host),
             Event::Wiped(host) | Event::Retired(host) => {
