@@ -213,6 +213,31 @@ fn a_majority_that_crashes_during_a_cut_reports_its_writes() {
     });
 }
 
+/// Only n0 has the writes to the slots that it shares with n3, and boots with the others or later.
+#[test]
+fn a_crash_of_the_only_node_with_the_writes_of_a_short_cut_is_reported() {
+    check(|seed| {
+        for is_late in [false, true] {
+            let mut stage = Stage::start(seed, 4, serving);
+            stage.expect(0, "SET page# old", "OK");
+            stage.cut_off(&[3]);
+            stage.expect(0, "SET page# new", "OK");
+            stage.stop(3);
+            stage.crash(0);
+            stage.stop_together(&[1, 2]);
+            stage.heal();
+            (1..4).for_each(|node| stage.restart(node));
+            if is_late {
+                stage.run_until("n1 to n3 serve", |stage| stage.serves_all(&[1, 2, 3]));
+            }
+            stage.restart(0);
+            stage.settle();
+            assert!(stage.each(0, "GET page#").iter().any(|value| value == "old"));
+            stage.await_verdict(" lost");
+        }
+    });
+}
+
 #[test]
 fn a_majority_that_crashes_after_the_end_of_a_cut_reports_nothing() {
     check(|seed| {

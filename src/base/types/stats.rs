@@ -219,6 +219,9 @@ impl StatId {
     /// The clock at which the node has last received an exclusion notice.
     #[doc(hidden)]
     pub const TOLD_AT: Self = Self(104);
+    /// 1 while the node recovers from a crash at which it had excluded a member.
+    #[doc(hidden)]
+    pub const HAD_LEFT_OUT: Self = Self(105);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

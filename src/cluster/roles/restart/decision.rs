@@ -89,9 +89,10 @@ impl SnapshotFacts {
         self.unchanged_since.unwrap_or(self.clock)
     }
 
-    /// Returns whether its node had taken over all slots, so that any other member waits for it.
+    /// Returns whether its node had all slots and a majority, so that any member waits for it.
     fn has_outlived_all(&self) -> bool {
-        self.last_primary.as_ref().is_some_and(|slots| slots.len() == usize::from(SLOTS))
+        !self.is_provisional
+            && self.last_primary.as_ref().is_some_and(|slots| slots.len() == usize::from(SLOTS))
     }
 
     /// Returns the clock from which its age counts. A cluster that is off misses no write.
@@ -132,6 +133,8 @@ pub(crate) struct Witness {
     pub(super) ran_until: u64,
     /// The clock of the last restart that it knows to have lost data; 0 if there was none.
     pub(super) last_loss: u64,
+    /// Whether it recovers from a crash, at which it had excluded a member.
+    pub(super) had_left_out: bool,
     /// The clock at which its process has started.
     pub(super) started_at: u64,
     /// The clock at which it has last received an exclusion notice; 0 if it never has.
@@ -397,14 +400,15 @@ impl Evidence {
     /// not reported.
     pub(super) fn has_lost_last_writes(&self) -> bool {
         let ran_until = self.own.crashed_after().max(self.own.ran_until);
-        let has_resumed_earlier = |peer: &Witness| {
+        let has_resumed_earlier = |(node, peer): (&NodeId, &Witness)| {
+            let is_earlier = |until| until < ran_until || self.left_out.contains_key(node);
             // A node that has been down may have stored a record from before this node's last run.
             let record = peer.resumption.filter(|it| it.at > ran_until.min(peer.started_at));
-            record.is_some_and(|it| (1..ran_until).contains(&it.complete_until))
+            record.is_some_and(|it| it.complete_until != 0 && is_earlier(it.complete_until))
                 && peer.last_loss < ran_until
         };
         self.own.has_crashed()
-            && (self.is_survived_by_excluded() || self.peers.values().any(has_resumed_earlier))
+            && (self.is_survived_by_excluded() || self.peers.iter().any(has_resumed_earlier))
     }
 
     /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring
@@ -524,7 +528,10 @@ impl Evidence {
         let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
         let last_contact = facts.isolated_since.unwrap_or(facts.clock);
         let has_crashed_later = |peer: &Witness| {
-            peer.has_crashed() && peer.crashed_after().max(peer.ran_until) > last_contact
+            let has_served_later = peer.crashed_after().max(peer.ran_until) > last_contact;
+            // A node can notice its cut later than the others.
+            let was_in_majority = peer.had_left_out && facts.isolated_since.is_some();
+            peer.has_crashed() && (has_served_later || was_in_majority)
         };
         // Any member with a place on the ring may have taken part in a resumption.
         let placed = self.peers.iter().filter(|(_, peer)| !peer.is_joining);
@@ -555,8 +562,7 @@ impl Evidence {
     pub(super) fn is_snapshot_current(&self) -> bool {
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let facts = &snapshot.facts;
-            let is_outnumbered =
-                self.absent.len() > 1 && (facts.is_provisional || !facts.has_outlived_all());
+            let is_outnumbered = self.absent.len() > 1 && !facts.has_outlived_all();
             facts.lag != SnapshotLag::Behind
                 && facts.stopped_earlier.is_some()
                 && !self.may_be_outlived_by_absent(snapshot)
@@ -564,13 +570,10 @@ impl Evidence {
         })
     }
 
-    /// Returns whether a majority may have served without the snapshot, and left no record: it has
-    /// missed the wait, or has crashed while this node was cut off.
+    /// Returns whether a majority may have served without the snapshot, and has missed the wait.
     fn may_be_bypassed(&self, facts: &SnapshotFacts) -> bool {
         let missing = self.ring.iter().filter(|node| !self.peers.contains_key(node)).count();
-        let crashed = self.peers.values().filter(|peer| peer.has_crashed()).count();
         self.waited.is_none() && missing > self.witnesses().count() && !facts.has_outlived_all()
-            || facts.isolated_since.is_some() && crashed > 1
     }
 
     /// Returns whether the tombstones of deletions after `clock` may be gone.

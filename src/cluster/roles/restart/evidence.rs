@@ -34,6 +34,7 @@ impl Witness {
             clock: report.kept,
             ran_until: clock_of(StatId::RAN_UNTIL),
             last_loss: clock_of(StatId::LAST_LOSS),
+            had_left_out: has(StatId::HAD_LEFT_OUT),
             started_at: hlc::reading_at(WallMillis(clock_of(StatId::STARTED_AT))),
             told_at: clock_of(StatId::TOLD_AT),
             lag: has(StatId::HAS_SNAPSHOT).then_some(lag),
@@ -51,7 +52,7 @@ impl Witness {
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
-    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 14] {
+    pub(crate) fn restart_stats(&self, view: &View) -> [(StatId, u64); 15] {
         let lag = self.warm_restart.lag();
         let is_current = lag.is_some() && self.own_evidence(view).is_snapshot_current();
         let state = lock(&self.warm_restart.state);
@@ -66,8 +67,9 @@ impl Roles {
                 .as_ref()
                 .is_some_and(|snapshot| snapshot.facts.isolated_since.is_some());
         drop(state);
-        let activated_at = self.restart_options().activated_at;
-        let ran_until = if self.recovers_from_crash() { ran_until.max(activated_at) } else { 0 };
+        let RestartOptions { activated_at, left_out, .. } = self.restart_options();
+        let has_crashed = self.recovers_from_crash();
+        let ran_until = if has_crashed { ran_until.max(activated_at) } else { 0 };
         let lists_empty = has_ring && !self.context.options.former.is_empty();
         let absence = self.reported_absence().unwrap_or_default();
         [
@@ -80,6 +82,7 @@ impl Roles {
             (StatId::SNAPSHOT_LISTS_EMPTY, (lag.is_some() && lists_empty).into()),
             (StatId::SNAPSHOT_ISOLATED, (lag.is_some() && was_isolated).into()),
             (StatId::RAN_UNTIL, ran_until),
+            (StatId::HAD_LEFT_OUT, (has_crashed && !left_out.is_empty()).into()),
             (StatId::LAST_LOSS, self.last_loss()),
             (StatId::STARTED_AT, self.stats.started.0),
             (StatId::TOLD_AT, self.left_out.told_at()),

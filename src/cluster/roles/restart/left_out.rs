@@ -49,9 +49,10 @@ impl Roles {
     }
 
     /// Returns the exclusions for the node file. Those of the last process stay until this one has
-    /// compared them.
+    /// compared them, and also if it stops while it is blank.
     pub(crate) fn left_out_members(&self) -> BTreeMap<NodeId, u64> {
-        if self.warm_restart.is_recovering() && !self.warm_restart.has_served() {
+        let is_pending = self.warm_restart.is_recovering() && !self.warm_restart.has_served();
+        if is_pending || self.fence.has_resigned() && self.is_blank() {
             return self.restart_options().left_out;
         }
         let mut members = lock(&self.left_out.since).clone();
