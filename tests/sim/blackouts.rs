@@ -257,6 +257,24 @@ fn a_majority_that_crashes_after_the_end_of_a_cut_reports_nothing() {
 }
 
 #[test]
+fn orderly_restarts_of_a_pair_without_snapshots_report_nothing() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 2, |config| config.snapshot.enabled = false);
+        for node in [0, 1, 0, 1] {
+            stage.hold(&[1 - node], Duration::from_secs(8));
+            stage.settle();
+            stage.expect(node, "SET page# new", "OK");
+            stage.disk(node).set_latency(Duration::from_millis(600));
+            stage.stop(node);
+            stage.restart(node);
+            stage.settle();
+            stage.expect(node, "GET page#", "new");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
+#[test]
 fn hosts_that_have_resumed_and_crashed_report_that_to_the_one_that_had_stopped_last() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);

@@ -204,7 +204,7 @@ impl StatId {
     /// A clock at which the node may have served before the crash from which it recovers.
     #[doc(hidden)]
     pub const RAN_UNTIL: Self = Self(99);
-    /// 1 while the node recovers with a snapshot that it has taken without a majority.
+    /// 1 if the node has started with a snapshot that it had taken without a majority.
     #[doc(hidden)]
     pub const SNAPSHOT_ISOLATED: Self = Self(100);
     /// The clock from which the node lacked a majority that has not told it of its writes.

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Mutex;
 
+use chickadee_base::hlc;
 use chickadee_base::types::{Instant, NodeId, Phase, Quorum};
 use chickadee_system::runtime::tasks::lock;
 
@@ -24,8 +25,8 @@ pub(super) struct AbsenceState {
     began: Option<Instant>,
     /// The hybrid clocks of the last one in which this node has regained a majority.
     last: Option<Range<u64>>,
-    /// The arrival of the last exclusion notice, of any severity.
-    told_at: Option<Instant>,
+    /// The arrival of the last exclusion notice, of any severity, and the hybrid clock then.
+    told_at: Option<(Instant, u64)>,
 }
 
 pub(super) type SharedAbsence = Mutex<AbsenceState>;
@@ -41,7 +42,12 @@ impl Roles {
     }
 
     pub(super) fn note_exclusion(&self, now: Instant) {
-        lock(&self.absence).told_at = Some(now);
+        lock(&self.absence).told_at = Some((now, hlc::reading_at(self.context.wall())));
+    }
+
+    /// Returns the clock at which the last exclusion notice has arrived; 0 if none has.
+    pub(super) fn told_at(&self) -> u64 {
+        lock(&self.absence).told_at.map_or(0, |(_, clock)| clock)
     }
 
     /// Returns the absence for the peers. A fenced node may still yield, and nobody syncs from one
@@ -58,7 +64,7 @@ impl Roles {
         let serves =
             || self.context.view().phase == Phase::Active && !self.own_report().in_sync.is_empty();
         let began = known.or_else(|| self.majority_lost_at().filter(|_| serves()))?;
-        let is_overtaken = told_at >= Some(began) && self.holders().len() > 1;
+        let is_overtaken = told_at.is_some_and(|(at, _)| at >= began) && self.holders().len() > 1;
         (!is_overtaken).then_some(began)
     }
 

@@ -348,7 +348,6 @@ impl Roles {
     pub(crate) fn handle_exclusion(&self, sender: NodeId, notice: &ExclusionNotice) -> bool {
         let now = self.context.clock.now();
         self.note_exclusion(now);
-        self.note_told();
         let quorum_state = &mut *lock(&self.quorum_state.machine);
         let context = self.notice_context(quorum_state, sender, notice);
         let is_current = quorum_state.handle_exclusion(notice, context, now);

@@ -145,7 +145,7 @@ pub(crate) struct Witness {
     pub(crate) is_current: bool,
     /// Whether its snapshot lists the empty slots that it has held, unless they were lost.
     pub(crate) lists_empty_slots: bool,
-    /// Whether it lacked a majority when it stopped.
+    /// Whether it lacked a majority when it took the snapshot with which it has started.
     pub(super) was_isolated: bool,
     /// The clocks of its last absence from a majority.
     pub(super) absence: Range<u64>,
@@ -205,6 +205,8 @@ pub(crate) struct Evidence {
     pub(super) absent: BTreeSet<NodeId>,
     /// The members that this node's last process had excluded, with the clocks at which it did.
     pub(super) left_out: BTreeMap<NodeId, u64>,
+    /// Whether this node has served from its snapshot, and has crashed without saving again.
+    pub(super) has_crashed_after_resuming: bool,
     /// Whether a member was seen to stop in order, and has not returned.
     pub(super) has_paused_member: bool,
     /// The duration of the wait for absent members, while it lasts.
@@ -354,6 +356,9 @@ impl Evidence {
     /// A former replica can miss writes before it is dismissed. `replica_slots` returns the slots
     /// of a member's replica sets, or `None` if a stopping member is in none, as with one copy.
     /// Only the last primary then has all writes.
+    ///
+    /// A node that was stopped in its sync saves later writes under the clock of that stop. So a
+    /// node that has resumed from it and crashed prefers any such copy.
     pub(super) fn former_slots<'a>(
         &self,
         me: NodeId,
@@ -369,7 +374,9 @@ impl Evidence {
             let held = replica_slots(*node).unwrap_or(&peer.kept_slots);
             former.union_with(&peer.kept_slots.intersection(held));
         }
-        former.subtract(current);
+        if !self.has_crashed_after_resuming {
+            former.subtract(current);
+        }
         former
     }
 
@@ -401,11 +408,11 @@ impl Evidence {
     pub(super) fn has_lost_last_writes(&self) -> bool {
         let ran_until = self.own.crashed_after().max(self.own.ran_until);
         let has_resumed_earlier = |(node, peer): (&NodeId, &Witness)| {
-            let is_earlier = |until| until < ran_until || self.left_out.contains_key(node);
+            let was_cut_off = peer.was_isolated && self.left_out.contains_key(node);
             // A node that has been down may have stored a record from before this node's last run.
             let record = peer.resumption.filter(|it| it.at > ran_until.min(peer.started_at));
-            record.is_some_and(|it| it.complete_until != 0 && is_earlier(it.complete_until))
-                && peer.last_loss < ran_until
+            let is_earlier = |until| until != 0 && (until < ran_until || was_cut_off);
+            record.is_some_and(|it| is_earlier(it.complete_until)) && peer.last_loss < ran_until
         };
         self.own.has_crashed()
             && (self.is_survived_by_excluded() || self.peers.iter().any(has_resumed_earlier))

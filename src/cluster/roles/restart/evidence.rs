@@ -80,12 +80,12 @@ impl Roles {
             (StatId::SNAPSHOT_OUTLIVED, (lag == Some(SnapshotLag::Outlived)).into()),
             (StatId::SNAPSHOT_CURRENT, is_current.into()),
             (StatId::SNAPSHOT_LISTS_EMPTY, (lag.is_some() && lists_empty).into()),
-            (StatId::SNAPSHOT_ISOLATED, (lag.is_some() && was_isolated).into()),
+            (StatId::SNAPSHOT_ISOLATED, was_isolated.into()),
             (StatId::RAN_UNTIL, ran_until),
             (StatId::HAD_LEFT_OUT, (has_crashed && !left_out.is_empty()).into()),
             (StatId::LAST_LOSS, self.last_loss()),
             (StatId::STARTED_AT, self.stats.started.0),
-            (StatId::TOLD_AT, self.left_out.told_at()),
+            (StatId::TOLD_AT, self.told_at()),
             (StatId::IS_BLANK, self.is_blank().into()),
             (StatId::LOAD_STATE, load_stall.map_or(0, |stall| 1 + u64::from(!stall.is_zero()))),
         ]
@@ -97,7 +97,8 @@ impl Roles {
         let dead = view.table.members.iter().filter(|member| member.state == MemberState::Dead);
         let had_slots = dead.filter(|member| member.identity.phase != Phase::Joining);
         absent.extend(had_slots.map(|member| member.identity.node));
-        let RestartOptions { wait: restart_wait, ring, left_out, .. } = self.restart_options();
+        let RestartOptions { wait: restart_wait, ring, left_out, activated_at, .. } =
+            self.restart_options();
         let (tally, quorum_age) = self.tally();
         let state = lock(&self.warm_restart.state);
         Evidence {
@@ -110,6 +111,11 @@ impl Roles {
             ring,
             absent,
             left_out,
+            has_crashed_after_resuming: activated_at != 0
+                && state
+                    .snapshot
+                    .as_ref()
+                    .is_some_and(|it| it.facts.lag == SnapshotLag::Behind && !it.facts.is_kept),
             has_paused_member: view.awaits_paused(&BTreeSet::new()),
             snapshot: state.snapshot.clone().filter(|_| state.is_under_review),
             load_stall: state.load_stall(),

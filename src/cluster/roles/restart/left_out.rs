@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use chickadee_base::hlc;
-use chickadee_base::types::NodeId;
+use chickadee_base::types::{NodeId, Phase};
 use chickadee_system::runtime::tasks::lock;
 use tokio::sync::Notify;
 
@@ -20,8 +19,6 @@ pub(crate) struct LeftOut {
     /// The clock at which each exclusion began. Some may have ended.
     since: Mutex<BTreeMap<NodeId, u64>>,
     grown: Notify,
-    /// The clock at which this node has last received an exclusion notice; 0 if it never has.
-    told_at: AtomicU64,
 }
 
 impl LeftOut {
@@ -29,23 +26,20 @@ impl LeftOut {
     pub(crate) async fn grown(&self) {
         self.grown.notified().await;
     }
-
-    pub(super) fn told_at(&self) -> u64 {
-        self.told_at.load(Ordering::Relaxed)
-    }
 }
 
 impl Roles {
-    /// Records an exclusion that has just begun, and requests that it be stored.
+    /// Records an exclusion that has just begun, and requests that it be stored. A stopping node
+    /// without roles accepts no write, and loses its peers when it closes its connections.
     pub(crate) fn leave_out(&self, node: NodeId) {
+        let is_stopping = matches!(self.context.view().phase, Phase::Paused | Phase::Leaving);
+        let is_done = is_stopping && self.own_report().primary.is_empty();
         let mut since = lock(&self.left_out.since);
-        since.retain(|node, _| self.links.is_excluded(*node));
-        since.insert(node, hlc::reading_at(self.context.wall()));
-        self.left_out.grown.notify_one();
-    }
-
-    pub(crate) fn note_told(&self) {
-        self.left_out.told_at.store(hlc::reading_at(self.context.wall()), Ordering::Relaxed);
+        since.retain(|other, _| *other != node && self.links.is_excluded(*other));
+        if !is_done {
+            since.insert(node, hlc::reading_at(self.context.wall()));
+            self.left_out.grown.notify_one();
+        }
     }
 
     /// Returns the exclusions for the node file. Those of the last process stay until this one has

@@ -414,7 +414,12 @@ fn a_crashed_node_has_lost_the_writes_that_no_running_member_has_had() {
         ("nobody was cut off", returned(serving()), false),
         ("they have resumed from earlier snapshots", returned(resumed(510, at(0))), true),
         ("from later ones", returned(resumed(510, at(60))), false),
-        ("which were taken in a cut", after_cut(resumed(510, at(60))), true),
+        (
+            "which were taken in a cut",
+            after_cut(Witness { was_isolated: true, ..resumed(510, at(60)) }),
+            true,
+        ),
+        ("or by another node", after_cut(resumed(510, at(60))), false),
         ("or before this node's last run", returned(resumed(20, at(0))), false),
         ("they have started empty", returned(resumed(510, 0)), false),
         ("or reported it", returned(Witness { last_loss: at(510), ..resumed(510, at(0)) }), false),
@@ -499,6 +504,8 @@ fn a_former_replica_yields_to_a_copy_from_the_same_stop() {
     let mut foreign = SlotSet::full();
     foreign.subtract(&held[0]);
     assert!(Evidence::orderly().former_slots(me, of_ring) == foreign);
+    let crashed = Evidence { has_crashed_after_resuming: true, ..Evidence::orderly() };
+    assert!(crashed.former_slots(me, of_ring) == SlotSet::full());
 
     let with_roles = |slots| Evidence::orderly().with_snapshot(|it| it.facts.last_primary = slots);
     let earlier_stop = restored(1, Complete, -60);
