@@ -186,8 +186,10 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (73_448, "a node serves its synced slots after the source of the others was killed"),
     (73_494, "a joining node outlives the last member, writes, and gets a new disk"),
     (74_292, "a former member is stopped while it joins again, and its source gets a new disk"),
+    (75_202, "a single new node accepts writes, and the crashed hosts of the old cluster boot"),
     (75_209, "a node that was excluded as dead adopts the record of a resumption"),
     (75_351, "a resumed node crashes, and its replica is stopped in its other syncs"),
+    (75_469, "a joining node loses its only peer as it closes its connections"),
 ];
 
 #[test]

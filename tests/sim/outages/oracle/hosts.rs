@@ -200,10 +200,15 @@ impl Hosts {
             Event::Ended(host, Exit::Stopped) => self.switch_off(host, false),
             Event::Ended(host, Exit::Unsaved) => self.switch_off(host, true),
             Event::WritesSent(_) if !self.any(|host| host.is_live) => {
-                let has_other_history = |host: usize| self.view(host).snapshot().is_some();
+                let is_new = !self.any(|it| it.power.is_on() && it.live_era > 0);
+                // A single new node gives way to the old cluster, even if that has lost its data.
+                let is_single = is_new && self.those(|it| it.power.is_on()).count() == 1;
+                let has_other_history = |host: usize| {
+                    self.view(host).snapshot().is_some() || is_single && self.all[host].live_era > 0
+                };
                 let is_fork = self.those(|host| host.power == Power::Off).any(has_other_history);
                 self.is_forked |= is_fork;
-                self.is_rebuilt |= is_fork && !self.any(|it| it.power.is_on() && it.live_era > 0);
+                self.is_rebuilt |= is_fork && is_new;
             }
             Event::Ended(host, Exit::Left) => {
                 assert!(self.all[host].is_leaving, "n{host} has left after a cancellation");
