@@ -238,6 +238,30 @@ fn a_crash_of_the_only_node_with_the_writes_of_a_short_cut_is_reported() {
     });
 }
 
+/// The restarted n0 excludes n2 anew, and tells it so before n1 does.
+#[test]
+fn a_node_that_crashes_and_returns_during_a_cut_loses_no_write_without_a_report() {
+    check(|seed| {
+        for seconds in [2, 4, 8] {
+            let mut stage = Stage::start(seed, 3, defaults);
+            stage.expect(0, "SET page# old", "OK");
+            stage.cut_off(&[2]);
+            stage.expect(0, "SET page# new", "OK");
+            stage.crash(0);
+            stage.run_for(Duration::from_secs(3));
+            stage.restart(0);
+            stage.run_for(Duration::from_secs(seconds));
+            stage.heal();
+            stage.cut_link(1, 2);
+            stage.run_for(Duration::from_secs(1));
+            stage.heal();
+            stage.settle();
+            assert!(stage.each(0, "GET page#").iter().any(|value| value == "old"));
+            stage.await_verdict("Any recent writes");
+        }
+    });
+}
+
 #[test]
 fn a_majority_that_crashes_after_the_end_of_a_cut_reports_nothing() {
     check(|seed| {

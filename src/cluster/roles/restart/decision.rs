@@ -388,24 +388,30 @@ impl Evidence {
         had_majority && gone.any(|peer| peer.absence.contains(&facts.clock))
     }
 
-    /// Returns whether the cluster continues with the copies of members that this node's last
-    /// process had left out, and that nobody has told of that since.
-    fn is_survived_by_excluded(&self) -> bool {
-        let has_missed_writes = |(node, since): (&NodeId, &u64)| {
+    /// Returns the slots that survive only at members which this node's last process had left out,
+    /// and which nobody has told of that since.
+    fn slots_of_excluded_survivors(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        for (node, since) in &self.left_out {
             // A later process has its copies from an earlier one, or has judged its own snapshot.
-            let survives = |peer: &Witness| !peer.in_sync.is_empty() && peer.started_at < *since;
-            self.peers.get(node).is_some_and(survives)
-                && self.peers.iter().filter(|(_, peer)| survives(peer)).all(|(node, peer)| {
-                    self.left_out.contains_key(node)
-                        && !(*since..self.own.started_at).contains(&peer.told_at)
-                })
-        };
-        self.left_out.iter().any(has_missed_writes)
+            let mut survivors = self.peers.iter().filter(|(_, peer)| peer.started_at < *since);
+            let has_writes = |(node, peer): &(&NodeId, &Witness)| {
+                !self.left_out.contains_key(node)
+                    || (*since..self.own.started_at).contains(&peer.told_at)
+            };
+            let with_writes = survivors.clone().filter(has_writes);
+            if let Some((_, peer)) = survivors.find(|(survivor, _)| *survivor == node) {
+                let mut behind = peer.in_sync.clone();
+                with_writes.for_each(|(_, peer)| behind.subtract(&peer.in_sync));
+                slots.union_with(&behind);
+            }
+        }
+        slots
     }
 
-    /// Returns whether this node has crashed with writes that the running members lack, and have
-    /// not reported.
-    pub(super) fn has_lost_last_writes(&self) -> bool {
+    /// Returns the slots in which the running members may lack the writes of this node's crashed
+    /// process, and have not reported that.
+    pub(super) fn slots_without_last_writes(&self) -> SlotSet {
         let ran_until = self.own.crashed_after().max(self.own.ran_until);
         let has_resumed_earlier = |(node, peer): (&NodeId, &Witness)| {
             let was_cut_off = peer.was_isolated && self.left_out.contains_key(node);
@@ -414,8 +420,13 @@ impl Evidence {
             let is_earlier = |until| until != 0 && (until < ran_until || was_cut_off);
             record.is_some_and(|it| is_earlier(it.complete_until)) && peer.last_loss < ran_until
         };
-        self.own.has_crashed()
-            && (self.is_survived_by_excluded() || self.peers.iter().any(has_resumed_earlier))
+        if !self.own.has_crashed() {
+            SlotSet::new()
+        } else if self.peers.iter().any(has_resumed_earlier) {
+            SlotSet::full()
+        } else {
+            self.slots_of_excluded_survivors()
+        }
     }
 
     /// Returns whether a peer has resumed slots, and had a majority outside the snapshot's ring

@@ -424,8 +424,12 @@ fn a_crashed_node_has_lost_the_writes_that_no_running_member_has_had() {
         ("they have started empty", returned(resumed(510, 0)), false),
         ("or reported it", returned(Witness { last_loss: at(510), ..resumed(510, at(0)) }), false),
     ] {
-        assert_eq!(evidence.has_lost_last_writes(), expected, "{story}");
+        assert_eq!(!evidence.slots_without_last_writes().is_empty(), expected, "{story}");
     }
+    let survivor = Witness { in_sync: slots_of(1), ..serving() };
+    let mut others = SlotSet::full();
+    others.subtract(&slots_of(1));
+    assert!(after_cut(serving()).with_peer(FIRST, survivor).slots_without_last_writes() == others);
 }
 
 #[test]

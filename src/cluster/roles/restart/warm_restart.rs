@@ -389,13 +389,13 @@ impl Roles {
         }
     }
 
-    /// Reports this node's share of the slots, if the cluster continues with the copies of members
-    /// that have missed its last writes.
+    /// Reports this node's slots that continue with copies which have missed its last writes.
     fn report_lost_writes(&self) {
         let view = self.context.view();
-        if self.restart_evidence(&view, false).has_lost_last_writes() {
-            let slots = view.target.slots_of(view.me);
-            self.count_stale(slots);
+        let mut slots = self.restart_evidence(&view, false).slots_without_last_writes();
+        slots.intersect_with(view.target.slots_of(view.me));
+        if !slots.is_empty() {
+            self.count_stale(&slots);
             log::warn!(
                 slots = slots.len(),
                 "the remaining copies lack writes of this node's last run"
