@@ -238,7 +238,7 @@ fn a_crash_of_the_only_node_with_the_writes_of_a_short_cut_is_reported() {
     });
 }
 
-/// The restarted n0 excludes n2 anew, and tells it so before n1 does.
+/// The restarted n0 excludes n2 again, and tells it so before n1 does.
 #[test]
 fn a_node_that_crashes_and_returns_during_a_cut_loses_no_write_without_a_report() {
     check(|seed| {
