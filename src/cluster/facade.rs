@@ -443,6 +443,14 @@ impl ClusterState {
             && own.kept_slots.is_empty()
     }
 
+    /// Returns whether a used snapshot still has the current data of slots that lack a replica.
+    #[doc(hidden)]
+    pub fn is_snapshot_only_spare(&self) -> bool {
+        self.context.view().placement.members().len() > 1
+            && self.progress().under_replicated > 0
+            && !self.roles.has_writes_after_snapshot()
+    }
+
     /// Returns whether members that were cut off have served without the snapshot's last writes.
     #[doc(hidden)]
     pub fn is_snapshot_undone(&self) -> bool {

@@ -405,6 +405,31 @@ fn a_crash_during_the_syncs_of_a_restart_revives_no_key() {
     });
 }
 
+#[test]
+fn a_crash_of_the_last_host_before_its_replicas_have_synced_loses_no_key() {
+    check(|seed| {
+        let mut stage = Stage::start(seed, 3, defaults);
+        stage.expect(0, "SET page# old && SET session# old", "OK");
+        stage.stop_together(&[0, 1]);
+        stage.expect(2, &format!("DEL session# && SET page# {}", "x".repeat(8_000)), "OK");
+        stage.stop(2);
+        stage.reconfigure(|config| config.peer.sync_rate = ByteSize(16 << 10));
+        (0..3).for_each(|node| stage.restart(node));
+        stage.run_until("n2 serves", |stage| stage.serves_all(&[2]));
+        stage.run_for(Duration::from_secs(2));
+        assert!(stage.node(2).progress().under_replicated > 0);
+        stage.crash(2);
+        stage.reconfigure(defaults);
+        stage.restart(2);
+        stage.settle();
+        stage.expect(0, "STRLEN page#", "8000");
+        stage.expect(0, "GET session#", "nil");
+        stage.run_until("no file is left", |stage| {
+            (0..3).all(|node| !stage.disk(node).files().contains_key("snapshot"))
+        });
+    });
+}
+
 /// Stops n2, and lets the others take it off the ring, crash, and serve again.
 fn stage_with_forgotten_snapshot(seed: u64, has_saved: bool) -> Stage {
     let mut stage = Stage::start(seed, 3, serving);

@@ -309,6 +309,33 @@ fn a_joining_node_keeps_no_role_after_members_have_returned_and_stopped_again() 
     });
 }
 
+#[test]
+fn with_one_copy_a_joining_node_waits_for_members_that_have_stopped_a_moment_apart() {
+    check(|seed| {
+        for gap in [300, 1_000].map(Duration::from_millis) {
+            let mut stage = Stage::start(seed, 2, |config| {
+                config.cluster.replicas = 1;
+                config.peer.sync_rate = ByteSize(16 << 10);
+            });
+            stage.expect(0, &format!("SET page# old && SET ballast# {}", "x".repeat(8_000)), "OK");
+            stage.add_node();
+            stage.run_for(Duration::from_secs(3));
+            stage.begin_stop(0);
+            stage.run_for(gap);
+            stage.stop(1);
+            stage.await_stop(0);
+            stage.run_for(BOOT_GAP * 6);
+            assert!(stage.node(2).primary_slots().is_empty());
+            stage.expect_verdict("waits for n0 and n1");
+            stage.reconfigure(|config| config.cluster.replicas = 1);
+            (0..2).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET page#", "old");
+            stage.expect_verdict("All well");
+        }
+    });
+}
+
 fn load_stalls(seed: u64) {
     let mut stage = Stage::start(seed, 3, small_cache);
     stage.expect(0, "SET idle# old", "OK");

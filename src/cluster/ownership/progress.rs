@@ -1,6 +1,8 @@
 //! The sync progress of this node's slots, which determines its status and its phase. A joining or
 //! returning node becomes active once all its slots are in sync.
 
+use std::collections::BTreeSet;
+
 use chickadee_base::types::Phase;
 use chickadee_system::metrics::level;
 use chickadee_system::runtime::tasks::lock;
@@ -77,9 +79,10 @@ impl Ownership {
 }
 
 /// Returns whether the ring is empty and this node has the lowest id among the joining nodes. This
-/// node then has no node to sync from.
+/// node then has no node to sync from. With one copy, the placement omits paused members too.
 fn is_first_joiner(view: &View) -> bool {
     view.placement.members().is_empty()
+        && !view.awaits_paused(&BTreeSet::new())
         && view
             .others()
             .all(|member| member.identity.phase != Phase::Joining || member.identity.node > view.me)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::log;
-use chickadee_base::types::{Phase, SLOTS, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{Phase, SLOTS, Slot, SlotSet, StatId, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
@@ -306,6 +306,14 @@ impl Roles {
             && self.warm_restart.facts().is_some_and(is_written)
             && !self.has_unserved_copies()
             && (!self.has_provisional_snapshot() || are_assigned_slots_served())
+    }
+
+    /// Returns whether this node or a peer has seen a write that the loaded snapshot lacks.
+    pub(crate) fn has_writes_after_snapshot(&self) -> bool {
+        let saved = |it: &OwnSnapshot| it.facts.clock.max(it.facts.newest_stamp);
+        let clock = lock(&self.warm_restart.state).snapshot.as_ref().map_or(0, saved);
+        let is_later = |node| self.stats.stat(node, StatId::NEWEST_WRITE) > Some(clock);
+        self.newest_write() > clock || self.context.view().peers().any(is_later)
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0

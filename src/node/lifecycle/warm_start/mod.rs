@@ -3,9 +3,9 @@
 //!
 //! `cluster::roles::restart` decides whether the file is used. One that is not, or that is not
 //! loaded completely, is *set aside*, that is, renamed (see `disk`), before the node may write a
-//! new one. A used file is removed once all its copies are in sync, or are so at peers while this
-//! node accepts writes. If a user has asked for snapshots it stays, because after a power cut it is
-//! the last saved state.
+//! new one. A used file is removed once its slots have all their copies in sync, or have one and
+//! the cluster accepts writes. If a user has asked for snapshots it stays, because after a power cut
+//! it is the last saved state.
 
 mod load;
 
@@ -31,6 +31,8 @@ use crate::persist::{SnapshotHead, SnapshotReader};
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the snapshot is reviewed while no round ends.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a node with a used snapshot looks for the first write.
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the node waits for its disk before it continues without a rejected snapshot.
 const RENAME_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -114,19 +116,33 @@ impl NodeState {
     async fn restore_snapshot(&self, last_stop: SnapshotFacts, last_write: u64) {
         self.cluster_state.clock_is_set().await;
         let using = async {
+            let mut is_in_place = false;
             if let Some(reader) = self.open_snapshot().await {
                 self.cluster_state.open_snapshot(self.facts_of(reader.head, last_stop, last_write));
-                let is_in_place = self.load_snapshot(reader).await;
-                self.await_use(is_in_place).await;
+                is_in_place = self.await_use(self.load_snapshot(reader).await).await;
             } else {
                 self.cluster_state.loaded(0);
             }
             self.cluster_state.end_snapshot_review();
+            is_in_place
         };
         tokio::select! {
             biased;
-            () = using => {}
+            is_in_place = using => if is_in_place { self.discard_used_snapshot().await },
             rejection = self.await_rejection() => self.give_up_snapshot(rejection).await,
+        }
+    }
+
+    /// Removes a used file once it no longer stands in for a replica.
+    async fn discard_used_snapshot(&self) {
+        let mut rounds = self.cluster_state.completed_rounds();
+        while self.cluster_state.is_snapshot_only_spare() && !self.snapshots.are_kept() {
+            within(WRITE_CHECK_INTERVAL, rounds.changed()).await;
+        }
+        let _one_at_a_time = self.snapshots.disk.snapshot_lock.acquire().await;
+        // The stop may have written a new file under the same name.
+        if !self.shutdown.has_begun() && !self.snapshots.are_kept() {
+            self.snapshots.disk.discard().await;
         }
     }
 
@@ -209,8 +225,8 @@ impl NodeState {
 
     /// Waits until this node serves with the loaded copies, and then retires the file. Until then a
     /// crash loses none of its keys. A file whose last writes are undone is set aside at once,
-    /// because a stop would replace it.
-    async fn await_use(&self, mut is_in_place: bool) {
+    /// because a stop would replace it. Returns whether the file is used, and still in place.
+    async fn await_use(&self, mut is_in_place: bool) -> bool {
         let disk = &self.snapshots.disk;
         let mut rounds = self.cluster_state.completed_rounds();
         loop {
@@ -228,7 +244,7 @@ impl NodeState {
                 }
                 // A second outage must find the resumption on disk.
                 self.update_node_file().await;
-                let is_obsolete = is_used || self.cluster_state.is_snapshot_overtaken();
+                let is_obsolete = self.cluster_state.is_snapshot_overtaken();
                 if retires && is_obsolete && !self.snapshots.are_kept() {
                     // No user has accepted that a crash brings deleted keys back.
                     disk.discard().await;
@@ -237,7 +253,7 @@ impl NodeState {
             }
             drop(one_at_a_time);
             if is_used || rounds.changed().await.is_err() {
-                return;
+                return is_used && is_in_place;
             }
         }
     }
