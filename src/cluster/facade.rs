@@ -868,6 +868,12 @@ impl ClusterState {
         self.status.newest_stamp()
     }
 
+    /// Returns the highest timestamp of a write, even if this node's clock has not followed it.
+    #[doc(hidden)]
+    pub fn newest_write(&self) -> u64 {
+        self.roles.newest_write()
+    }
+
     /// Updates the metrics that are derived from the store and its slot headers.
     pub fn show_gauges(&self) {
         self.status.show_gauges();

@@ -12,7 +12,7 @@ pub(super) const EXCLUSION_DELAY: Duration = Duration::from_millis(1_500);
 
 impl Roles {
     /// Returns the clock of the newest write that this process has seen; 0 if there was none.
-    pub(super) fn newest_write(&self) -> u64 {
+    pub(crate) fn newest_write(&self) -> u64 {
         let store = &self.context.store;
         let newest = |index| store.lock_shard(index).clock_mut().newest_write();
         let newest = (0..store.shards()).map(newest).max().unwrap_or(0);

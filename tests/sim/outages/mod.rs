@@ -190,6 +190,8 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (75_209, "a node that was excluded as dead adopts the record of a resumption"),
     (75_351, "a resumed node crashes, and its replica is stopped in its other syncs"),
     (75_469, "a joining node loses its only peer as it closes its connections"),
+    (80_164, "all stop during a join, while timestamps are ahead after a restart"),
+    (80_270, "the only resumed host with writes gets a new disk, and the other restarts"),
 ];
 
 #[test]

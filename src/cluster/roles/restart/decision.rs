@@ -303,9 +303,16 @@ impl Evidence {
         let facts = &snapshot.facts;
         // The node file of a crashed member misses the writes of its last moments.
         let has_written = self.newest_write(snapshot) > facts.clock;
+        // A survivor that has restarted has forgotten the writes of a host that has a new disk.
+        let is_replaced = |node| !self.peers.contains_key(node) && !self.absent.contains(node);
         let has_no_survivor = |record: Resumption| {
-            !self.peers.values().any(|peer| {
-                !peer.has_crashed() && (!peer.in_sync.is_empty() || peer.clock > record.at)
+            !self.peers.values().filter(|peer| !peer.has_crashed()).any(|peer| {
+                let has_restarted = peer.clock > record.at;
+                if has_restarted {
+                    !self.ring.iter().any(is_replaced)
+                } else {
+                    !peer.in_sync.is_empty()
+                }
             })
         };
         // No record names a node that is off the ring.
@@ -545,8 +552,11 @@ impl Evidence {
         let facts = &snapshot.facts;
         let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
         let last_contact = facts.isolated_since.unwrap_or(facts.clock);
+        // Timestamps are ahead of the clock for some seconds after any node's restart.
+        let last_write = facts.isolated_since.unwrap_or(facts.clock.max(facts.newest_stamp));
         let has_crashed_later = |peer: &Witness| {
-            let has_served_later = peer.crashed_after().max(peer.ran_until) > last_contact;
+            let has_served_later =
+                peer.crashed_after() > last_write || peer.ran_until > last_contact;
             // A node can notice its cut later than the others.
             let was_in_majority = peer.had_left_out && facts.isolated_since.is_some();
             peer.has_crashed() && (has_served_later || was_in_majority)

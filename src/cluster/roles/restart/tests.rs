@@ -164,6 +164,13 @@ fn a_snapshot_that_lacks_no_write_is_used_at_any_age() {
             ("a host with a new disk", stop().replacing(FIRST), Use),
             ("a new node has synced already", stop().with_peer(NodeId(9), serving()), Use),
             ("a crash before the stop", stop().with_peer(FIRST, crashed(-1)), Use),
+            (
+                "after writes whose timestamps were ahead",
+                stop()
+                    .with_snapshot(|it| it.facts.newest_stamp = at(5))
+                    .with_peer(FIRST, crashed(4)),
+                Use,
+            ),
             ("a host is lost that stopped earlier", stop().without(FIRST), Use),
             ("the others have begun to resume", stop().bypassed(at(5)), Use),
             (
@@ -259,6 +266,11 @@ fn old_values_are_set_aside_if_the_cluster_has_gone_on() {
         (
             "a host of a resumption has a new disk",
             stop().bypassed(at(5)).replacing(FIRST),
+            SetAside(Bypassed),
+        ),
+        (
+            "and the other has restarted",
+            stop().bypassed(at(5)).replacing(FIRST).with_peer(SECOND, restored(2, Complete, 200)),
             SetAside(Bypassed),
         ),
         ("that no slot needs", ran_on(3).unneeded(), Use),

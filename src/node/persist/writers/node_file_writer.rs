@@ -61,6 +61,13 @@ struct State {
 }
 
 impl State {
+    /// Returns the members that have no place in the last content.
+    fn unplaced_members(&self) -> BTreeSet<NodeId> {
+        let ring = self.wanted.owner.as_ref().and_then(|it| it.history.0.as_ref()?.ring.0.as_ref());
+        let members = ring.into_iter().flat_map(|ring| &ring.members);
+        members.filter(|it| it.removed).map(|it| it.identity.node).collect()
+    }
+
     /// Returns the voters that have vanished while they served, or have never appeared, if they are
     /// a majority. They may serve without this node, so its next start must wait for them.
     fn vanished_majority(&self, table: &MemberTable) -> BTreeSet<NodeId> {
@@ -75,12 +82,14 @@ impl State {
 }
 
 /// Replaces the members of a stored ring by those of `table` that `stays` selects. The `awaited`
-/// members get places in any case, so that the next start waits for them.
+/// members get places in any case, so that the next start waits for them. The `unplaced` ones had
+/// none until now.
 fn record_members(
     ring: &mut StoredRing,
     table: &MemberTable,
     stays: impl Fn(NodeId) -> bool,
     awaited: &BTreeSet<NodeId>,
+    unplaced: &BTreeSet<NodeId>,
 ) {
     let others = || {
         table.members.iter().filter(|it| it.identity.node != table.me && stays(it.identity.node))
@@ -89,9 +98,13 @@ fn record_members(
     let is_outlived = table.get(table.me).is_some_and(|own| own.identity.phase != Phase::Active)
         && others().any(|member| member.identity.phase == Phase::Active && !member.is_gone());
     ring.members.extend(others().map(|member| {
-        // A member that is still leaving has its data, and so its place.
-        let is_placed = !member.removed && member.identity.phase != Phase::Joining
-            || awaited.contains(&member.identity.node);
+        let has_place = match member.identity.phase {
+            Phase::Joining => false,
+            // It still has its data, unless it was stopped in its join.
+            Phase::Leaving => !unplaced.contains(&member.identity.node),
+            Phase::Active | Phase::Returning | Phase::Paused => true,
+        };
+        let is_placed = has_place && !member.removed || awaited.contains(&member.identity.node);
         let mut record = placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
         if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
             record.identity.phase = Phase::Joining;
@@ -210,7 +223,7 @@ impl NodeFileWriter {
         let history = SnapshotHistory {
             outlived_by: cluster_state.outliving_members(),
             resumed_at: 0,
-            newest_stamp: cluster_state.newest_stamp(),
+            newest_stamp: cluster_state.newest_stamp().max(cluster_state.newest_write()),
             isolated_since: cluster_state.isolated_since(),
             last_primary: Some(cluster_state.dropped_roles()),
             unchanged_since: cluster_state.unchanged_since(),
@@ -265,7 +278,7 @@ impl NodeFileWriter {
         let lacks_address = |node| {
             table.get(node).is_none_or(|it| it.meta.is_none() || it.identity.is_placeholder())
         };
-        record_members(&mut ring, table, stays, &awaited);
+        record_members(&mut ring, table, stays, &awaited, &lock(&self.state).unplaced_members());
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
@@ -460,6 +473,18 @@ mod tests {
         assert_eq!(node_file.failures(), 1);
         noting.await;
         assert_eq!(node_file.failures(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_member_that_leaves_keeps_its_place_only_if_it_had_one() {
+        for (phase, unplaced) in [(Phase::Joining, 1), (Phase::Active, 0)] {
+            let (_, node_file) = new_writer(&MemoryStorage::default());
+            for phase in [phase, Phase::Leaving, Phase::Leaving] {
+                let members = table_of(NodeId(7), &[(7, Phase::Paused), (8, phase)]).members;
+                node_file.note(&MemberTable { members, ..table() }, &name(), &ids(), 0).await;
+            }
+            assert_eq!(lock(&node_file.state).unplaced_members().len(), unplaced, "{phase:?}");
+        }
     }
 
     /// The periodic update must not write and sync an unchanged file.
