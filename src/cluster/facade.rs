@@ -446,9 +446,7 @@ impl ClusterState {
     /// Returns whether a used snapshot still has the current data of slots that lack a replica.
     #[doc(hidden)]
     pub fn is_snapshot_only_spare(&self) -> bool {
-        self.context.view().placement.members().len() > 1
-            && self.progress().under_replicated > 0
-            && !self.roles.has_writes_after_snapshot()
+        self.roles.is_snapshot_only_spare()
     }
 
     /// Returns whether members that were cut off have served without the snapshot's last writes.

@@ -430,6 +430,27 @@ fn a_crash_of_the_last_host_before_its_replicas_have_synced_loses_no_key() {
     });
 }
 
+#[test]
+fn a_crash_before_a_host_with_a_new_disk_has_synced_loses_no_key() {
+    check(|seed| {
+        for nodes in [2, 3] {
+            let mut stage = Stage::start(seed, nodes, defaults);
+            stage.expect(0, &format!("SET page# {}", "x".repeat(8_000)), "OK");
+            stage.stop_together(&stage.hosts());
+            stage.wipe(1);
+            stage.reconfigure(|config| config.peer.sync_rate = ByteSize(16 << 10));
+            (0..nodes).for_each(|node| stage.restart(node));
+            stage.run_until("all slots are served", |stage| stage.serves_all(&stage.hosts()));
+            stage.run_for(Duration::from_secs(1));
+            stage.crash(0);
+            stage.reconfigure(defaults);
+            stage.restart(0);
+            stage.settle();
+            stage.expect(0, "STRLEN page#", "8000");
+        }
+    });
+}
+
 /// Stops n2, and lets the others take it off the ring, crash, and serve again.
 fn stage_with_forgotten_snapshot(seed: u64, has_saved: bool) -> Stage {
     let mut stage = Stage::start(seed, 3, serving);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chickadee_base::hlc;
 use chickadee_base::log;
-use chickadee_base::types::{Phase, SLOTS, Slot, SlotSet, StatId, WallMillis};
+use chickadee_base::types::{MemberState, Phase, SLOTS, Slot, SlotSet, StatId, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
 use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
@@ -308,12 +308,19 @@ impl Roles {
             && (!self.has_provisional_snapshot() || are_assigned_slots_served())
     }
 
-    /// Returns whether this node or a peer has seen a write that the loaded snapshot lacks.
-    pub(crate) fn has_writes_after_snapshot(&self) -> bool {
+    /// Returns whether a slot's second copy is still to come, and neither this node nor a peer has
+    /// seen a write that the loaded snapshot lacks.
+    pub(crate) fn is_snapshot_only_spare(&self) -> bool {
+        let view = self.context.view();
+        let members = view.table.members.iter().filter(|it| it.state != MemberState::Left);
         let saved = |it: &OwnSnapshot| it.facts.clock.max(it.facts.newest_stamp);
         let clock = lock(&self.warm_restart.state).snapshot.as_ref().map_or(0, saved);
         let is_later = |node| self.stats.stat(node, StatId::NEWEST_WRITE) > Some(clock);
-        self.newest_write() > clock || self.context.view().peers().any(is_later)
+        view.table.facts.replicas > 1
+            && members.count() > 1
+            && self.newest_write() <= clock
+            && !view.peers().any(is_later)
+            && !self.are_in_sync_elsewhere(self.own_report().in_sync)
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
