@@ -47,7 +47,6 @@ impl Ownership {
             self.context.clock.wall(),
         );
         self.roles.stats.record(node, extras.stats, self.context.clock.now());
-        self.roles.drop_presumed_bypasses(node);
         let mut missing = view.missing_among(&extras.heard).peekable();
         self.roles.reports().record(node, report, missing.peek().is_some());
         let quorum_report = extras.quorum_report.0.map(|quorum_report| *quorum_report);

@@ -3,68 +3,36 @@
 //!
 //! The notice of an exclusion names them. While one of them is absent and on the ring, this node
 //! claims no doubtful copy of their common slots.
-//!
-//! Only a process that ran at the time can send a notice. So after a stall, this node presumes one
-//! from every member until such a process answers. That delays no claim, but has it reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use chickadee_base::types::{NodeId, Phase, SlotSet, StatId, WallMillis};
+use chickadee_base::types::{NodeId, SlotSet, StatId, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
 use crate::roles::Roles;
 
-/// One member's exclusion of this node.
-#[derive(Clone, Debug)]
-struct Bypass {
-    since: WallMillis,
-    /// The slots that the member should have held then.
-    slots: SlotSet,
-    is_presumed: bool,
-}
-
+/// For each such member: when it excluded this node, and the slots that it should have held then.
 #[derive(Debug, Default)]
-pub(super) struct Bypasses(Mutex<BTreeMap<NodeId, Bypass>>);
+pub(super) struct Bypasses(Mutex<BTreeMap<NodeId, (WallMillis, SlotSet)>>);
 
 impl Roles {
     pub(super) fn note_bypassed(&self, by: &BTreeSet<NodeId>, since: WallMillis) {
-        self.add_bypasses(by.iter().copied(), since, false);
-    }
-
-    /// Presumes that the members which served before a stall have continued without this node.
-    pub(super) fn presume_bypassed(&self, since: WallMillis) {
-        let view = self.context.view();
-        let has_served = |node: &NodeId| {
-            view.phase_of(*node) == Some(Phase::Active) && self.links.is_answering(&view, *node)
-        };
-        self.add_bypasses(view.peers().filter(has_served), since, true);
-    }
-
-    fn add_bypasses(&self, by: impl Iterator<Item = NodeId>, since: WallMillis, is_presumed: bool) {
         let view = self.context.view();
         let mut bypasses = lock(&self.bypasses.0);
         for node in by {
-            let new = || Bypass { since, slots: SlotSet::new(), is_presumed };
-            let bypass = bypasses.entry(node).or_insert_with(new);
-            bypass.slots.union_with(view.placement.slots_of(node));
-            bypass.is_presumed &= is_presumed;
+            let (_, slots) = bypasses.entry(*node).or_insert_with(|| (since, SlotSet::new()));
+            slots.union_with(view.placement.slots_of(*node));
         }
     }
 
-    /// Drops the presumptions of which a peer that has just reported would have sent a notice.
-    pub(crate) fn drop_presumed_bypasses(&self, witness: NodeId) {
-        let started_at = self.stats.stat(witness, StatId::STARTED_AT);
-        lock(&self.bypasses.0).retain(|_, it| !it.is_presumed || started_at > Some(it.since.0));
-    }
-
-    /// Returns the members that have told of writes which this node's doubtful copies may lack.
+    /// Returns the members that may have writes which this node's doubtful copies lack.
     pub(crate) fn bypassed_by(&self) -> BTreeSet<NodeId> {
         let mut bypasses = lock(&self.bypasses.0);
         if !bypasses.is_empty() && self.own_report().doubtful.is_empty() {
             bypasses.clear();
         }
-        bypasses.iter().filter(|(_, it)| !it.is_presumed).map(|(node, _)| *node).collect()
+        bypasses.keys().copied().collect()
     }
 
     /// Returns the doubtful slots whose missed writes have ended with the process that had them. A
@@ -77,7 +45,7 @@ impl Roles {
         }
         let peers = self.reports.peers();
         let mut handed_over = SlotSet::new();
-        for (node, Bypass { since, slots, .. }) in &bypasses {
+        for (node, (since, slots)) in &bypasses {
             let stat = |id| self.stats.stat(*node, id);
             if peers.get(node).is_none_or(|peer| !peer.fresh) {
                 lost.union_with(slots);

@@ -39,7 +39,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{Instant, Phase, Slot, WallMillis};
+use chickadee_base::types::{Instant, Phase, Slot};
 use chickadee_peer::limits::TICK_LATE;
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::tasks::lock;
@@ -225,7 +225,6 @@ impl Roles {
             return;
         }
         self.fence_off(FenceReason::Late);
-        self.presume_bypassed(WallMillis(self.context.wall().0.saturating_sub(late)));
         if late >= span(self.context.options.op_timeout) && !Rule::StaleCommands.is_broken() {
             self.fence.stalls.fetch_add(1, Ordering::SeqCst);
             self.fence.last_stall.store(now, Ordering::SeqCst);

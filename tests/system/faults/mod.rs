@@ -94,27 +94,6 @@ fn two_hosts_that_are_replaced_with_empty_disks_are_a_loss() {
     scenario.expect_verdict(&[0, first, second], "of the keys were lost");
 }
 
-/// No process and no node file is left that knows of the exclusion.
-#[test]
-fn a_suspended_node_reports_that_it_may_have_missed_the_writes_of_replaced_hosts() {
-    let mut scenario = Scenario::new("two hosts replaced beside a suspended one", "accept");
-    scenario.preload(100);
-    scenario.wait_for_two_copies();
-    scenario.cluster.nodes[0].signal("STOP");
-    let mut client = scenario.cluster.client(1);
-    wait_for("a write to all slots", || (!client.run(&["FLUSHALL"]).is_error()).then_some(()));
-    for victim in [1, 2] {
-        scenario.cluster.nodes[victim].kill();
-    }
-    scenario.cluster.nodes[0].signal("CONT");
-    let [first, second] = ["node.name=n1", "node.name=n2"].map(|it| scenario.cluster.add(&[it]));
-    scenario.cluster.wait_agreed(&[0, first, second], 3);
-    wait_for("the report", || {
-        let status = scenario.cluster.nodes[0].status().unwrap_or_default();
-        status["verdict"]["said"].as_str()?.contains("Any recent writes").then_some(())
-    });
-}
-
 /// Kills each node in turn, and restarts it after a moment with the same node id but an empty
 /// store.
 fn kill_in_turn(shortfall: &str) {
