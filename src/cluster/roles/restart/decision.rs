@@ -553,7 +553,8 @@ impl Evidence {
         let has_lost_its_copies = |node| self.peers.get(node).is_none_or(Witness::has_crashed);
         let last_contact = facts.isolated_since.unwrap_or(facts.clock);
         // Timestamps are ahead of the clock for some seconds after any node's restart.
-        let last_write = facts.isolated_since.unwrap_or(facts.clock.max(facts.newest_stamp));
+        let last_write =
+            facts.isolated_since.unwrap_or_else(|| facts.clock.max(facts.newest_stamp));
         let has_crashed_later = |peer: &Witness| {
             let has_served_later =
                 peer.crashed_after() > last_write || peer.ran_until > last_contact;
