@@ -594,6 +594,12 @@ impl ClusterState {
         self.roles.left_out_members()
     }
 
+    /// Returns whether this node has only started slots empty, and has accepted no write.
+    #[doc(hidden)]
+    pub fn is_blank(&self) -> bool {
+        self.roles.is_blank()
+    }
+
     /// Waits until this node has left out another member.
     #[doc(hidden)]
     pub async fn member_left_out(&self) {

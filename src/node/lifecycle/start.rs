@@ -320,14 +320,31 @@ async fn maintain_node_file(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     loop {
         let noted = async {
+            let was_blank = inner.cluster_state.is_blank();
             inner.update_node_file().await;
-            within(beat::pause(CHECK_INTERVAL), inner.cluster_state.member_left_out()).await;
+            let urgent = async {
+                tokio::select! {
+                    biased;
+                    () = inner.cluster_state.member_left_out() => {}
+                    () = await_first_write(&inner), if was_blank => {}
+                }
+            };
+            within(beat::pause(CHECK_INTERVAL), urgent).await;
         };
         tokio::select! {
             biased;
             () = stop.stopped() => return,
             () = noted => {}
         }
+    }
+}
+
+/// Waits until a write has made an empty start final. Until the node file says so, a crash lets a
+/// late snapshot undo that write. Polling keeps the check off the command path.
+async fn await_first_write(inner: &NodeState) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
+    while inner.cluster_state.is_blank() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
