@@ -200,13 +200,19 @@ impl Hosts {
             Event::Ended(host, Exit::Stopped) => self.switch_off(host, false),
             Event::Ended(host, Exit::Unsaved) => self.switch_off(host, true),
             Event::WritesSent(_) if !self.any(|host| host.is_live) => {
-                let is_new = !self.any(|it| it.power.is_on() && it.live_era > 0);
+                // A host that has only just booted has met nobody.
+                let is_away = |it: &Host| {
+                    it.power == Power::Off
+                        || it.live_era > 0 && self.since(it.usable_since) < CONTACT_TIME
+                };
+                let is_here = |it: &Host| it.power.is_on() && !is_away(it);
+                let is_new = !self.any(|it| is_here(it) && it.live_era > 0);
                 // A single new node gives way to the old cluster, even if that has lost its data.
-                let is_single = is_new && self.those(|it| it.power.is_on()).count() == 1;
+                let is_single = is_new && self.those(is_here).count() == 1;
                 let has_other_history = |host: usize| {
                     self.view(host).snapshot().is_some() || is_single && self.all[host].live_era > 0
                 };
-                let is_fork = self.those(|host| host.power == Power::Off).any(has_other_history);
+                let is_fork = self.those(is_away).any(has_other_history);
                 self.is_forked |= is_fork;
                 self.is_rebuilt |= is_fork && is_new;
             }
