@@ -449,6 +449,12 @@ impl ClusterState {
         self.roles.is_snapshot_only_spare()
     }
 
+    /// Returns the slots that the snapshot of this node's stop takes over from the loaded one.
+    #[doc(hidden)]
+    pub fn older_slots(&self) -> Option<crate::OlderSlots> {
+        self.roles.warm_restart().older_slots()
+    }
+
     /// Returns whether members that were cut off have served without the snapshot's last writes.
     #[doc(hidden)]
     pub fn is_snapshot_undone(&self) -> bool {

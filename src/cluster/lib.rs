@@ -173,7 +173,7 @@ pub use remote_clients::RemoteClients;
 use roles::fence;
 pub use roles::fence::FenceReason;
 pub use roles::provisional::restart::SavedJournal;
-pub use roles::restart::decision::{Rejection, SnapshotFacts, SnapshotLag};
+pub use roles::restart::decision::{OlderSlots, Rejection, SnapshotFacts, SnapshotLag};
 pub use roles::restart::released::{OutdatedSnapshot, SnapshotFate};
 pub use roles::restart::wait::{RestartOptions, RestartWait};
 pub use roles::restart::warm_restart::UNKNOWN_CLOCK;

@@ -172,6 +172,29 @@ fn a_crash_after_the_first_writes_of_an_empty_start_is_reported() {
 }
 
 #[test]
+fn a_late_snapshot_undoes_no_deletion_of_an_empty_start_that_has_crashed_at_once() {
+    check(|seed| {
+        for millis in [0, 170, 340] {
+            let mut stage = Stage::start(seed, 2, serving);
+            stage.expect(0, "SET session# old", "OK");
+            stage.run_for(Duration::from_secs(2));
+            stage.crash(0);
+            stage.await_roles(&[1]);
+            stage.stop(1);
+            stage.restart(0);
+            stage.await_roles(&[0]);
+            stage.run_for(Duration::from_millis(1_000 + millis));
+            stage.expect(0, "DEL session#", "0");
+            stage.run_for(Duration::from_millis(20));
+            stage.crash(0);
+            (0..2).for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET session#", "nil");
+        }
+    });
+}
+
+#[test]
 fn a_crash_after_the_first_writes_without_a_cut_off_node_is_reported() {
     check(|seed| {
         let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);

@@ -147,6 +147,8 @@ impl Bootstrap {
                 &self.placed_members() - &stopped_earlier.clone().unwrap_or_default();
         }
         SnapshotFacts {
+            clock: history.older.as_ref().map_or(0, |(clock, _)| *clock),
+            older: history.older.map(|(_, older)| older),
             resumed_at: history.resumed_at,
             newest_stamp: history.newest_stamp,
             // A snapshot that is behind may be of a later run than that stop.

@@ -7,6 +7,7 @@ use std::ops::Range;
 use chickadee_base::types::{
     Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase, SlotSet, Trailer,
 };
+use chickadee_cluster::OlderSlots;
 use chickadee_peer::wire::member::Ancestry;
 use chickadee_peer::wire::split::Resumption;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,8 @@ pub(crate) struct SnapshotHistory {
     pub last_primary: Option<SlotSet>,
     /// The clock of the last write, if the run has only served the data of an earlier snapshot.
     pub unchanged_since: Option<u64>,
+    /// The clock of a snapshot, and the slots for which it does not hold.
+    pub older: Option<(u64, OlderSlots)>,
 }
 
 /// Returns the record that stands for a member until it appears.

@@ -192,6 +192,10 @@ const RARE_OVERLAPS: &[(u64, &str)] = &[
     (75_469, "a joining node loses its only peer as it closes its connections"),
     (80_164, "all stop during a join, while timestamps are ahead after a restart"),
     (80_270, "the only resumed host with writes gets a new disk, and the other restarts"),
+    (81_020, "a node has served its synced slots, and is stopped beside the crashed source"),
+    (81_112, "a single new node accepts writes as the host of the old cluster boots"),
+    (81_158, "a node has served its synced slots, and is stopped before its own promotion"),
+    (81_304, "the same, while the member with the newest file is absent"),
 ];
 
 #[test]

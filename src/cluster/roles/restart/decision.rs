@@ -37,6 +37,7 @@ use std::time::Duration;
 use chickadee_base::hlc;
 use chickadee_base::types::{NodeId, SLOTS, SlotSet};
 use chickadee_peer::wire::split::Resumption;
+use serde::{Deserialize, Serialize};
 
 use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
 use crate::fault_injection::Rule;
@@ -52,6 +53,15 @@ pub enum SnapshotLag {
     Outlived,
     /// Those of its own node, which continued to serve or had crashed.
     Behind,
+}
+
+/// The slots that a snapshot has taken over from an earlier one, beside slots with later writes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OlderSlots {
+    /// The clock of the earlier snapshot.
+    pub clock: u64,
+    /// The slots that have had no sync and no write since.
+    pub slots: SlotSet,
 }
 
 /// What the data folder says about its snapshot.
@@ -75,6 +85,8 @@ pub struct SnapshotFacts {
     pub outlived_by: BTreeSet<NodeId>,
     /// The slots of which its node was the last primary; `None` if the node file does not tell.
     pub last_primary: Option<SlotSet>,
+    /// The slots for which `clock` does not hold.
+    pub older: Option<OlderSlots>,
     /// Whether a user has asked for snapshots, and so accepts that a crash brings old values back.
     pub is_kept: bool,
     /// Whether it was taken without a majority.
@@ -354,6 +366,17 @@ impl Evidence {
                 || !peer.has_crashed() && peer.resumption.is_some_and(is_backdated)
             {
                 slots.union_with(&peer.kept_slots);
+            }
+        }
+        slots
+    }
+
+    /// Returns the snapshot's [`OlderSlots`] of which a peer has a newer copy.
+    pub(super) fn overtaken_slots(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        if let Some(older) = self.snapshot.as_ref().and_then(|it| it.facts.older.as_ref()) {
+            for peer in self.peers.values().filter(|peer| peer.clock > older.clock) {
+                slots.union_with(&peer.kept_slots.intersection(&older.slots));
             }
         }
         slots

@@ -191,9 +191,11 @@ impl Roles {
             || self.restart_evidence(view, true).decide() != Decision::Use
     }
 
-    /// Returns whether slots may start from this node's snapshot, and no member is absent.
+    /// Returns whether slots may start from this node's snapshot, and make no further member late.
     pub(super) fn is_snapshot_undisputed(&self, view: &View) -> bool {
-        self.own_evidence(view).absent.is_empty() && !self.is_snapshot_doubtful(view)
+        let late = self.late_members();
+        self.own_evidence(view).absent.iter().all(|node| late.contains_key(node))
+            && !self.is_snapshot_doubtful(view)
     }
 
     /// Returns whether blank nodes have given up their slots for snapshots, one of which is this
@@ -211,6 +213,7 @@ impl Roles {
         let replica_slots = |node| has_replicas.then(|| view.placement.slots_of(node));
         let mut surplus = evidence.former_slots(view.me, replica_slots);
         surplus.union_with(&evidence.outranked_slots());
+        surplus.union_with(&evidence.overtaken_slots());
         surplus
     }
 
@@ -394,6 +397,7 @@ impl Roles {
         }
         state.is_void |= snapshot.resumption.is_some()
             || snapshot.was_off_ring
+            || facts.older.is_some()
             || evidence.has_missed_loss(facts)
             || evidence.is_outdated(snapshot.facts.clock);
     }

@@ -10,7 +10,7 @@ use super::decision::Decision::{self, SetAside, Use, UseAndReport, Wait};
 use super::decision::Rejection::{Bypassed, Late, Outdated, Stalled};
 use super::decision::SnapshotLag::{self, Behind, Complete, Outlived};
 use super::decision::WaitReason::{AbsentMembers, EmptyStart, Loading};
-use super::decision::{Evidence, OwnSnapshot, SnapshotFacts, Witness, clock_span};
+use super::decision::{Evidence, OlderSlots, OwnSnapshot, SnapshotFacts, Witness, clock_span};
 use super::warm_restart::LOADING;
 
 const FIRST: NodeId = NodeId(1);
@@ -484,6 +484,17 @@ fn stored_facts_outrank_the_clock_of_a_snapshot() {
     ] {
         assert!(evidence.outranked_slots() == expected, "{story}");
     }
+}
+
+#[test]
+fn the_older_slots_of_a_snapshot_count_with_their_own_clock() {
+    let with_older = |seconds| {
+        let older = OlderSlots { clock: at(seconds), slots: slots_of(0) };
+        Evidence::orderly().without(SECOND).with_snapshot(|it| it.facts.older = Some(older))
+    };
+    assert!(with_older(-9).overtaken_slots() == slots_of(0).intersection(&slots_of(1)));
+    assert!(with_older(0).overtaken_slots().is_empty());
+    assert!(Evidence::orderly().overtaken_slots().is_empty());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use chickadee_base::log;
 use chickadee_base::types::{MemberState, Phase, SLOTS, Slot, SlotSet, StatId, WallMillis};
 use chickadee_system::runtime::tasks::lock;
 
-use super::decision::{OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
+use super::decision::{OlderSlots, OwnSnapshot, Rejection, SnapshotFacts, SnapshotLag, clock_span};
 use crate::limits::CLOCK_RESERVE;
 use crate::roles::Roles;
 
@@ -40,6 +40,8 @@ pub(super) struct KeptCopies {
     pub(super) rejection: Option<Rejection>,
     /// Whether the copies may have keys whose tombstones are gone, so that a sync must prune them.
     pub(super) is_void: bool,
+    /// The kept copies that go into the snapshot of this node's stop.
+    older: Option<OlderSlots>,
 }
 
 impl KeptCopies {
@@ -122,6 +124,10 @@ impl WarmRestart {
         lock(&self.state).snapshot.as_ref().is_some_and(|it| {
             it.resumption.is_some() && it.newest_write > it.facts.clock && !it.facts.is_kept
         })
+    }
+
+    pub(crate) fn older_slots(&self) -> Option<OlderSlots> {
+        lock(&self.state).older.clone()
     }
 
     pub(crate) fn is_undone(&self) -> bool {
@@ -366,7 +372,8 @@ impl Roles {
     ///
     /// A file has one clock. A node that has served needs a new one for its writes, as does one
     /// that has synced slots and has no other usable copy. It then omits the kept copies that
-    /// others have, and promotes the rest. If it may not, the file keeps its clock.
+    /// others have, and promotes the rest. If it may not, they become [`OlderSlots`], or the file
+    /// keeps its clock if it has no new write.
     ///
     /// A crashed node without data writes no file, which would suggest that its slots were empty.
     /// Nor does a node that stays off the ring, because no restart would wait for its file.
@@ -380,7 +387,9 @@ impl Roles {
         let has_only_synced_copies = !own.in_sync.is_empty()
             && (own.kept_slots.is_empty() || self.warm_restart.is_bypassed());
         if (self.warm_restart.has_served() || has_only_synced_copies)
-            && (last.is_empty() || self.is_snapshot_undisputed(&self.context.view()))
+            && (last.is_empty()
+                || self.is_snapshot_undisputed(&self.context.view())
+                || self.keep_as_older(&last))
         {
             for slot in last.iter() {
                 self.context.store.lock(slot).header_mut(slot).copy.declare_in_sync();
@@ -390,6 +399,16 @@ impl Roles {
         let has_copies = !own.in_sync.is_empty() || self.has_unproved_copies();
         let is_member = self.context.view().phase == Phase::Paused;
         !self.is_blank() && (has_copies || is_member && !self.recovers_from_crash())
+    }
+
+    /// Records that the last snapshot has these kept copies beside later writes, if it has any.
+    fn keep_as_older(&self, slots: &SlotSet) -> bool {
+        let has_new_writes = self.warm_restart.has_served() && self.unchanged_since().is_none();
+        let facts = self.warm_restart.facts().filter(|_| !self.warm_restart.is_bypassed());
+        let Some(facts) = facts.filter(|_| has_new_writes) else { return false };
+        let clock = facts.older.map_or(facts.clock, |older| older.clock);
+        lock(&self.warm_restart.state).older = Some(OlderSlots { clock, slots: slots.clone() });
+        true
     }
 
     /// Stops reporting the clock of the run before the restart, once every slot has a primary.

@@ -180,6 +180,8 @@ impl NodeState {
             is_kept: self.snapshots.are_kept(),
             is_provisional,
             interval,
+            // A later `SAVE` replaces the file, but not the node file's record of the last stop.
+            older: last_stop.older.filter(|_| last_stop.clock == clock),
             ..last_stop
         }
     }

@@ -212,13 +212,14 @@ impl NodeFileWriter {
                 isolated_since: facts.isolated_since,
                 last_primary: facts.last_primary,
                 unchanged_since: facts.unchanged_since,
+                older: facts.older.map(|older| (facts.clock, older)),
             }));
         }
     }
 
     /// Sets the members that have ceased to serve before this node, and those that outlive it, for
-    /// the next [`Self::note`].
-    pub(crate) fn remember_stop(&self, cluster_state: &ClusterState) {
+    /// the next [`Self::note`]. `clock` is that of its snapshot.
+    pub(crate) fn remember_stop(&self, cluster_state: &ClusterState, clock: u64) {
         let stopped_earlier = cluster_state.stopped_members();
         let history = SnapshotHistory {
             outlived_by: cluster_state.outliving_members(),
@@ -227,6 +228,7 @@ impl NodeFileWriter {
             isolated_since: cluster_state.isolated_since(),
             last_primary: Some(cluster_state.dropped_roles()),
             unchanged_since: cluster_state.unchanged_since(),
+            older: cluster_state.older_slots().map(|older| (clock, older)),
         };
         let handed_over_since = cluster_state.handed_over_since();
         let indispensable = cluster_state.indispensable_joiners();

@@ -217,7 +217,7 @@ impl Snapshots {
         let lag = self.snapshot_lag(is_final);
         let ends_run = is_final && !self.cluster_state.has_unproved_copies();
         if ends_run {
-            self.node_file.remember_stop(&self.cluster_state);
+            self.node_file.remember_stop(&self.cluster_state, clock);
         }
         // The snapshot needs its ring. And a release that does not support the level in the node
         // file refuses to start, and so never reads the snapshot.
@@ -261,7 +261,10 @@ impl Snapshots {
                 _ if state.has_served() => SnapshotLag::Behind,
                 _ => self.disk.lag(),
             }
-        } else if !is_final || self.cluster_state.recovers_from_crash() {
+        } else if !is_final
+            || self.cluster_state.recovers_from_crash()
+            || self.cluster_state.older_slots().is_some()
+        {
             SnapshotLag::Behind
         } else if self.cluster_state.has_serving_peer() {
             SnapshotLag::Outlived
