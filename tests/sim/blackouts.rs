@@ -474,6 +474,29 @@ fn a_crash_before_a_host_with_a_new_disk_has_synced_loses_no_key() {
     });
 }
 
+/// The nodes keep their files, because the absent host has the second copies.
+#[test]
+fn a_crash_while_an_idle_cluster_waits_for_a_host_loses_no_key() {
+    check(|seed| {
+        for present in [&[0][..], &[0, 1]] {
+            let mut stage = Stage::start(seed, present.len() + 1, defaults);
+            stage.expect(0, "SET idle# old", "OK");
+            stage.stop_together(&stage.hosts());
+            for node in present {
+                stage.restart(*node);
+            }
+            stage.run_until("they serve", |stage| stage.serves_all(present));
+            stage.run_for(Duration::from_secs(3));
+            for node in present {
+                stage.crash(*node);
+            }
+            stage.hosts().into_iter().for_each(|node| stage.restart(node));
+            stage.settle();
+            stage.expect(0, "GET idle#", "old");
+        }
+    });
+}
+
 /// Stops n2, and lets the others take it off the ring, crash, and serve again.
 fn stage_with_forgotten_snapshot(seed: u64, has_saved: bool) -> Stage {
     let mut stage = Stage::start(seed, 3, serving);

@@ -208,11 +208,14 @@ impl Roles {
 
     /// Returns the slots of which a peer has a better copy, although this node's may be newer.
     pub(crate) fn surplus_copies(&self, view: &View) -> SlotSet {
-        let evidence = self.restart_evidence(view, true);
+        let mut evidence = self.restart_evidence(view, true);
+        let mut surplus = evidence.outranked_slots();
+        // A late member may set its snapshot aside as soon as a slot needs it.
+        let late = self.late_members();
+        evidence.peers.retain(|node, _| !late.contains_key(node));
         let has_replicas = view.table.facts.replicas > 1;
         let replica_slots = |node| has_replicas.then(|| view.placement.slots_of(node));
-        let mut surplus = evidence.former_slots(view.me, replica_slots);
-        surplus.union_with(&evidence.outranked_slots());
+        surplus.union_with(&evidence.former_slots(view.me, replica_slots));
         surplus.union_with(&evidence.overtaken_slots());
         surplus
     }
