@@ -252,28 +252,6 @@ fn an_old_host_that_joins_a_rebuilt_cluster_in_its_restart_reports_only_its_file
     });
 }
 
-#[test]
-fn the_copies_of_a_stopped_joining_node_outlast_the_crash_of_all_members() {
-    check(|seed| {
-        let mut stage = Stage::start(seed, 2, |config| config.peer.sync_rate = ByteSize(16 << 10));
-        stage.expect(
-            0,
-            &format!("SET page{{#}} old && SET ballast{{#}} {}", "x".repeat(8_000)),
-            "OK",
-        );
-        stage.add_node();
-        stage.run_for(Duration::from_secs(5));
-        stage.stop(2);
-        assert_eq!(stage.node(0).view().placement.members().len(), 2);
-        (0..2).for_each(|node| stage.crash(node));
-        stage.reconfigure(defaults);
-        (0..3).for_each(|node| stage.restart(node));
-        stage.settle();
-        assert!(stage.each(0, "GET page{#}").iter().any(|value| value == "old"));
-        stage.await_verdict("later writes may have been lost");
-    });
-}
-
 /// Stops both members while n2 joins, and lets it wait for longer than `cluster.ring_grace`.
 fn stage_with_lone_joiner(seed: u64) -> Stage {
     let mut stage = Stage::start(seed, 2, |config| config.peer.sync_rate = ByteSize(16 << 10));

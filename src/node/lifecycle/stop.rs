@@ -122,9 +122,6 @@ impl NodeState {
         self.send_clients_away().await;
         // The ring would give a paused node slots, and the others would drop their copies of them.
         let stays_off_ring = self.is_dispensable_joiner().await;
-        if stays_off_ring {
-            self.save_spare_copies().await;
-        }
         let leaves = self.config.cluster.on_stop == StopPolicy::Leave
             && !stays_off_ring
             && !self.address_watch.is_outdated()
@@ -150,17 +147,6 @@ impl NodeState {
             within(REPORT_GRACE, self.cluster_state.refresh_reports()).await;
         }
         is_joining() && !self.cluster_state.has_last_copies()
-    }
-
-    /// Saves the copies of a joining node, before its leave makes the primaries dismiss them. They
-    /// shorten its next sync, and may outlast the others. A failure is logged, and loses no key.
-    /// If the cluster stops too, its next start would not wait for that file.
-    async fn save_spare_copies(&self) {
-        let (state, view) = (&self.cluster_state, self.cluster_state.view());
-        let has_active_peer = view.others().any(|it| state.is_serving(&view, it.identity.node));
-        if has_active_peer && state.own_held() > 0 {
-            let _is_only_a_spare = self.save_final_snapshot(0, self.total_timeout()).await;
-        }
     }
 
     /// Hands all data over, if possible. Returns whether the node can leave without losing keys.
