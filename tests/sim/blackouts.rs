@@ -474,12 +474,14 @@ fn a_crash_before_a_host_with_a_new_disk_has_synced_loses_no_key() {
     });
 }
 
-/// The nodes keep their files, because the absent host has the second copies.
 #[test]
 fn a_crash_while_an_idle_cluster_waits_for_a_host_loses_no_key() {
     check(|seed| {
-        for present in [&[0][..], &[0, 1]] {
-            let mut stage = Stage::start(seed, present.len() + 1, defaults);
+        let three_copies: fn(&mut Config) = |config| config.cluster.replicas = 3;
+        for (present, configure) in
+            [(&[0, 1][..], three_copies), (&[0, 1], defaults), (&[0], defaults)]
+        {
+            let mut stage = Stage::start(seed, present.len() + 1, configure);
             stage.expect(0, "SET idle# old", "OK");
             stage.stop_together(&stage.hosts());
             for node in present {

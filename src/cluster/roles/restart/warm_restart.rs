@@ -314,7 +314,7 @@ impl Roles {
             && (!self.has_provisional_snapshot() || are_assigned_slots_served())
     }
 
-    /// Returns whether a slot's second copy is still to come, and neither this node nor a peer has
+    /// Returns whether a member or a slot's second copy is still to come, and no node has
     /// seen a write that the loaded snapshot lacks.
     pub(crate) fn is_snapshot_only_spare(&self) -> bool {
         let view = self.context.view();
@@ -322,11 +322,13 @@ impl Roles {
         let saved = |it: &OwnSnapshot| it.facts.clock.max(it.facts.newest_stamp);
         let clock = lock(&self.warm_restart.state).snapshot.as_ref().map_or(0, saved);
         let is_later = |node| self.stats.stat(node, StatId::NEWEST_WRITE) > Some(clock);
-        view.table.facts.replicas > 1
+        let lacks_copies = view.table.facts.replicas > 1
             && members.count() > 1
+            && !self.are_in_sync_elsewhere(self.own_report().in_sync);
+        // After a crash, an absent member would set its own file aside.
+        (lacks_copies || self.restart_wait(&view).is_some())
             && self.newest_write() <= clock
             && !view.peers().any(is_later)
-            && !self.are_in_sync_elsewhere(self.own_report().in_sync)
     }
 
     /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
