@@ -49,6 +49,25 @@ impl Witness {
     }
 }
 
+impl Evidence {
+    /// Returns the peers' least complete record of slots that have started without this node.
+    /// `clock` is that of its snapshot.
+    fn current_record(&self, clock: u64) -> Option<Resumption> {
+        // Roles would not do: one that is being handed over can be in no report of a round.
+        let mut in_sync = SlotSet::new();
+        for peer in self.peers.values() {
+            in_sync.union_with(&peer.in_sync);
+        }
+        let is_served = in_sync.len() == usize::from(SLOTS);
+        // A node that has been down may have stored a record from before this snapshot.
+        let records = self.peers.iter().filter_map(|(node, peer)| {
+            let is_current = self.has_resumed_apart(*node) || is_served && !peer.in_sync.is_empty();
+            peer.resumption.filter(|record| record.at > clock || is_current)
+        });
+        records.min_by_key(|record| record.complete_until)
+    }
+}
+
 /// Queries.
 impl Roles {
     /// Returns the stats from which the peers build this node's [`Witness`]. Those of 0 are absent.
@@ -344,19 +363,8 @@ impl Roles {
             self.confirm_empty_start();
         }
         let Some(OwnSnapshot { facts, .. }) = &evidence.snapshot else { return };
-        let clock = facts.clock;
         self.review_own_records(evidence, facts);
-        // Roles would not do: one that is being handed over can be in no report of a round.
-        let mut in_sync = SlotSet::new();
-        with_copies().for_each(|(_, peer)| in_sync.union_with(&peer.in_sync));
-        let is_served = in_sync.len() == usize::from(SLOTS);
-        // A node that has been down may have stored a record from before this snapshot.
-        let records = evidence.peers.iter().filter_map(|(node, peer)| {
-            let is_current =
-                evidence.has_resumed_apart(*node) || is_served && !peer.in_sync.is_empty();
-            peer.resumption.filter(|record| record.at > clock || is_current)
-        });
-        let record = records.min_by_key(|record| record.complete_until);
+        let record = evidence.current_record(facts.clock);
         let has_resumed = with_copies()
             .any(|(node, peer)| !peer.is_blank && !self.reports.last_primary(*node).is_empty());
         // Any member may have been in a majority that has served without this node.
