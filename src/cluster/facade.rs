@@ -47,7 +47,7 @@ use crate::registry::users::exchange::UserExchange;
 use crate::remote_clients::RemoteClients;
 use crate::roles::fence::FenceReason;
 use crate::roles::provisional::restart::SavedJournal;
-use crate::roles::restart::decision::{Decision, Rejection, SnapshotFacts};
+use crate::roles::restart::decision::{Decision, OlderSlots, Rejection, SnapshotFacts};
 use crate::roles::restart::released::{OutdatedSnapshot, SnapshotFate};
 use crate::roles::restart::wait::{RestartOptions, RestartWait};
 use crate::snapshot_requests::{SaveMode, SnapshotRequests};
@@ -451,7 +451,7 @@ impl ClusterState {
 
     /// Returns the slots that the snapshot of this node's stop takes over from the loaded one.
     #[doc(hidden)]
-    pub fn older_slots(&self) -> Option<crate::OlderSlots> {
+    pub fn older_slots(&self) -> Option<OlderSlots> {
         self.roles.warm_restart().older_slots()
     }
 

@@ -11,7 +11,8 @@ use chickadee_base::types::{
     ClusterFacts, ClusterId, Identity, MemberRecord, NodeId, NodeMeta, Phase, Zone,
 };
 use chickadee_cluster::{
-    ClusterOptions, ClusterParts, ClusterState, RestartOptions, SnapshotFacts, SnapshotLag,
+    ClusterOptions, ClusterParts, ClusterState, OlderSlots, RestartOptions, SnapshotFacts,
+    SnapshotLag,
 };
 use chickadee_peer::membership::service::{
     MemberCodec, MemberTable, MembersOptions, VersionedKeys,
@@ -147,8 +148,8 @@ impl Bootstrap {
                 &self.placed_members() - &stopped_earlier.clone().unwrap_or_default();
         }
         SnapshotFacts {
-            clock: history.older.as_ref().map_or(0, |(clock, _)| *clock),
-            older: history.older.map(|(_, older)| older),
+            clock: history.older.as_ref().map_or(0, |older| older.snapshot_clock),
+            older: history.older.map(|it| OlderSlots { clock: it.clock, slots: it.slots }),
             resumed_at: history.resumed_at,
             newest_stamp: history.newest_stamp,
             // A snapshot that is behind may be of a later run than that stop.

@@ -7,7 +7,6 @@ use std::ops::Range;
 use chickadee_base::types::{
     Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta, Phase, SlotSet, Trailer,
 };
-use chickadee_cluster::OlderSlots;
 use chickadee_peer::wire::member::Ancestry;
 use chickadee_peer::wire::split::Resumption;
 use serde::{Deserialize, Serialize};
@@ -54,8 +53,17 @@ pub(crate) struct SnapshotHistory {
     pub last_primary: Option<SlotSet>,
     /// The clock of the last write, if the run has only served the data of an earlier snapshot.
     pub unchanged_since: Option<u64>,
-    /// The clock of a snapshot, and the slots for which it does not hold.
-    pub older: Option<(u64, OlderSlots)>,
+    pub older: Option<StoredOlderSlots>,
+}
+
+/// The slots that a snapshot has taken over from an earlier one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredOlderSlots {
+    /// The clock of the snapshot that has them, which identifies it.
+    pub snapshot_clock: u64,
+    /// The clock of the earlier snapshot.
+    pub clock: u64,
+    pub slots: SlotSet,
 }
 
 /// Returns the record that stands for a member until it appears.

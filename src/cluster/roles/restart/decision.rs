@@ -37,7 +37,6 @@ use std::time::Duration;
 use chickadee_base::hlc;
 use chickadee_base::types::{NodeId, SLOTS, SlotSet};
 use chickadee_peer::wire::split::Resumption;
-use serde::{Deserialize, Serialize};
 
 use super::warm_restart::{LOADING, UNKNOWN_CLOCK};
 use crate::fault_injection::Rule;
@@ -56,7 +55,7 @@ pub enum SnapshotLag {
 }
 
 /// The slots that a snapshot has taken over from an earlier one, beside slots with later writes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub struct OlderSlots {
     /// The clock of the earlier snapshot.
     pub clock: u64,

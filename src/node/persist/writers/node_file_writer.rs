@@ -16,15 +16,15 @@ use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Phase, Trailer};
 use chickadee_base::{hlc, log};
-use chickadee_cluster::ClusterState;
 use chickadee_cluster::limits::CLOCK_RESERVE;
+use chickadee_cluster::{ClusterState, OlderSlots};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable, Members};
 use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::{Latch, lock};
 
 use crate::limits::STALL_TIMEOUT;
 use crate::persist::node_file::History;
-use crate::persist::stored_ring::{SnapshotHistory, StoredRing, placeholder};
+use crate::persist::stored_ring::{SnapshotHistory, StoredOlderSlots, StoredRing, placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 
 /// A handle that persists the state that must survive a restart.
@@ -113,6 +113,10 @@ fn record_members(
     }));
     ring.has_paused_member &= others().any(|it| it.is_placed() && it.identity.is_placeholder());
     ring.has_paused_member |= others().any(|it| it.identity.phase == Phase::Paused);
+}
+
+fn stored_older_slots(older: OlderSlots, snapshot_clock: u64) -> StoredOlderSlots {
+    StoredOlderSlots { snapshot_clock, clock: older.clock, slots: older.slots }
 }
 
 /// Returns the clock's *high-water mark* after the node has issued the timestamp `newest`. The mark
@@ -212,7 +216,7 @@ impl NodeFileWriter {
                 isolated_since: facts.isolated_since,
                 last_primary: facts.last_primary,
                 unchanged_since: facts.unchanged_since,
-                older: facts.older.map(|older| (facts.clock, older)),
+                older: facts.older.map(|older| stored_older_slots(older, facts.clock)),
             }));
         }
     }
@@ -228,7 +232,7 @@ impl NodeFileWriter {
             isolated_since: cluster_state.isolated_since(),
             last_primary: Some(cluster_state.dropped_roles()),
             unchanged_since: cluster_state.unchanged_since(),
-            older: cluster_state.older_slots().map(|older| (clock, older)),
+            older: cluster_state.older_slots().map(|older| stored_older_slots(older, clock)),
         };
         let handed_over_since = cluster_state.handed_over_since();
         let indispensable = cluster_state.indispensable_joiners();
