@@ -443,7 +443,7 @@ impl ClusterState {
             && own.kept_slots.is_empty()
     }
 
-    /// Returns whether a used snapshot still has the current data of slots that lack a replica.
+    /// Returns whether a used snapshot is still current, and a member or a second copy is missing.
     #[doc(hidden)]
     pub fn is_snapshot_only_spare(&self) -> bool {
         self.roles.is_snapshot_only_spare()

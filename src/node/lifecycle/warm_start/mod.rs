@@ -133,7 +133,7 @@ impl NodeState {
         }
     }
 
-    /// Removes a used file once it no longer stands in for a replica.
+    /// Removes a used file once it no longer stands in for a replica or an absent member.
     async fn discard_used_snapshot(&self) {
         let mut rounds = self.cluster_state.completed_rounds();
         while self.cluster_state.is_snapshot_only_spare() && !self.snapshots.are_kept() {
