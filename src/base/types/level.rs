@@ -8,16 +8,15 @@ use super::WallMillis;
 /// The level of the first release.
 pub const FIRST_LEVEL: u16 = 1;
 
-/// The oldest level at which this release runs: the newest of release 0.6.0.
-pub const OLDEST_LEVEL: u16 = 6;
+/// The oldest level at which this release runs.
+pub const OLDEST_LEVEL: u16 = 8;
 
-/// The level from which a node may send the messages that 0.6.0 does not understand.
-pub const LEVEL_SEVEN: u16 = 7;
+/// The newest level at which this release runs.
+pub const NEWEST_LEVEL: u16 = 8;
 
 /// The advice to an operator whose nodes run releases that cannot work together.
 pub const MISMATCH_REMEDY: &str = "Upgrade the node that runs the older release, or stop it. \
-    If its cluster is below level 6, upgrade through 0.6.0 and raise the level with `chickadee \
-    cluster upgrade`, or stop all nodes once and start them with this release.";
+    If its cluster is below level 8, stop all nodes once and start them with this release.";
 
 /// The level of a cluster, and the progress of an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

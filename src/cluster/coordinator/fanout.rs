@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use chickadee_base::limits::READ_AHEAD_MAX;
-use chickadee_base::types::level::LEVEL_SEVEN;
 use chickadee_base::types::{Instant, Slot};
 use chickadee_command::{CommandSpec, Merge, OwnedCommand, Property};
 use chickadee_peer::wire::envelope::Envelope;
@@ -79,7 +78,7 @@ impl Coordinator {
             parts,
             guards: VecDeque::new(),
             merged: ReplyMerger::new(merge, total, call.proto, call.reply_limit),
-            in_flight: PendingParts::new(self.context.level() >= LEVEL_SEVEN),
+            in_flight: PendingParts::default(),
             written: Vec::new(),
             node_share: node_share + node_share / 4 + 1,
             context: OperationContext { wants_ledger_age, ..context.clone() },

@@ -13,8 +13,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use chickadee_base::types::Slot;
-use chickadee_peer::wire::bundle::put;
-use chickadee_peer::wire::envelope::put_part;
 use chickadee_peer::wire::key_list;
 use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::operation::{OperationContext, OperationReply};
@@ -31,13 +29,12 @@ use crate::call::ordering::{OrderGuard, Route};
 use crate::limits::{BUNDLE_MAX, REFERENCED_VALUE_MIN};
 
 /// The parts whose replies are awaited.
+#[derive(Default)]
 pub(super) struct PendingParts {
     nodes: Vec<NodePart>,
     singles: FuturesUnordered<BoxFuture<'static, (CommandPart, OperationReply)>>,
     /// The number of slots in both.
     count: usize,
-    /// Whether the peers understand key lists. If not, each operation repeats the command.
-    has_lists: bool,
 }
 
 /// The slots of a command that go to one node in one call.
@@ -73,10 +70,6 @@ impl NodePart {
 }
 
 impl PendingParts {
-    pub(super) fn new(has_lists: bool) -> Self {
-        Self { nodes: Vec::new(), singles: FuturesUnordered::new(), count: 0, has_lists }
-    }
-
     /// Returns the number of slots.
     pub(super) const fn len(&self) -> usize {
         self.count
@@ -119,9 +112,7 @@ impl PendingParts {
         } else {
             let capacity = BUNDLE_MAX.min(length * expected).max(length);
             let mut bundle = Bundle::new(0, route.node, call.now, capacity);
-            if self.has_lists {
-                key_list::put_head(&mut bundle.request, slot_op, context);
-            }
+            key_list::put_head(&mut bundle.request, slot_op, context);
             self.nodes.push_mut(NodePart {
                 bundle,
                 accepts_replica: context.accepts_replica,
@@ -129,11 +120,7 @@ impl PendingParts {
                 unordered: Vec::with_capacity(if turn.is_none() { expected } else { 0 }),
             })
         };
-        if self.has_lists {
-            key_list::put_entry(&mut node.bundle.request, slot_op);
-        } else {
-            put(&mut node.bundle.request, |out| put_part(out, slot_op, context));
-        }
+        key_list::put_entry(&mut node.bundle.request, slot_op);
         node.bundle.has_long_part |= length >= REFERENCED_VALUE_MIN;
         match turn {
             Some(turn) => node.bundle.members.push(BundledCommand { spec: call.row, turn }),

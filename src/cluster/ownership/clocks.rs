@@ -41,7 +41,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::level::LEVEL_SEVEN;
 use chickadee_base::types::{Instant, MemberState, NodeId, Phase, StatId, WallMillis};
 use chickadee_system::runtime::clock::{Clock, SharedClock, SteadyClock};
 use chickadee_system::runtime::tasks::{Latch, lock};
@@ -348,9 +347,7 @@ impl Ownership {
         let system_time = WallMillis(own_time.0.saturating_add_signed(self.clocks.lead()));
         let ran_until = self.roles.warm_restart().ran_until();
         let restores_order = ran_until.is_some_and(|end| own_time < end && end <= system_time);
-        // Nodes of a lower level would keep the old time meanwhile.
-        view.table.level.current >= LEVEL_SEVEN
-            && (present.count() * 2 > members.count() || restores_order)
+        (present.count() * 2 > members.count() || restores_order)
             && answers.values().all(|offsets| agrees(offsets.system))
             && (is_young || serving.iter().any(has_followed))
     }

@@ -15,7 +15,7 @@
 
 use std::fmt;
 
-use chickadee_base::types::level::{LEVEL_SEVEN, OLDEST_LEVEL};
+use chickadee_base::types::level::{NEWEST_LEVEL, OLDEST_LEVEL};
 use chickadee_base::types::{ClusterName, Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -31,7 +31,7 @@ pub struct Protocols {
 
 impl Protocols {
     /// The versions that this release supports.
-    pub const OWN: Self = Self { oldest: OLDEST_LEVEL, newest: LEVEL_SEVEN };
+    pub const OWN: Self = Self { oldest: OLDEST_LEVEL, newest: NEWEST_LEVEL };
 
     /// Returns whether `version` is in the range.
     pub const fn speak(self, version: u16) -> bool {

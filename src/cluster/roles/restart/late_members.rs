@@ -23,7 +23,6 @@ use std::sync::{Arc, Mutex};
 use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::ring::Placement;
-use chickadee_base::types::level::LEVEL_SEVEN;
 use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Trailer};
 use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
@@ -203,9 +202,7 @@ impl Roles {
     /// Makes this node blank, unless a node serves data.
     pub(super) fn begin_empty_start(&self) {
         let serves_data = |node| self.reports.has_copies(node) && self.has_written_since(node, 1);
-        // A node of release 0.6.0 would not wait for this one to yield.
-        if self.context.level() >= LEVEL_SEVEN
-            && self.warm_restart.lag().is_none()
+        if self.warm_restart.lag().is_none()
             && !self.has_run_writes()
             && !self.context.view().peers().any(serves_data)
         {
