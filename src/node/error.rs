@@ -71,9 +71,6 @@ pub enum Error {
     /// classifies the text.
     #[error("{0}")]
     Command(String),
-    /// A value could not be encoded or decoded.
-    #[error("the value cannot be encoded or decoded as the requested type: {0}")]
-    Value(#[source] postcard::Error),
     /// The node was stopped.
     #[error("the node has stopped")]
     Stopped,
@@ -163,8 +160,7 @@ impl Error {
             | Self::Thread(_)
             | Self::LoadFailed
             | Self::LoadTimedOut
-            | Self::Json(_)
-            | Self::Value(_) => Outcome::Other,
+            | Self::Json(_) => Outcome::Other,
         }
     }
 }

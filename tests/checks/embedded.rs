@@ -42,11 +42,6 @@ async fn a_program_keeps_bytes_numbers_and_values() -> Result<(), Box<dyn Error>
     let left = cache.ttl("soon").await?;
     assert!(left.is_some_and(|left| left > Duration::from_hours(23)), "{left:?}");
 
-    let pair = ("Ada".to_owned(), vec![1_u32, 2, 3]);
-    cache.set_value("pair", &pair, None).await?;
-    assert_eq!(cache.get_value("pair").await?, Some(pair));
-    assert_eq!(cache.get_value::<u32>("absent").await?, None);
-
     assert!(cache.exists("once").await? && cache.delete("once").await?);
     assert!(!cache.exists("once").await? && !cache.delete("once").await?);
     node.shutdown().await;
@@ -62,8 +57,6 @@ async fn errors_describe_their_cause() -> Result<(), Box<dyn Error>> {
     let error = cache.increment("text", 1).await.expect_err("not a number");
     assert_eq!(error.to_string(), "ERR value is not an integer or out of range");
     assert_eq!(error.outcome(), Outcome::Other);
-    let error = cache.get_value::<(u64, String)>("text").await.expect_err("not such a value");
-    assert!(matches!(error, chickadee::Error::Value(_)), "{error}");
     assert!(matches!(cache.command(&[b"HELLO"]).await, Err(chickadee::Error::Command(_))));
     node.shutdown().await;
     node.stopped().await;

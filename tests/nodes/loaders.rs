@@ -316,7 +316,7 @@ async fn a_ttl_that_is_too_long_means_no_expiry() {
         a.get_or_load("1", ttl, || ready(Loaded::Ok(""))).await.unwrap();
         a.set_for("2", "", ttl).await.unwrap();
         a.set_many([("3", "")], Some(ttl)).await.unwrap();
-        a.set_value("4", "an unsized value", Some(ttl)).await.unwrap();
+        a.typed::<u8>("", ttl).set("4", &4).await.unwrap();
         assert!(a.set_if_absent_for("5", "", ttl).await.unwrap());
         a.set_for("6", "", TTL).await.unwrap();
         for key in ["5", "6", "missing"] {

@@ -16,8 +16,6 @@ use chickadee_system::runtime::buffer_pool::PooledBuffer;
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::tasks::TaskGroup;
 use futures_util::future::join_all;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::task::coop::consume_budget;
 
 use super::calls::{LibraryCalls, LibraryCommand};
@@ -285,43 +283,6 @@ impl Cache {
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<Duration>, Error> {
         let millis = number(self.command(&[b"PTTL", key.as_ref()]).await?)?;
         Ok(u64::try_from(millis).ok().map(Duration::from_millis))
-    }
-
-    /// Returns the decoded value of a key that was set by [`Cache::set_value`].
-    ///
-    /// **Prefer [`Cache::typed`].** This format, postcard, has no names. After a field or a variant
-    /// is added, removed or moved, an old value can be read as a wrong one, without an error. Nor
-    /// can it read `serde_json::Value`, untagged enums or fields with `skip_serializing_if`.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe.
-    pub async fn get_value<T: DeserializeOwned>(
-        &self,
-        key: impl AsRef<[u8]>,
-    ) -> Result<Option<T>, Error> {
-        let Some(bytes) = self.get(key).await? else { return Ok(None) };
-        postcard::from_bytes(&bytes).map(Some).map_err(Error::Value)
-    }
-
-    /// Sets a key to a serializable value. `ttl` works as in [`Cache::set_for`].
-    ///
-    /// **Prefer [`Cache::typed`]**, for the reasons that [`Cache::get_value`] gives.
-    ///
-    /// # Cancel safety
-    ///
-    /// A dropped call may still set the key, but never to a part of the value.
-    pub async fn set_value<T: Serialize + Sync + ?Sized>(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: &T,
-        ttl: Option<Duration>,
-    ) -> Result<(), Error> {
-        let bytes = postcard::to_stdvec(value).map_err(Error::Value)?;
-        match ttl {
-            Some(ttl) => self.set_for(key, bytes, ttl).await,
-            None => self.set(key, bytes).await,
-        }
     }
 
     /// Subscribes to the events of all keys in the cluster: writes, deletions, expiries and

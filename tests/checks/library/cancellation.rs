@@ -65,18 +65,16 @@ async fn dropped_calls_leave_whole_values_and_no_locks() -> TestResult {
         cache.set_for("b", "1", TIMEOUT * 10).now_or_never(),
         cache.set_if_absent("c", "1").now_or_never(),
         cache.increment("d", 1).now_or_never(),
-        cache.set_value("e", &b'1', None).now_or_never(),
         cache.set_many([("f", "1"), ("g", "1")], None).now_or_never(),
         cache.command(&[b"MSETNX", b"h", b"1", b"i", b"1"]).now_or_never(),
         cache.delete("j").now_or_never(),
         cache.get("a").now_or_never(),
         cache.get_many(["a", "b"]).now_or_never(),
-        cache.get_value::<u8>("e").now_or_never(),
         cache.exists("a").now_or_never(),
         cache.ttl("b").now_or_never(),
     ));
     let other = second.cache();
-    for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i"] {
+    for key in ["a", "b", "c", "d", "f", "g", "h", "i"] {
         until(async || Ok(other.exists(key).await?)).await?;
         assert_eq!(other.increment(key, 1).await?, 2, "{key}");
     }

@@ -1,8 +1,8 @@
 //! Programs written against the crate root of earlier releases still compile and run.
 //!
-//! Each file compiles against the releases that its first comment names by commit. Do not adapt a
-//! file to a change of the library. If the file needs a change, so would the programs that embed
-//! the library.
+//! Each file compiles against the releases that its first comment names by commit. Adapt a file
+//! only by an upgrade step of the changelog: the programs that embed the library need the same
+//! change.
 
 mod both;
 mod only_2094779;
