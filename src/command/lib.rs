@@ -28,8 +28,8 @@
 //!    `COMMAND` and the manual all read that row. Mark a write `REPEATABLE` only if running it
 //!    twice has the same result and reply. Replication needs no code: it sends the resulting
 //!    changes, not the command.
-//! 3. Give the row the first free number of the level that no release supports yet: level 7 begins
-//!    at 6000. The command is refused until the cluster has reached that level. Add it, in table
+//! 3. Give the row the first free number of the level that no release supports yet: level 9 begins
+//!    at 8000. The command is refused until the cluster has reached that level. Add it, in table
 //!    order, to the test `the_numbers_of_commands_that_travel_stay`.
 //! 4. If the command writes, name its keyspace event in the row, or the table does not compile.
 //!    Choose an existing [`Event`](chickadee_base::types::Event): a new variant would break the

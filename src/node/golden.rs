@@ -8,8 +8,8 @@ use std::time::Duration;
 use chickadee_base::golden::Golden;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, ClusterName, Generation, Identity, NodeId, Phase, StatId, Trailer,
-    WallMillis, Weight,
+    ClusterFacts, ClusterId, ClusterName, Generation, Identity, NodeId, Phase, Slot, SlotSet,
+    StatId, Trailer, WallMillis, Weight,
 };
 use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
 use chickadee_peer::wire::member::Stake;
@@ -21,7 +21,7 @@ use chickadee_system::tls::{FileSeal, Secret};
 
 use crate::lifecycle::start;
 use crate::persist::node_file::History;
-use crate::persist::stored_ring::{StoredRing, placeholder};
+use crate::persist::stored_ring::{SnapshotHistory, StoredOlderSlots, StoredRing, placeholder};
 use crate::persist::writers::key_file::KeyFile;
 use crate::persist::{
     Files, MemoryStorage, NodeFile, Owner, Seed, SnapshotHead, SnapshotReader, SnapshotWriter,
@@ -194,6 +194,32 @@ fn the_node_file_the_trailers_and_the_numbers_of_level_six_stay() {
         StatId::of_setting(0),
     ];
     golden.check_postcard("figures", &stats);
+    golden.finish();
+}
+
+#[test]
+fn the_stored_ring_of_level_seven_stays() {
+    let mut golden = Golden::open("level_seven");
+    let slots = |number| SlotSet::from_iter(Slot::new(number));
+    let snapshot = SnapshotHistory {
+        outlived_by: [NodeId(325)].into(),
+        resumed_at: 326,
+        newest_stamp: 327,
+        isolated_since: Some(328),
+        last_primary: Some(slots(329)),
+        unchanged_since: Some(330),
+        older: Some(StoredOlderSlots { snapshot_clock: 331, clock: 332, slots: slots(333) }),
+    };
+    let ring = StoredRing {
+        absence: Trailer(Some(Some(319..320))),
+        activated_at: Trailer(Some(321)),
+        last_loss: Trailer(Some(322)),
+        left_out: Trailer(Some([(NodeId(323), 324)].into())),
+        snapshot: Trailer(Some(snapshot)),
+        handed_over_since: Trailer(Some(334)),
+        ..stored_ring()
+    };
+    golden.check_postcard("stored-ring", &ring);
     golden.finish();
 }
 

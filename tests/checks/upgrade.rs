@@ -16,10 +16,10 @@ const KEYS: usize = 200;
 /// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-const OLD: Protocols = Protocols { oldest: 6, newest: 6 };
-const BOTH: Protocols = Protocols { oldest: 6, newest: 7 };
-const NEW: Protocols = Protocols { oldest: 7, newest: 7 };
-const OTHER: Protocols = Protocols { oldest: 8, newest: 8 };
+const OLD: Protocols = Protocols { oldest: 8, newest: 8 };
+const BOTH: Protocols = Protocols { oldest: 8, newest: 9 };
+const NEW: Protocols = Protocols { oldest: 9, newest: 9 };
+const OTHER: Protocols = Protocols { oldest: 10, newest: 10 };
 
 /// Starts a node that supports the given protocol versions.
 async fn started(
@@ -111,18 +111,18 @@ async fn a_cluster_goes_from_one_protocol_to_the_next_node_by_node() -> Result<(
         ready(&nodes).await?;
         serve(&nodes, &mut counted).await?;
     }
-    assert!(nodes.iter().all(|node| node.status().node.protocol == 7));
+    assert!(nodes.iter().all(|node| node.status().node.protocol == 9));
 
-    assert!(nodes.iter().all(|node| level(node) == 6), "a rollback is still possible");
+    assert!(nodes.iter().all(|node| level(node) == 8), "a rollback is still possible");
 
     // One more restart, without the grace period for rollbacks, so that the cluster level rises.
     nodes.remove(0).shutdown().await;
     let hasty = |config: &mut Config| config.cluster.upgrade_grace = Duration::ZERO;
     nodes.push(started_with("ada", folder.path(), BOTH, seed(&nodes[0]), hasty).await?);
     ready(&nodes).await?;
-    until(|| nodes.iter().all(|node| level(node) == 7)).await?;
+    until(|| nodes.iter().all(|node| level(node) == 9)).await?;
 
-    // At cluster level 7, a node that has dropped the older protocol version can join.
+    // At cluster level 9, a node that has dropped the older protocol version can join.
     nodes.push(started("dee", folder.path(), NEW, seed(&nodes[0])).await?);
     ready(&nodes).await?;
     serve(&nodes, &mut counted).await?;

@@ -1,41 +1,25 @@
-//! `DUMP` and `export` in a cluster that still has a node of the previous release.
+//! The way back to the previous release: `DUMP` and `export`.
 
-use crate::release::{cluster_of, released_program};
+use std::path::Path;
+
+use crate::release::{ask, cluster_of, released_program};
 use crate::support::PROGRAM;
 use crate::support::resp::{Reply, ok};
 
 #[test]
 #[ignore = "needs the previous release: tests/releases/run"]
-fn old_nodes_read_the_payloads_of_new_ones_and_both_are_exported() {
-    let mut cluster = cluster_of(&released_program(), 2);
-    assert_eq!(cluster.nodes[0].terminate(), Some(0));
-    cluster.nodes[0].program = PROGRAM.into();
-    cluster.nodes[0].start();
-    cluster.wait_settled(2);
-    let keys: Vec<String> = (0..20).map(|number| format!("set:{number}")).collect();
-    let mut new = cluster.client(0);
-    let mut old = cluster.client(1);
-    for key in &keys {
-        assert_eq!(new.run(&["SADD", key, key]), Reply::Int(1));
-        let Reply::Bulk(Some(payload)) = new.run(&["DUMP", key]) else { unreachable!("{key}") };
-        let copy = format!("copy:{key}");
-        assert_eq!(old.run(&[b"RESTORE", copy.as_bytes(), b"0", &payload]), ok());
-    }
-    let union = [vec!["SUNION".to_owned()], keys].concat();
-    for client in [&mut new, &mut old] {
-        let reply = client.run(&union);
-        assert!(matches!(&reply, Reply::Array(Some(all)) if all.len() == 20), "{reply:?}");
-    }
+fn the_previous_release_reads_the_payloads_and_the_export_of_this_one() {
+    let new = cluster_of(Path::new(PROGRAM), 1);
+    let old = cluster_of(&released_program(), 1);
+    let mut new_client = new.client(0);
+    let mut old_client = old.client(0);
+    assert_eq!(new_client.run(&["SADD", "set", "a", "b"]), Reply::Int(2));
+    let Reply::Bulk(Some(payload)) = new_client.run(&["DUMP", "set"]) else { unreachable!() };
+    assert_eq!(old_client.run(&[&b"RESTORE"[..], b"copy", b"0", &payload]), ok());
 
     let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("backup.rdb");
-    for node in &cluster.nodes {
-        let output = node.cli(&["export", path.to_str().unwrap()]);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let mut members = 0;
-        let read = chickadee::rdb::read_file(&std::fs::read(&path).unwrap(), &mut |record| {
-            members += usize::from(matches!(record, chickadee::rdb::Record::Item(_)));
-        });
-        assert_eq!((read, members), (Ok(()), 40));
-    }
+    let file = folder.path().join("backup.rdb");
+    ask(Path::new(PROGRAM), &new.nodes[0], &format!("export {}", file.display()));
+    ask(&released_program(), &old.nodes[0], &format!("import {}", file.display()));
+    assert_eq!(old_client.run(&["SINTERCARD", "2", "set", "copy"]), Reply::Int(2));
 }

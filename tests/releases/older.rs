@@ -1,22 +1,15 @@
-//! A node of this release meets a running cluster below level 6. It changes no file, forms no
+//! A node of this release meets a running cluster below level 8. It changes no file, forms no
 //! cluster, and names the remedy.
 
 use std::fs;
 
 use crate::release::{OLDEST_LEVEL, ask, cluster_level, released_program};
-use crate::stopped::{
-    LEVEL_FIVE, Seeding, assert_keys, assert_whole, files, filled_cluster, restarted,
-};
+use crate::stopped::{assert_keys, assert_whole, files, filled_cluster};
 use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 
-/// Starts three nodes of the released program below level 6. The first one has no seeds.
+/// Starts three nodes of the released program. The first one has no seeds.
 fn older_cluster() -> Cluster {
-    let cluster = filled_cluster(&released_program());
-    if cluster_level(&cluster.nodes[0]) < OLDEST_LEVEL {
-        return cluster;
-    }
-    drop(cluster);
-    restarted(&released_program(), LEVEL_FIVE, Seeding::Earlier)
+    filled_cluster(&released_program())
 }
 
 /// Starts a stopped node with this release, and asserts that it waits and says why.
@@ -28,10 +21,9 @@ fn start_and_assert_waiting(node: &mut Node) {
         node.status().filter(|status| status["uptime_seconds"].as_f64() > Some(7.0))
     });
     assert_eq!(status["ready"], false);
-    for remedy in ["upgrade through 0.6.0", "stop all nodes once"] {
-        assert!(status["verdict"]["advice"].as_str().unwrap().contains(remedy), "{status}");
-        node.wait_logged(remedy);
-    }
+    let remedy = "stop all nodes once";
+    assert!(status["verdict"]["advice"].as_str().unwrap().contains(remedy), "{status}");
+    node.wait_logged(remedy);
     assert_eq!(node.cli(&["form"]).status.code(), Some(1));
 }
 

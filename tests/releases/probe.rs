@@ -43,6 +43,7 @@ const OTHER_ROUTES: &[&str] =
 /// 403, which shows that the release has the route.
 const ACTIONS: &[&str] = &[
     "leave",
+    "leave/cancel",
     "form",
     "forget",
     "cluster",

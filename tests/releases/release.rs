@@ -11,7 +11,7 @@ use crate::support::{Cluster, Node, program_at, wait_for};
 pub(crate) const LONG_TIMEOUTS: &[&str] = &["client.op_timeout=30s", "peer.call_timeout=10s"];
 
 /// The level at which this release forms a cluster from the folders of a lower one.
-pub(crate) const OLDEST_LEVEL: u64 = 6;
+pub(crate) const OLDEST_LEVEL: u64 = 8;
 
 /// Returns the program of the previous release, which `tests/releases/build` has built.
 pub(crate) fn released_program() -> PathBuf {

@@ -22,8 +22,6 @@ use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 pub(crate) const FOLDER: &str = "cluster";
 /// That fixture of release 0.3.0.
 pub(crate) const LEVEL_THREE: &str = "948f281/cluster";
-/// That fixture of release 0.5.0.
-pub(crate) const LEVEL_FIVE: &str = "4597a9d/cluster";
 /// The fixture of three nodes of release 0.4.0 that stopped while their cluster was at level 3.
 pub(crate) const UNRAISED: &str = "unraised";
 /// The fixture of a node that wrote [`PROVISIONAL_KEY`] after the other two had crashed.
@@ -221,8 +219,10 @@ fn the_folders_of_4597a9d_keep_their_provisional_writes_with_and_without_gaps() 
 }
 
 #[test]
-fn the_folder_of_3a20b70_keeps_its_provisional_writes() {
-    assert_provisional_writes_are_kept(&format!("3a20b70/{PROVISIONAL}"));
+fn the_folders_of_levels_6_and_7_keep_their_provisional_writes() {
+    for release in ["3a20b70", "660eb4c"] {
+        assert_provisional_writes_are_kept(&format!("{release}/{PROVISIONAL}"));
+    }
 }
 
 fn assert_provisional_writes_are_kept(name: &str) {

@@ -38,7 +38,7 @@ const SEAL_BYTES: usize = 10;
 
 /// The reported reason why a key in a database that the cluster lacks is not copied.
 pub(super) const NO_SUCH_DATABASE: &str =
-    "the database is beyond `client.databases`, which allows up to 254 from cluster level 6";
+    "the database is beyond `client.databases`, which allows up to 254";
 
 pub(super) const STRING_TOO_LONG: &str = "a string exceeds `client.max_value_size`";
 

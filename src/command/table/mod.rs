@@ -1475,7 +1475,7 @@ mod tests {
     use super::*;
 
     /// A command added to a released level could be sent to nodes that do not know it. The figures
-    /// change only together with `OLDEST_LEVEL`, the highest level of the previous release.
+    /// change only together with `OLDEST_LEVEL`, which every member supports.
     #[test]
     fn released_levels_keep_their_numbers() {
         let first_free = OLDEST_LEVEL * spec::NUMBERS_PER_LEVEL;
@@ -1486,18 +1486,18 @@ mod tests {
 
     #[test]
     fn a_command_of_a_higher_level_says_so() {
-        let spec = CommandSpec { level: level_of(6000, Runs::Slot), ..*Id::Get.spec() };
-        assert_eq!(spec.check_level(|| 7), Ok(()));
-        let error = spec.check_level(|| 6).unwrap_err();
+        let spec = CommandSpec { level: level_of(8000, Runs::Slot), ..*Id::Get.spec() };
+        assert_eq!(spec.check_level(|| 9), Ok(()));
+        let error = spec.check_level(|| 8).unwrap_err();
         assert!(
-            error.starts_with("ERR 'get' needs cluster level 7, and the cluster is at level 6")
+            error.starts_with("ERR 'get' needs cluster level 9, and the cluster is at level 8")
         );
-        assert_eq!(level_of(6000, Runs::Node), 1);
+        assert_eq!(level_of(8000, Runs::Node), 1);
     }
 
     #[test]
     fn a_command_of_a_released_level_always_runs() {
-        let spec = CommandSpec { level: level_of(5999, Runs::Slot), ..*Id::Get.spec() };
+        let spec = CommandSpec { level: level_of(7999, Runs::Slot), ..*Id::Get.spec() };
         assert_eq!(spec.check_level(|| 0), Ok(()));
     }
 

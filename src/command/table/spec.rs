@@ -41,7 +41,7 @@ pub struct CommandSpec {
     pub subcommands: &'static [Self],
 }
 
-/// The size of each cluster level's range of command numbers. Level 7 starts at 6000.
+/// The size of each cluster level's range of command numbers. Level 9 starts at 8000.
 pub(super) const NUMBERS_PER_LEVEL: u16 = 1000;
 
 /// Returns the cluster level that a command needs. A command that involves no other node runs at

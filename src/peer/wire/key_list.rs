@@ -1,4 +1,4 @@
-//! Key lists: the bundles that carry one node's share of a command over many slots, from level 7.
+//! Key lists: the bundles that carry one node's share of a command over many slots.
 //!
 //! A list is `MARKER | head | entries`. The head is a part with the command's name and context, and
 //! no key. Each entry is a part with `slot u16 | term u16`, and then the arguments of that slot as

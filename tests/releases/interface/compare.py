@@ -1,11 +1,12 @@
 """Lists the promises of a released library that the current one breaks, and its new items.
 
-    compare.py RELEASED CURRENT [ADDED]
+    compare.py RELEASED CURRENT CHANGED [ADDED]
 
 The two folders have rustdoc's JSON output, one file for each crate. A promise is a line of text: a
 path exists, a function has a signature, an enum has no further variants. Every promise of the
-release must still be made. Structs may gain named fields. Lifetimes and the values of constants are
-not compared. If the file ADDED is given, it must name each new item.
+release must still be made, unless the file CHANGED names its item. Structs may gain named fields.
+Lifetimes and the values of constants are not compared. If the file ADDED is given, it must name
+each new item.
 """
 
 import json
@@ -303,9 +304,14 @@ class Library:
             yield f"{self.text(block['for'])} implements {self.text(trait)}"
 
 
+def item_name(promise: str) -> str:
+    """Returns the item that a promise is about."""
+    return promise.split()[0].rstrip(":")
+
+
 def item_names(promises: set[str]) -> set[str]:
     """Returns the items that the promises are about."""
-    return {it.split()[0].rstrip(":") for it in promises if " implements " not in it}
+    return {item_name(it) for it in promises if " implements " not in it}
 
 
 def main() -> int:
@@ -317,7 +323,8 @@ def main() -> int:
     promised = release.promises(with_hidden_members=len(release.crates) == 1)
     offered = current.promises(with_hidden_members=False)
     kept = current.promises(with_hidden_members=True)
-    broken = sorted(promised - kept)
+    changed = set(Path(sys.argv[3]).read_text().splitlines())
+    broken = sorted(it for it in promised - kept if item_name(it) not in changed)
     added = sorted(kept - promised)
     for promise in broken:
         print(f"released: {promise}")
@@ -326,7 +333,7 @@ def main() -> int:
                 print(f"     now: {other}")
     print(f"interface: {len(broken)} of {len(promised)} promises are broken")
     unlisted: set[str] = set()
-    for file in sys.argv[3:]:
+    for file in sys.argv[4:]:
         listed = set(Path(file).read_text().splitlines())
         unlisted = item_names(offered) - item_names(promised) - listed
         for name in sorted(unlisted):

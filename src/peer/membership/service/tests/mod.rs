@@ -168,7 +168,7 @@ impl Setup {
             phase: Phase::Joining,
             profile: GossipProfile::Lan,
             level: 0,
-            levels: Protocols::OWN,
+            levels: RELEASE,
             names: Arc::default(),
             cluster_id: None,
             ancestry: Ancestry::default(),
@@ -725,14 +725,16 @@ async fn a_change_elsewhere_meanwhile_is_noticed_and_the_later_ring_wins_everywh
     }
 }
 
-const NEWEST: u16 = Protocols::OWN.newest;
 const OLDEST: u16 = Protocols::OWN.oldest;
+const NEWEST: u16 = OLDEST + 1;
+/// The levels of the nodes in these tests. There are two, whatever this release supports.
+const RELEASE: Protocols = Protocols { oldest: OLDEST, newest: NEWEST };
 const PREVIOUS_RELEASE: Protocols = Protocols { oldest: 1, newest: OLDEST };
 
 /// Starts three nodes at the oldest level. The third supports `third`, the others all levels.
 async fn at_oldest_level(world: &World, third: Protocols) -> [Node; 3] {
     let setup = |id, levels| Setup { level: OLDEST, levels, ..Setup::new(id, &SEEDS) };
-    let setups = [setup(1, Protocols::OWN), setup(2, Protocols::OWN), setup(3, third)];
+    let setups = [setup(1, RELEASE), setup(2, RELEASE), setup(3, third)];
     let nodes = setups.map(|setup| world.start(setup));
     world.until(20, "three nodes are one cluster", || converged(&nodes)).await;
     nodes
@@ -745,7 +747,7 @@ fn level(node: &Node) -> u16 {
 #[tokio::test(start_paused = true)]
 async fn the_level_rises_at_all_nodes_after_the_grace_period() {
     let world = World::new();
-    let nodes = at_oldest_level(&world, Protocols::OWN).await;
+    let nodes = at_oldest_level(&world, RELEASE).await;
     world.until(5, "a time is set", || nodes[0].members.table().level.raise_at.is_some()).await;
     let took =
         world.until(130, "one raises it", || nodes.iter().any(|it| level(it) == NEWEST)).await;
@@ -771,7 +773,7 @@ async fn a_dead_member_of_an_older_release_holds_the_level_until_it_is_forgotten
 #[tokio::test(start_paused = true)]
 async fn a_dead_member_that_supported_the_level_does_not_hold_it() {
     let world = World::new();
-    let nodes = at_oldest_level(&world, Protocols::OWN).await;
+    let nodes = at_oldest_level(&world, RELEASE).await;
     world.until(5, "all are known", || nodes[0].members.table().level.raise_at.is_some()).await;
     world.crash(&nodes[2]);
     world.until(130, "it rises", || level(&nodes[0]) == NEWEST && level(&nodes[1]) == NEWEST).await;

@@ -1,16 +1,16 @@
-//! A cluster goes from the previous release to this one and back, node by node, under writes.
+//! A cluster goes from the previous release to this one by one stop of all nodes.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 
 use serde_json::Value;
 
-use crate::release::{LONG_TIMEOUTS, cluster_level, released_program, run};
+use crate::release::{LONG_TIMEOUTS, OLDEST_LEVEL, cluster_level, released_program};
 use crate::sessions;
+use crate::stopped::files;
 use crate::support::resp::Client;
-use crate::support::{Cluster, PROGRAM, WAIT_TIMEOUT, free_port, wait_for};
+use crate::support::{Cluster, Node, PROGRAM, WAIT_TIMEOUT, free_port, wait_for};
 use crate::workload::{USERS, Writer};
 
 const NODES: usize = 3;
@@ -23,8 +23,8 @@ fn connect(address: SocketAddr) -> Client {
     Client::try_connect_within(address, WAIT_TIMEOUT, WAIT_TIMEOUT).unwrap()
 }
 
-/// Restarts one node with `program`, while a writer uses each of the other nodes.
-fn replace(cluster: &mut Cluster, number: usize, program: &Path, writers: &[Writer]) {
+/// Restarts one node, while a writer uses each of the other nodes.
+fn restart(cluster: &mut Cluster, number: usize, writers: &[Writer]) {
     let others = (0..NODES).filter(|other| *other != number);
     let clients: Vec<Client> =
         others.map(|it| connect(cluster.nodes[it].address("client"))).collect();
@@ -44,7 +44,7 @@ fn replace(cluster: &mut Cluster, number: usize, program: &Path, writers: &[Writ
             for (writer, (_, thread)) in writers.iter().zip(&running) {
                 let goal = writer.rounds() + ROUNDS;
                 wait_for("the writes go on", || {
-                    assert!(!thread.is_finished(), "a write failed while n{number} was replaced");
+                    assert!(!thread.is_finished(), "a write failed while n{number} restarted");
                     (writer.rounds() >= goal).then_some(())
                 });
             }
@@ -52,7 +52,6 @@ fn replace(cluster: &mut Cluster, number: usize, program: &Path, writers: &[Writ
         wait_for_writes();
         assert_eq!(cluster.nodes[number].terminate(), Some(0));
         wait_for_writes();
-        program.clone_into(&mut cluster.nodes[number].program);
         cluster.nodes[number].start();
         cluster.wait_settled(NODES);
         wait_for_writes();
@@ -67,7 +66,7 @@ fn member_ids(cluster: &Cluster, number: usize) -> Vec<Value> {
 
 #[test]
 #[ignore = "needs the previous release: tests/releases/run"]
-fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
+fn a_cluster_keeps_every_write_through_one_stop_and_then_refuses_the_old_release() {
     let previous = released_program();
     let users = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&users, USERS).unwrap();
@@ -80,21 +79,39 @@ fn a_cluster_is_upgraded_and_rolled_back_without_a_failed_or_lost_write() {
     }
     cluster.wait_settled(NODES);
     let ids = member_ids(&cluster, 0);
-    let level = cluster_level(&cluster.nodes[0]);
     let writers = ["ada", "bob"].map(Writer::new);
-
-    for program in [Path::new(PROGRAM), &previous] {
-        let version: Value = serde_json::from_str(&run(program, &["version", "--json"])).unwrap();
-        for number in 0..NODES {
-            replace(&mut cluster, number, program, &writers);
-            let node = &cluster.nodes[number];
-            assert_eq!(node.status().unwrap()["node"]["version"], version["version"]);
-            assert_eq!(member_ids(&cluster, number), ids);
-            for writer in &writers {
-                writer.verify(&mut connect(node.address("client")));
-            }
-            assert_eq!(cluster_level(node), level);
-            cluster.nodes.iter().for_each(sessions::check);
-        }
+    for (writer, node) in writers.iter().zip(&cluster.nodes) {
+        let client = &mut connect(node.address("client"));
+        (0..ROUNDS).for_each(|_| writer.write_round(client));
     }
+
+    for node in &mut cluster.nodes {
+        assert_eq!(node.terminate(), Some(0));
+        node.program = PROGRAM.into();
+    }
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_settled(NODES);
+    for (number, node) in cluster.nodes.iter().enumerate() {
+        assert_eq!(cluster_level(node), OLDEST_LEVEL);
+        assert_eq!(member_ids(&cluster, number), ids);
+        for writer in &writers {
+            writer.verify(&mut connect(node.address("client")));
+        }
+        sessions::check(node);
+    }
+
+    // The values that the old release has written go on changing.
+    restart(&mut cluster, 0, &writers);
+    for writer in &writers {
+        writer.verify(&mut connect(cluster.nodes[0].address("client")));
+    }
+
+    let node = &mut cluster.nodes[1];
+    assert_eq!(node.terminate(), Some(0));
+    let before = files(&node.data());
+    node.program = previous;
+    node.start();
+    assert_eq!(node.wait_exit(), Some(2));
+    assert!(node.log().contains("belongs to a cluster at level"));
+    assert_eq!(files(&node.data()), before);
 }
