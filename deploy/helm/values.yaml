@@ -38,7 +38,7 @@ preStopSeconds: 5
 # The password of the clients. The default is a random one, which upgrades keep.
 password: ""
 # A Secret with the keys `secret` (from `chickadee keygen`) and `password`, instead of a generated one.
-# Set it if you deploy with `helm template` or Argo CD: they would generate a new secret each time.
+# `helm template` and Argo CD generate none, so their pods wait for this one, or for RELEASE-chickadee.
 # All its keys are files in /run/secrets, so it can also hold certificates and an ACL file.
 existingSecret: ""
 

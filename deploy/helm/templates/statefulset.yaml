@@ -6,6 +6,14 @@
 {{- with and .Release.IsInstall (include "chickadee.volumeShortfall" .) -}}
   {{- fail (print . ": raise it, or expand the existing claims and set skipSizeChecks") -}}
 {{- end -}}
+{{- /* A rolling update would hang at its first pod, which cannot join the older ones. */ -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+  {{- $version := dig "metadata" "labels" "app.kubernetes.io/version" $.Chart.AppVersion . -}}
+  {{- $hasNewImage := ne (first .spec.template.spec.containers).image (include "chickadee.image" $) -}}
+  {{- if and $hasNewImage (dig "status" "replicas" 0 .) (semverCompare "<0.8.0-0" $version) -}}
+    {{- fail (printf "pods of %s cannot share a cluster with this release: stop them first, as src/manual/upgrading.md describes. Without persistence, export the keys before that" $version) -}}
+  {{- end -}}
+{{- end -}}
 {{- /* The time to move a full node's data twice, over the network and the disk, at 20 MiB a second. */ -}}
 {{- $dataSeconds := div (include "chickadee.sizes" . | fromYaml).limit 10 -}}
 {{- $needsTmp := true -}}
