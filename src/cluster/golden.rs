@@ -11,7 +11,7 @@ use chickadee_base::resp::Reply;
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{
     ClusterFacts, ClusterId, Db, Event, Generation, Kind, NodeId, Phase, Slot, SlotSet, StatId,
-    Term, Version, Zone,
+    Term, Version, WallMillis, Zone,
 };
 use chickadee_command::lookups::Lookups;
 use chickadee_command::table::parse;
@@ -318,7 +318,7 @@ async fn the_numbers_that_nodes_agree_on_stay() {
 fn the_arguments_of_a_transaction_keep_their_bytes() {
     let mut golden = Golden::open("transaction");
     let version = Version { term: 0x0102, clock: 0x0304_0506_0708, origin: 0x090a_0b0c };
-    let seen = WatchedState { version, is_live: true };
+    let seen = WatchedState { version, is_live: true, valid_until: Some(WallMillis(0x0d0e)) };
     let db = Db::new(6).unwrap();
     let mut args = transaction::begin();
     transaction::put_watch(&mut args, db, Bytes::from("watched"), seen);

@@ -167,7 +167,7 @@ impl Keyspace for MemoryKeyspace<'_> {
     fn seen(&self, name: &[u8]) -> WatchedState {
         let owned = self.entries.get(&(self.db, name.to_vec()));
         let is_live = owned.is_some_and(|owned| owned.is_live(self.now));
-        WatchedState { version: Version::ZERO, is_live }
+        WatchedState::new(Version::ZERO, is_live)
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {

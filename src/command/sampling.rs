@@ -13,14 +13,6 @@ impl Sampler {
         Self(seed)
     }
 
-    /// Creates a generator whose seed is a deterministic hash of `parts`.
-    pub(super) fn of(parts: &[&[u8]]) -> Self {
-        let bytes = parts.iter().flat_map(|part| part.iter());
-        Self(bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-        }))
-    }
-
     /// Returns a position below `len`, or 0 if `len` is 0.
     pub(super) fn below(&mut self, len: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -84,7 +76,7 @@ mod tests {
 
     #[test]
     fn all_positions_are_equally_likely() {
-        let mut sampler = Sampler::of(&[b"key", b"7"]);
+        let mut sampler = Sampler::new(7);
         let mut hits = [0_u32; 10];
         for _ in 0..10_000 {
             let chosen = sampler.distinct(10, 3);

@@ -72,11 +72,9 @@ pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {
         [count] => Some(parse_count(count)?),
         _ => return Err(CommandError::Syntax),
     };
-    let now = call.keyspace.now().0.to_le_bytes();
-    let repeated = call.keyspace.spans_slots().then(|| Sampler::new(call.keyspace.random()));
+    let mut sampler = Sampler::new(call.keyspace.random());
     let set = call.keyspace.members(key)?;
     let length = set.len();
-    let mut sampler = repeated.unwrap_or_else(|| Sampler::of(&[key, &now, &length.to_le_bytes()]));
     let wanted = count.unwrap_or(1);
     let removed: Vec<Vec<u8>> = if wanted >= length {
         set.iter().map(<[u8]>::to_vec).collect()

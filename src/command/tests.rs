@@ -49,7 +49,7 @@ impl Keyspace for Memory {
     fn seen(&self, name: &[u8]) -> WatchedState {
         let entry = self.entries.get(&(Db::default(), name.to_vec()));
         let is_live = entry.is_some_and(|it| it.expires_at.is_none_or(|at| at >= self.now));
-        WatchedState { version: Version::ZERO, is_live }
+        WatchedState::new(Version::ZERO, is_live)
     }
 
     fn get(&mut self, name: &[u8]) -> Option<EntryView<'_>> {

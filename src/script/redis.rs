@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use chickadee_base::log;
-use chickadee_base::resp::Args;
+use chickadee_base::resp::{Args, double_text};
 use chickadee_command::REDIS_VERSION;
 
 use super::replies::{error_of, field, value_of};
 use super::texts::Sha;
-use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm, write_with};
+use crate::lua::{Arguments, Error, Library, Native, Outcome, Table, Text, Value, Vm};
 
 /// The work that a command adds to the interpreter's count of executed steps.
 const COMMAND_WORK: usize = 100;
@@ -16,8 +16,6 @@ const COMMAND_WORK: usize = 100;
 const REPLY_CAPACITY: usize = 256;
 /// Maximum bytes of a line that a script logs.
 const LINE_MAX: usize = 1_024;
-/// The significant digits of a number that is passed to a command.
-const DIGITS: usize = 17;
 
 /// Registers the table, and the handler for access to undefined globals.
 pub(super) fn add(library: &Library) {
@@ -134,7 +132,8 @@ fn words_of(vm: &Vm<'_>, arguments: Arguments<'_>) -> Result<Vec<Text>, &'static
     for number in 0..arguments.count {
         words.push(match vm.argument(arguments, number) {
             Value::Text(text) => text,
-            Value::Number(number) => write_with(number, DIGITS).into(),
+            // Adding 0 turns -0 into 0.
+            Value::Number(number) => double_text(number + 0.0).into(),
             _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
         });
     }

@@ -87,7 +87,7 @@ impl Shard {
     /// Begins or refreshes the span of a key that has not changed since the version `first`.
     #[doc(hidden)]
     pub fn begin_span(&mut self, place: &KeyPlace, state: WatchedState, first: Version) {
-        let WatchedState { version: last, is_live } = state;
+        let WatchedState { version: last, is_live, .. } = state;
         let term = self.header(place.slot()).copy.term();
         let hash = place.hash();
         let table = &mut self.watches;

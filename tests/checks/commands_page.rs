@@ -71,12 +71,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "A negative count is limited to 200,000. Like `HRANDFIELD` and `SPOP`, may choose the \
          small items of a large collection less often, if most others are far larger.",
     ),
-    ("spop", "Selects members by a hash of the key, the time and the size of the set."),
     (
         "blpop brpop blmpop bzpopmin bzpopmax bzmpop xread",
         "On the client port, keys of several slots are checked one after the other.",
     ),
-    ("xreadgroup xautoclaim", "Returns at most 10,000 entries of a stream."),
     (
         "xinfo|consumers xinfo|stream",
         "A new primary does not know when a consumer last made an empty read. \

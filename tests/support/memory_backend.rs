@@ -166,7 +166,7 @@ impl Backend for Memory {
         let live = self.keys(db);
         let seen = names.into_iter().map(|key| {
             let is_live = live.iter().any(|known| *known == *key);
-            WatchedKey { db, seen: WatchedState { version: Version::ZERO, is_live }, key }
+            WatchedKey { db, seen: WatchedState::new(Version::ZERO, is_live), key }
         });
         let seen = seen.collect();
         Box::pin(async move { Ok(seen) })

@@ -411,9 +411,8 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// The magnitude below which a whole number is always written without an exponent. Up to here,
-/// Redis 7.0 and Redis 8 agree.
-const WHOLE_MAX: f64 = 1e17;
+/// The magnitude up to which a whole number is written with all its digits: 2^62.
+const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 /// The number of trailing zeros up to which a large number is written without an exponent.
 const ZEROS_MAX: i32 = 7;
 /// A fraction with fewer decimal places than this is always written without an exponent.
@@ -427,7 +426,7 @@ pub fn double_text(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "inf".to_owned() } else { "-inf".to_owned() };
     }
-    if value != 0.0 && value.abs() < WHOLE_MAX && value.fract() == 0.0 {
+    if value != 0.0 && value.abs() <= WHOLE_MAX && value.fract() == 0.0 {
         #[expect(clippy::cast_possible_truncation, reason = "it is a whole number that fits")]
         return itoa::Buffer::new().format(value as i64).to_owned();
     }
@@ -439,7 +438,7 @@ pub fn double_text(value: f64) -> String {
     // The power of ten of the last digit.
     let last = exponent - digits + 1;
     let is_plain = if last >= 0 {
-        exponent < digits + ZEROS_MAX || value.abs() < WHOLE_MAX
+        exponent < digits + ZEROS_MAX
     } else {
         last > -PLACES_MAX || exponent.abs() < 4
     };
@@ -465,7 +464,9 @@ mod tests {
             (1e15, "1000000000000000"),
             (5e15, "5000000000000000"),
             (-1e16, "-10000000000000000"),
-            (1e17, "1e+17"),
+            (1e17, "100000000000000000"),
+            (WHOLE_MAX, "4611686018427387904"),
+            (9e18, "9e+18"),
             (123_456_789_012_345_680_000.0, "123456789012345680000"),
             (1.5e-7, "1.5e-7"),
             (0.000_001, "0.000001"),

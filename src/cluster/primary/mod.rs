@@ -25,6 +25,7 @@ mod peer_operations;
 pub(super) mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use peer_operations::PeerOperations;
 
@@ -45,6 +46,8 @@ pub(super) struct Primary {
     replication: Arc<Replication>,
     usage: Arc<Usage>,
     key_locks: Arc<KeyLocks>,
+    /// The count of random numbers drawn, which makes those of one millisecond differ.
+    draws: AtomicU64,
 
     /// The count of operations received from other nodes.
     pub(super) peer_operations: PeerOperations,
@@ -67,6 +70,7 @@ impl Primary {
             replication: Arc::clone(replication),
             usage: Arc::clone(usage),
             key_locks: Arc::clone(key_locks),
+            draws: AtomicU64::new(0),
             peer_operations: PeerOperations::default(),
         })
     }

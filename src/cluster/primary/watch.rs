@@ -2,7 +2,8 @@
 //!
 //! `WATCH` records the version of a key. `EXEC` compares that with the key's last change, which the
 //! primary reports with the lock. The watch of a missing key records the time in place of a
-//! version. The key has changed if it may have had a value after that time.
+//! version. The key has changed if it may have had a value after that time. The watch of a hash
+//! also records when its next field expires.
 //!
 //! As in Redis, *silent writes* do not count: deleting a missing key, `XSETID`, and the commands of
 //! consumer groups. A primary tracks them for at least the last 224 watches of missing keys and
@@ -25,8 +26,8 @@
 //! `PFCOUNT` in the value, as Redis does, because a replica could then not answer it.
 
 use chickadee_base::hlc::DRAG_MAX_MILLIS;
-use chickadee_base::types::{Kind, Version, WallMillis};
-use chickadee_command::WatchedState;
+use chickadee_base::types::{BodyRef, Kind, Version, WallMillis};
+use chickadee_command::{WatchedState, collections};
 use chickadee_store::{EntryRef, KeyPlace, Shard};
 
 use crate::observers::field_expiry::is_visible;
@@ -34,7 +35,7 @@ use crate::observers::field_expiry::is_visible;
 /// Returns the state of a key that has this entry.
 pub(crate) fn state_of(entry: Option<EntryRef<'_>>, now: WallMillis) -> WatchedState {
     let version = entry.map_or(Version::ZERO, EntryRef::version);
-    WatchedState { version, is_live: entry.is_some_and(|entry| is_visible(entry, now)) }
+    WatchedState::new(version, entry.is_some_and(|entry| is_visible(entry, now)))
 }
 
 /// Returns the version after which a key in this state is known to have had only silent writes.
@@ -54,7 +55,13 @@ pub(crate) fn is_unchanged(
     now: WallMillis,
 ) -> bool {
     let state = state_of(shard.look(place), now);
-    state.continues(watched, last_change(shard, place, state))
+    state.continues(watched, last_change(shard, place, state), now)
+}
+
+/// Returns the earliest expiry among the live fields of a hash.
+fn next_field_expiry(entry: EntryRef<'_>, now: WallMillis) -> Option<WallMillis> {
+    let BodyRef::Collection(Kind::Hash, blocks) = entry.body() else { return None };
+    collections::next_expiry(blocks, now)
 }
 
 /// Starts the watch of a key, and returns the state that `EXEC` will present.
@@ -62,7 +69,8 @@ pub(super) fn begin(shard: &mut Shard, place: &KeyPlace, now: WallMillis) -> Wat
     let entry = shard.look(place);
     let state = state_of(entry, now);
     if state.is_live && entry.and_then(EntryRef::kind) != Some(Kind::Stream) {
-        return state;
+        let valid_until = entry.and_then(|entry| next_field_expiry(entry, now));
+        return WatchedState { valid_until, ..state };
     }
     let first = last_change(shard, place, state);
     shard.begin_span(place, state, first);

@@ -270,12 +270,12 @@ impl BaseValue {
 
     /// Returns the state that `WATCH` compares.
     pub(crate) const fn seen(&self) -> WatchedState {
-        WatchedState { version: self.version, is_live: self.head.is_some() }
+        WatchedState::new(self.version, self.head.is_some())
     }
 
     /// Returns whether the key has had no write that counts since a watch began.
-    pub(super) fn is_unchanged_since(&self, watched: WatchedState) -> bool {
-        self.seen().continues(watched, self.last_change)
+    pub(super) fn is_unchanged_since(&self, watched: WatchedState, now: WallMillis) -> bool {
+        self.seen().continues(watched, self.last_change, now)
     }
 
     /// Returns the description of the value; `None` if the key had no live value.

@@ -349,11 +349,12 @@ impl<'d> WriteBuffer<'d> {
     pub(super) fn has_changed(&mut self, name: &[u8], watched: WatchedState) -> bool {
         // Only this first access can count as a use for the commands that follow.
         let position = self.position(name, true);
+        let now = self.options.now;
         let entry = &mut self.entries[position];
         entry.is_read = true;
         entry.is_watched = true;
         entry.is_changed
-            || entry.base.as_deref().is_some_and(|base| !base.is_unchanged_since(watched))
+            || entry.base.as_deref().is_some_and(|base| !base.is_unchanged_since(watched, now))
     }
 
     /// Must be called before each command.

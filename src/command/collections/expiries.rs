@@ -31,6 +31,13 @@ pub(super) fn count_expired(blocks: BlocksRef<'_>, now: WallMillis) -> usize {
     index.position_from_start(locate(index, now.0)).saturating_sub(1)
 }
 
+/// Returns the earliest expiry that has not passed by `now`.
+pub(super) fn first_from(blocks: BlocksRef<'_>, now: WallMillis) -> Option<WallMillis> {
+    let index = Sequence::new(blocks, SHAPE);
+    let first = index.from(index.at_item(locate(index, now.0))).next()?;
+    Some(WallMillis(time_of(&first)))
+}
+
 /// Creates the index from the expiries of all fields.
 pub(super) fn build(blocks: &mut dyn BlocksMut, mut times: Vec<u64>) {
     times.push(0);

@@ -52,6 +52,18 @@ pub fn has_ended(blocks: BlocksRef<'_>, now: WallMillis) -> bool {
     hash.is_timed() && hash.is_empty()
 }
 
+/// Returns the earliest expiry among the live fields of a hash.
+pub fn next_expiry(blocks: BlocksRef<'_>, now: WallMillis) -> Option<WallMillis> {
+    let hash = HashRef::new(blocks, 0, now);
+    if hash.is_indexed() {
+        expiries::first_from(blocks, now)
+    } else if hash.is_timed() {
+        hash.iter_timed().filter_map(|field| field.expires_at).min()
+    } else {
+        None
+    }
+}
+
 impl<'a> HashRef<'a> {
     /// Interprets `blocks` as a hash. `seed` is the cluster's hash seed.
     pub fn new(blocks: BlocksRef<'a>, seed: u64, now: WallMillis) -> Self {

@@ -46,7 +46,7 @@ mod table;
 mod tests;
 
 use chickadee_base::types::{BLOCK, BlocksRef, Kind};
-pub use hash::{HashMut, HashRef, has_ended};
+pub use hash::{HashMut, HashRef, has_ended, next_expiry};
 pub use list::{ListMut, ListRef, Popped};
 pub use members::Scanned;
 pub(crate) use sample::Draw;

@@ -13,7 +13,7 @@ use crate::error::CommandError;
 use crate::keyspace::{Keyspace, Value};
 use crate::limits::SLOT_REPLY_MAX;
 use crate::number::parse_integer;
-use crate::sorted_set::score::lenient_score;
+use crate::sorted_set::score::parse_score;
 use crate::table::Id;
 
 const NOT_A_NUMBER: CommandError =
@@ -124,7 +124,7 @@ impl<'a> SortOptions<'a> {
 
 fn weight_of(text: &[u8]) -> Result<f64, CommandError> {
     // Adding 0 makes -0 equal to 0.
-    Ok(lenient_score(text).ok_or(NOT_A_NUMBER)? + 0.0)
+    Ok(parse_score(text).map_err(|_| NOT_A_NUMBER)? + 0.0)
 }
 
 /// Returns whether a request has a pattern that names other keys.

@@ -68,13 +68,8 @@ fn hexadecimal(text: &str) -> Option<Rounded> {
     (!number.is_nan()).then_some(Rounded { number, is_in_range })
 }
 
-/// Like `parse_score`, but white space may precede the number, and the empty string is 0. This is
-/// for the arguments that Redis passes to `strtod` without checking for those two cases.
-pub(crate) fn lenient_score(text: &[u8]) -> Option<f64> {
-    lenient_rounded(text)?.in_range()
-}
-
-/// Like `lenient_score`, but accepts a number of any magnitude.
+/// Like `rounded`, but white space may precede the number, and the empty string is 0. Redis passes
+/// the bounds of a range to `strtod` without checking for those two cases.
 fn lenient_rounded(text: &[u8]) -> Option<Rounded> {
     let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
     if text.is_empty() {
@@ -143,7 +138,7 @@ mod tests {
             ("0x1p-5000", 0.0),
         ] {
             assert_eq!(score_bound(text.as_bytes(), true), Ok(Bound::Score(number)), "{text}");
-            assert_eq!(lenient_score(text.as_bytes()), None, "{text}");
+            assert_eq!(score(text.as_bytes()), None, "{text}");
         }
         assert_eq!(score_bound(b"nan", true), Err(NOT_A_SCORE));
     }

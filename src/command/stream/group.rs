@@ -12,7 +12,7 @@ use crate::error::CommandError;
 use crate::number::parse_integer;
 use crate::stream::answer_one;
 use crate::stream::id::{parse_end, parse_id, text_of};
-use crate::stream::read::{DELIVERED_MAX, GroupConsumer};
+use crate::stream::read::GroupConsumer;
 use crate::table::Id;
 
 /// The number of entries that `XAUTOCLAIM` examines for each entry that it may claim.
@@ -437,7 +437,7 @@ pub(crate) fn auto_claim(call: &mut Call<'_, '_>) -> CommandResult {
                 let few = CommandError::Refused("ERR COUNT must be > 0");
                 let wanted = parse_integer(text).ok().and_then(|count| usize::try_from(count).ok());
                 let wanted = wanted.filter(|count| (1..=CLAIM_COUNT_MAX).contains(count));
-                count = wanted.ok_or(few)?.min(DELIVERED_MAX);
+                count = wanted.ok_or(few)?;
                 rest
             }
             _ => return Err(CommandError::Syntax),

@@ -19,10 +19,6 @@ use crate::table::Id;
 use crate::table::parse::streams;
 use crate::table::spec::CommandSpec;
 
-/// The maximum number of entries that one command delivers to a consumer from each stream. The
-/// limit exists because the command blocks other clients while it runs.
-pub(crate) const DELIVERED_MAX: usize = 10_000;
-
 /// The maximum timeout in milliseconds: about nine thousand years.
 const TIMEOUT_MAX_MILLIS: u64 = 1 << 48;
 
@@ -269,7 +265,6 @@ impl<'a> StreamRead<'a> {
             return Ok(None);
         };
         let key = self.key;
-        let max = max.min(DELIVERED_MAX);
         let EntrySelection::After(id) = self.selection else {
             let entries: Vec<_> = entries_after(stream, group.last).take(max).collect();
             let new = entries.iter().map(|(id, _)| *id).collect();
@@ -285,6 +280,9 @@ impl<'a> StreamRead<'a> {
         call.reply.array(redelivered.len());
         for (id, _) in &redelivered {
             answer_one(*id, stream.entry(*id), call.reply);
+            if call.reply.is_over() {
+                return Ok(None);
+            }
         }
         redelivered.retain(|(id, _)| stream.entry(*id).is_some());
         Ok((!redelivered.is_empty()).then_some(Delivery {

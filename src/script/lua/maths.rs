@@ -7,9 +7,13 @@ use super::library::Library;
 use super::value::{Native, NativeFn, Value};
 use super::vm::{Arguments, Outcome, Vm};
 
-/// The constants of the linear congruential generator (Knuth's MMIX).
-const MULTIPLIER: u64 = 6_364_136_223_846_793_005;
-const INCREMENT: u64 = 1_442_695_040_888_963_407;
+/// The constants of POSIX's `lrand48`, which Redis uses. A script that seeds it, for example to put
+/// users into groups, therefore gets the same numbers here.
+const MULTIPLIER: u64 = 0x0005_deec_e66d;
+const INCREMENT: u64 = 0xb;
+const STATE_MASK: u64 = (1 << 48) - 1;
+/// The bits of the state below a seed.
+const SEED_PADDING: u64 = 0x330e;
 
 macro_rules! of_one {
     ($(($name:literal, $function:expr)),+) => {
@@ -149,7 +153,7 @@ fn modf(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 /// Sets the state of `math.random`.
 pub(super) fn seed_random(generator: &Native, seed: u64) {
     if let Some(state) = generator.upvalues.borrow_mut().first_mut() {
-        *state = Value::Number(f64::from_bits(seed));
+        *state = Value::Number(f64::from_bits(seed & STATE_MASK));
     }
 }
 
@@ -157,11 +161,10 @@ pub(super) fn seed_random(generator: &Native, seed: u64) {
 fn draw(generator: &Native) -> f64 {
     let mut kept = generator.upvalues.borrow_mut();
     let Some(Value::Number(state)) = kept.first_mut() else { return 0.0 };
-    let next = state.to_bits().wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT);
+    let next = state.to_bits().wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
     *state = f64::from_bits(next);
-    #[expect(clippy::cast_precision_loss, reason = "53 bits fit")]
-    let drawn = (next >> 11) as f64;
-    drawn / 2_f64.powi(53)
+    let drawn = i32::try_from(next >> 17).expect("31 bits remain");
+    f64::from(drawn % i32::MAX) / f64::from(i32::MAX)
 }
 
 fn random(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
@@ -184,12 +187,12 @@ fn random(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn seed(vm: &mut Vm<'_>, arguments: Arguments<'_>) -> Outcome {
-    let seed = vm.number(arguments, 0)?;
+    let number = vm.number(arguments, 0)?;
+    // As in C, only the low 32 bits count, and they are 0 for a number beyond 64 bits.
+    #[expect(clippy::cast_possible_truncation, reason = "the fraction is dropped on purpose")]
+    let whole = if number.abs() < 2_f64.powi(63) { number as i64 } else { 0 };
     if let Some(Value::Native(generator)) = arguments.native.upvalues.borrow().first() {
-        if let Some(state) = generator.upvalues.borrow_mut().first_mut() {
-            *state = Value::Number(seed);
-        }
-        draw(generator);
+        seed_random(generator, (whole.cast_unsigned() << 16) | SEED_PADDING);
     }
     Ok(())
 }

@@ -166,16 +166,71 @@ fn arguments_at_their_limits() {
     });
 }
 
-/// Redis 8 refuses leading white space, which Redis 7 accepts.
 #[test]
-fn sort_reads_numbers_as_redis_7_does() {
-    in_each_mode(Server::Redis7, |pair| {
-        for number in [" 1", "\t2", "1 ", " ", ""] {
+fn sort_refuses_what_is_no_number() {
+    in_each_mode(Server::Redis8, |pair| {
+        for number in [" 1", "\t2", "1 ", " ", "", "0x10"] {
             compare(pair, "del list; rpush list 1.5");
             pair.same(&[b"rpush", b"list", number.as_bytes()], "");
             compare(pair, "sort list");
         }
     });
+}
+
+#[test]
+fn scripts_store_and_draw_the_numbers_of_redis_8() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 1) else { return };
+    let numbers = "19.99 0.1 1/3 1e17 2^62 2^62+1024 -(2^62) 9e18 1e21 1e-5 1.5e-7 0*-1 1/0";
+    for number in numbers.split(' ') {
+        compare(&mut pair, &format!("eval return(redis.call('set','k',{number})) 0; get k"));
+        compare(
+            &mut pair,
+            &format!("eval return(redis.call('zadd','z',{number},1)) 0; zscore z 1"),
+        );
+    }
+    for seed in "0 1 -1 1.9 2^31 2^32+5 1700000000123 1e30".split(' ') {
+        let draws = "{tostring(math.random()),math.random(4),math.random(-5,1e6)}";
+        compare(&mut pair, &format!("eval math.randomseed({seed})return{draws} 0"));
+    }
+}
+
+#[test]
+fn a_group_delivers_and_claims_as_many_entries_as_were_asked_for() {
+    in_each_mode(Server::Redis8, |pair| {
+        let fill = "for id = 1, 22000 do redis.call('xadd', KEYS[1], id, 'f', 'v') end";
+        pair.same(&[b"eval", fill.as_bytes(), b"1", b"s"], "");
+        compare(
+            pair,
+            "xgroup create s g 0; xreadgroup group g c count 11000 streams s >
+             xreadgroup group g c streams s >; xreadgroup group g c streams s 0
+             xautoclaim s g d 0 0 count 11000 justid; xpending s g",
+        );
+    });
+}
+
+/// Each draw of one script, transaction or millisecond is a new one, also from an unchanged set.
+#[test]
+fn a_repeated_spop_takes_every_member() {
+    let Some(mut pair) = Pair::against(Server::Redis8, 1) else { return };
+    let script = "local seen, count = {}, 0 \
+        for _ = 1, 500 do \
+            local member = redis.call('spop', KEYS[1]) \
+            redis.call('sadd', KEYS[1], member) \
+            if not seen[member] then seen[member] = true count = count + 1 end \
+        end return count";
+    compare(&mut pair, "sadd s a b c d");
+    pair.same(&[b"eval", script.as_bytes(), b"1", b"s"], "");
+
+    let client = &mut pair.chickadee;
+    ask(client, "multi");
+    for _ in 0..200 {
+        ask(client, "spop s");
+        ask(client, "sadd s a b c d");
+    }
+    let Reply::Array(replies) = ask(client, "exec") else { panic!("the transaction has failed") };
+    for member in ["a", "b", "c", "d"] {
+        assert!(replies.contains(&Reply::bulk(member)), "{member} is never taken");
+    }
 }
 
 #[test]

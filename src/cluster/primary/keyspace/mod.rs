@@ -16,6 +16,8 @@ mod uses;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use std::sync::atomic::Ordering;
+
 use change::ChangeOutcome;
 use chickadee_base::hlc::wall_of;
 use chickadee_base::limits::REPLY_LIMIT_MIN;
@@ -38,6 +40,7 @@ use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
 use uses::PendingUse;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Primary, watch};
 use crate::call::operation::{Operation, ReplyTo};
@@ -736,8 +739,8 @@ impl Keyspace for SlotKeyspace<'_> {
     }
 
     fn random(&mut self) -> u64 {
-        let reads = self.shard.reads();
-        (reads.hits ^ reads.misses.rotate_left(32)).wrapping_add(self.now.0 << 20)
+        let draw = self.primary.draws.fetch_add(1, Ordering::Relaxed);
+        xxh3_64_with_seed(&draw.to_le_bytes(), self.now.0)
     }
 
     fn overwrite(

@@ -181,3 +181,20 @@ async fn a_watch_does_not_follow_a_wrong_clock() {
     cluster.run_all("set B 1,del B").await;
     assert_eq!(cluster.commits(&watched).await, ABORTED);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hash_changes_when_one_of_its_fields_expires() {
+    // The large hash has an index of its expiries.
+    for fields in [0, 2_000] {
+        let cluster = Cluster::new();
+        let others: Vec<String> = (0..fields).map(|field| format!(" field{field} value")).collect();
+        cluster.run_all(&format!("hset B soon 1 later 2 never 3{}", others.concat())).await;
+        cluster.run_all("hpexpire B 10000 fields 1 soon,hpexpire B 60000 fields 1 later").await;
+        let watched = cluster.watch_key().await;
+        assert_eq!(cluster.commits(&watched).await, COMMITTED, "{fields}");
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        assert_eq!(cluster.commits(&watched).await, ABORTED, "{fields}");
+        let watched = cluster.watch_key().await;
+        assert_eq!(cluster.commits(&watched).await, COMMITTED, "{fields}");
+    }
+}
