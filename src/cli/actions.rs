@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use chickadee_base::types::units::{format_span, parse_span};
-use chickadee_base::types::{ClusterId, Phase};
-use chickadee_node::admin::status::{Left, ReloadReport};
+use chickadee_base::types::{ByteSize, ClusterId, Phase};
+use chickadee_node::admin::status::{LeaveForecast, Left, ReloadReport};
 use chickadee_system::config::keys;
 use serde_json::Value;
 
@@ -25,6 +25,31 @@ const HANG_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How often the node is polled until it has started to leave.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const FORECAST_PATH: &str = "/v1/leave/forecast";
+
+/// Describes what a leave would cost; `None` if the node's copies fit into the others.
+fn describe_forecast(forecast: &LeaveForecast) -> Option<String> {
+    let nodes = forecast.short_nodes.join(", ");
+    let missing = ByteSize(forecast.missing_bytes);
+    let effect = match forecast.evicted_keys {
+        0 => "writes would be refused".to_owned(),
+        keys => format!("up to {keys} keys would be evicted"),
+    };
+    let lack = format!("the copies of this node need {missing} more memory at {nodes}: {effect}");
+    (!nodes.is_empty()).then_some(lack)
+}
+
+/// Runs `leave --dry-run`.
+pub(super) async fn forecast_leave(
+    admin_client: &AdminClient,
+    output: Output,
+) -> Result<(), Failure> {
+    let forecast: LeaveForecast = admin_client.get(FORECAST_PATH).await?;
+    let text = describe_forecast(&forecast)
+        .unwrap_or_else(|| "the copies of this node fit into the other nodes".to_owned());
+    output.page(&Page { json: serde_json::json!(forecast), head: &[], rows: vec![vec![text]] })
+}
 
 /// Runs `leave`. Exits with 1 if the node stays in the cluster, or if it was forced to leave with
 /// the only copy of some slots.
@@ -68,6 +93,9 @@ async fn request_leave(
     timeout: Option<Duration>,
     force: bool,
 ) -> Result<Left, Failure> {
+    if let Some(lack) = describe_forecast(&admin_client.get(FORECAST_PATH).await?) {
+        output::note(&lack);
+    }
     let path = format!("/v1/leave?force={force}");
     if let Some(total) = timeout {
         let path = format!("{path}&timeout={}", format_span(total));

@@ -176,6 +176,7 @@ pub(super) enum Verb {
     /// Leave the cluster permanently and stop the node
     #[command(after_help = examples![
         "chickadee leave" => "the node on this machine",
+        "chickadee leave --dry-run" => "whether its data fits into the other nodes",
         "chickadee leave --addr 127.0.0.1:9401" => "another one on this machine",
     ])]
     Leave {
@@ -188,6 +189,9 @@ pub(super) enum Verb {
         /// Cancel the leave that is in progress, so that the node stays; Ctrl-C does not
         #[arg(long, conflicts_with_all = ["timeout", "force"])]
         cancel: bool,
+        /// Only say how many keys the other nodes would evict
+        #[arg(long, conflicts_with_all = ["timeout", "force", "cancel"])]
+        dry_run: bool,
     },
     /// Form a cluster now, or end the wait of a restarted one for its absent members
     Form,

@@ -141,11 +141,12 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         Verb::Data(data) => data::data(&AdminClient::for_query(common)?, &data, output).await,
         Verb::Export(args) => export::export(&AdminClient::for_query(common)?, &args, output).await,
         Verb::Import(args) => import::import(&AdminClient::for_query(common)?, &args, output).await,
-        Verb::Leave { cancel: true, .. } => {
-            actions::cancel_leave(&AdminClient::for_action(common).await?, output).await
-        }
-        Verb::Leave { timeout, force, cancel: false } => {
-            actions::leave(&AdminClient::for_action(common).await?, timeout, force, output).await
+        Verb::Leave { timeout, force, cancel, dry_run } => {
+            match AdminClient::for_action(common).await? {
+                node if cancel => actions::cancel_leave(&node, output).await,
+                node if dry_run => actions::forecast_leave(&node, output).await,
+                node => actions::leave(&node, timeout, force, output).await,
+            }
         }
         Verb::Doctor(args) => doctor::doctor(&args, common, output).await,
         Verb::Form => actions::form(&AdminClient::for_action(common).await?, output).await,

@@ -39,6 +39,7 @@ use crate::replica_reads::ReplicaReader;
 use crate::replica_reads::held::HeldLeases;
 use crate::replication::{Replication, Replicator};
 use crate::roles::Roles;
+use crate::room::RoomSurveyor;
 use crate::script::ScriptCatalog;
 use crate::snapshot_requests::{SnapshotRequester, SnapshotRequests};
 use crate::state::{ClusterHandle, ClusterState, ThreadServices};
@@ -162,6 +163,12 @@ impl ClusterHandle {
             context: Arc::clone(&state.context),
             calls: Arc::clone(&calls),
             snapshot_requests: Arc::clone(&state.snapshot_requests),
+        });
+        let room_surveyor = Arc::new(RoomSurveyor {
+            context: Arc::clone(&state.context),
+            links: Arc::clone(&state.links),
+            roles: Arc::clone(&state.roles),
+            calls: Arc::clone(&calls),
         });
         let event_reader = Arc::new(EventReader {
             replication: Arc::clone(&state.replication),
@@ -298,6 +305,7 @@ impl ClusterHandle {
             usage_collector,
             publisher,
             snapshot_requester,
+            room_surveyor,
             event_reader,
             evictor,
             transfer,

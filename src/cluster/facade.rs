@@ -46,10 +46,12 @@ use crate::registry::table::Changes;
 use crate::registry::users::exchange::UserExchange;
 use crate::remote_clients::RemoteClients;
 use crate::roles::fence::FenceReason;
+use crate::roles::flush_log::{FlushLog, floors_in};
 use crate::roles::provisional::restart::SavedJournal;
 use crate::roles::restart::decision::{Decision, OlderSlots, Rejection, SnapshotFacts};
 use crate::roles::restart::released::{OutdatedSnapshot, SnapshotFate};
 use crate::roles::restart::wait::{RestartOptions, RestartWait};
+use crate::room::forecast::Survey;
 use crate::snapshot_requests::{SaveMode, SnapshotRequests};
 use crate::state::{ClusterHandle, ClusterState};
 use crate::status::facts::{GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
@@ -131,6 +133,16 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn snapshot_requests(&self) -> &SnapshotRequests {
         &self.snapshot_requests
+    }
+
+    /// Returns the flushes that this node's snapshot lacks.
+    pub fn flush_log(&self) -> &FlushLog {
+        &self.roles.flush_log
+    }
+
+    /// Logs the flushes that this node has learned of by syncing, after it had missed them.
+    pub fn log_missed_flushes(&self) {
+        self.roles.flush_log.add(&floors_in(&self.context.store, &SlotSet::full(), |_| true));
     }
 
     /// Returns a receiver that is notified whenever a new view is published.
@@ -330,6 +342,7 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn start_over(&self) {
         self.roles.start_over();
+        self.roles.flush_log.clear();
         self.registry.start_over();
         let RestartOptions { wait, has_snapshots, had_snapshot, .. } = self.roles.restart_options();
         self.roles.expect_restart(RestartOptions {
@@ -1052,6 +1065,11 @@ impl ClusterHandle {
     /// with this node's own.
     pub async fn agreement(&self) -> Agreement {
         self.services.reconciler.agreement().await
+    }
+
+    /// Asks all nodes for the sizes of their copies.
+    pub async fn survey_room(&self) -> Survey {
+        self.services.room_surveyor.survey().await
     }
 
     /// Applies changes at this node, and sends them to all live members. The future waits until

@@ -47,6 +47,7 @@
 //! | `usage/` | `Usage`, `UsageCollector`\* | samples operations, and gathers the stats of all nodes |
 //! | `replication/` | `Replication`, `Replicator`\* | queues, sends and applies writes; grants read leases |
 //! | `locks/` | `KeyLocks` | key locks and intent tables |
+//! | `room/` | `RoomSurveyor`\* | whether the copies of an absent member fit into the other nodes |
 //! | `remote_clients` | `RemoteClients`\* | asks other nodes about their clients |
 //! | `peer_calls` | `PeerCalls`\* | calls other nodes, and notes whether they answer |
 //! | `roles/` | `Roles` | who is the primary of each slot; routing; the quorum and the fence; provisional writes |
@@ -115,6 +116,7 @@ mod remote_clients;
 mod replica_reads;
 mod replication;
 mod roles;
+mod room;
 mod script;
 mod serve;
 mod snapshot_requests;
@@ -172,11 +174,14 @@ pub use registry::{Registry, Revisions};
 pub use remote_clients::RemoteClients;
 use roles::fence;
 pub use roles::fence::FenceReason;
+pub use roles::flush_log::FlushLog;
 pub use roles::provisional::restart::SavedJournal;
 pub use roles::restart::decision::{OlderSlots, Rejection, SnapshotFacts, SnapshotLag};
 pub use roles::restart::released::{OutdatedSnapshot, SnapshotFate};
 pub use roles::restart::wait::{RestartOptions, RestartWait};
 pub use roles::restart::warm_restart::UNKNOWN_CLOCK;
+pub use room::forecast::{Forecast, Survey};
+pub use room::wait::{RoomDecision, RoomWait, absent_members, successor_of};
 pub use serve::PeerService;
 pub use snapshot_requests::{SaveMode, SnapshotRequests};
 /// The name under which earlier releases exported [`ClusterState`].

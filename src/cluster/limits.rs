@@ -391,3 +391,7 @@ pub(crate) const JOINT_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const JOINT_MEMORY_DIVISOR: u64 = 128;
 /// The initial size of the buffer for a program's reply, which most replies fit.
 pub(crate) const PROGRAM_REPLY_CAPACITY: usize = 256;
+
+/// When an in-sync copy is saved, it is assumed to have every write that is older than this. The
+/// value exceeds the time that a write can stay in a replication queue.
+pub(crate) const WRITE_ARRIVAL_MAX: Duration = Duration::from_secs(10);

@@ -24,6 +24,7 @@ use crate::limits::REFERENCED_VALUE_MIN;
 use crate::publisher::commands::serve_channels;
 use crate::recovery::repair::{digests, fetch_records};
 use crate::remote_clients::serve_clients;
+use crate::roles::flush_log::floors_in;
 use crate::state::{ClusterHandle, ClusterState};
 
 /// The number of calls after which a lane notes their origin again, because a link may forget it.
@@ -267,6 +268,9 @@ impl PeerService {
             Request::Snapshot { ticket } => {
                 services.snapshot_requester.serve_snapshot(ticket, timeout)
             }
+            Request::CopySizes => {
+                respond_now(&Response::CopySizes(services.room_surveyor.own_sizes()))
+            }
             Request::Usage(query) => services.usage_collector.serve_usage(query),
             Request::KeepScript { .. }
             | Request::FindScript { .. }
@@ -302,6 +306,16 @@ impl PeerService {
             Request::RandomKey(db) => ServerAnswer::Now(services.keyspace.answer_random_key(db)),
             Request::DeleteKeys(_) => services.coordinator.serve_delete_keys(request, timeout),
             Request::Flush { db, slots } => self.flush(db, slots, timeout),
+            Request::LogFlush { db, slots } => {
+                let keyspace = Arc::clone(&services.keyspace);
+                ServerAnswer::Later(Box::pin(async move {
+                    Response::FlushLogged(keyspace.log_flush(db, &slots, timeout).await).encode()
+                }))
+            }
+            Request::Floors { db, slots } => {
+                let floors = floors_in(&state.context.store, &slots, |it| db == Some(it));
+                respond_now(&Response::Floors(floors))
+            }
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
             Request::Digests { .. } if state.roles.defers_repair() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),

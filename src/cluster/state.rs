@@ -31,6 +31,7 @@ use crate::registry::exchange::RegistryExchange;
 use crate::replica_reads::held::HeldLeases;
 use crate::replication::{Replication, Replicator};
 use crate::roles::Roles;
+use crate::room::RoomSurveyor;
 use crate::script::ScriptCatalog;
 use crate::snapshot_requests::{SnapshotRequester, SnapshotRequests};
 use crate::status::StatusReporter;
@@ -68,6 +69,7 @@ pub(super) struct ThreadServices {
     pub(super) usage_collector: Arc<UsageCollector>,
     pub(super) publisher: Arc<Publisher>,
     pub(super) snapshot_requester: Arc<SnapshotRequester>,
+    pub(super) room_surveyor: Arc<RoomSurveyor>,
     pub(super) event_reader: Arc<EventReader>,
     pub(super) evictor: Arc<Evictor>,
     pub(super) transfer: Arc<CopyTransfer>,

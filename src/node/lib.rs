@@ -38,14 +38,14 @@ pub mod server;
 mod tests;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{NodeId, Phase};
 use chickadee_cluster as cluster;
-use chickadee_overview::hot_spots;
+use chickadee_overview::{RoomShortage, hot_spots};
 use chickadee_peer::membership::service::Members;
 use chickadee_peer::quic::Transport;
 use chickadee_peer::wire::hello::Protocols;
@@ -186,6 +186,8 @@ pub(crate) struct NodeState {
     listeners: ListenerTasks,
     net: Net,
     overview: OverviewState,
+    /// The lack of memory for which absent members keep their places.
+    room_shortage: Mutex<Option<RoomShortage>>,
     /// Whether the node sees a majority, and whether it refuses commands for lack of one.
     minority: Arc<MinorityGuard>,
     shutdown: ShutdownState,
@@ -369,6 +371,9 @@ impl NodeState {
         if is_syncing && self.cluster_state.view().table.formed {
             let missing = progress.assigned - progress.in_sync;
             reasons.push(format!("{missing} of {} slots are not in sync", progress.assigned));
+        }
+        if self.has_predecessor_on_ring() {
+            reasons.push("the member that it replaces is still on the ring".to_owned());
         }
         reasons
     }

@@ -1,5 +1,6 @@
 //! The input of the overview: what one node knows about its cluster at one moment.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -45,6 +46,27 @@ pub struct HealthInput {
     /// The reasons why the observing node is not ready.
     #[doc(hidden)]
     pub not_ready: Vec<String>,
+    /// The lack of memory for which absent members keep their places.
+    #[doc(hidden)]
+    pub room_shortage: Option<RoomShortage>,
+}
+
+impl HealthInput {
+    /// Returns how long a member that is dead now keeps its place.
+    pub(super) fn place_kept_for(&self) -> Duration {
+        self.room_shortage.as_ref().map_or(self.ring_grace, |it| it.wait.max(self.ring_grace))
+    }
+}
+
+/// Absent members whose copies do not fit into the other nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoomShortage {
+    /// The absent members.
+    pub absent: BTreeSet<NodeId>,
+    /// The nodes that lack the memory.
+    pub short: BTreeSet<NodeId>,
+    /// How long the absent members keep their places.
+    pub wait: Duration,
 }
 
 /// The state of a node that sees no more than half of the *voters*: the members that are meant to

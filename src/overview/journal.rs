@@ -226,7 +226,7 @@ fn news(
         return Some((kind, level, format!("{name} {description}.")));
     };
     if now.is_dead() && !before.is_dead() {
-        let grace = exactly(input.ring_grace);
+        let grace = exactly(input.place_kept_for());
         let place =
             if now.is_placed { format!(" Its place is kept for {grace}.") } else { String::new() };
         return Some((Kind::Dead, Level::Bad, format!("{name} is given up as dead.{place}")));

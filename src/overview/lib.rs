@@ -31,6 +31,7 @@ mod hot_spot;
 mod journal;
 mod losses;
 mod restart;
+mod room;
 mod secret;
 mod strain;
 mod symptoms;
@@ -47,7 +48,9 @@ use chickadee_base::types::{
     MemberState, NodeId, NodeStats, Phase, SLOTS, SPAN_SECONDS, Span, StatId, WallMillis,
 };
 pub use drift::differing_members;
-pub use health_input::{HealthInput, Member, Minority, Share, SlotsShort, SnapshotState};
+pub use health_input::{
+    HealthInput, Member, Minority, RoomShortage, Share, SlotsShort, SnapshotState,
+};
 pub use history::SPANS;
 use history::{History, proxied_in_span};
 pub use hot_spot::hot_spots;
@@ -505,7 +508,8 @@ fn moves(input: &HealthInput, recovery_eta: Option<Duration>) -> Vec<Move> {
         });
     }
     for member in input.members.iter().filter(|it| it.is_dead() && it.is_placed) {
-        let ends = member.since.0 + u64::try_from(input.ring_grace.as_millis()).unwrap_or(u64::MAX);
+        let ends =
+            member.since.0 + u64::try_from(input.place_kept_for().as_millis()).unwrap_or(u64::MAX);
         moves.push(Move {
             said: format!(
                 "New copies of the {} slots of {}",

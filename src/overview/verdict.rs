@@ -15,6 +15,7 @@ use super::hot_spot::hot_spots;
 use super::restart::{
     awaits_load, awaits_members, has_unused_snapshots, wait_of_peer, with_readiness,
 };
+use super::room::with_room_shortage;
 use super::secret::{has_replaced_secrets, with_secret_step};
 use super::strain::{has_broken_links, is_overloaded, is_silence_from_stalls, lacks_cpu_time};
 use super::symptoms::{
@@ -84,6 +85,7 @@ pub(super) fn verdict_with(
     } else {
         first_cause(input, observations)
     };
+    let cause = cause.map(|cause| with_room_shortage(input, cause));
     // While members change, the placement is not the one that will last.
     let zone = exposed_zone(input).filter(|_| cause.is_none());
     let findings = [
@@ -426,7 +428,7 @@ fn has_lost_nodes(input: &HealthInput, observations: Observations) -> Option<Ver
     let said = format!("{} died at {}. {}", named(&dead), time(silent(&dead)), served(input));
     let mut cost = short(input, observations);
     if let Some(waits) = dead.iter().filter(|it| it.is_placed).map(|it| it.since.0).max() {
-        let from = time(WallMillis(waits + millis(input.ring_grace)));
+        let from = time(WallMillis(waits + millis(input.place_kept_for())));
         cost = format!("{cost} New copies are made from {from} on.");
     }
     Some(verdict(Level::Care, said, cost, NOT_NOW))

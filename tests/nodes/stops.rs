@@ -1,6 +1,6 @@
 //! Orderly stops and leaves of real processes lose no data.
 
-use crate::support::resp::{Client, bulk, ok};
+use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
 const KEYS: usize = 600;
@@ -157,16 +157,24 @@ fn a_node_does_not_leave_with_the_last_copies_of_a_crashed_primary() {
 }
 
 #[test]
-fn a_leaving_node_warns_only_if_the_others_may_lack_memory() {
-    for (keys, warns) in [(10, false), (6_000, true)] {
-        let mut cluster = Cluster::started(3, &["cluster.on_stop=leave", "memory.limit=16MiB"]);
-        let mut client = cluster.client(0);
-        for number in 0..keys {
-            assert_eq!(client.run(&["SET", &format!("key:{number}"), &"v".repeat(4_000)]), ok());
-        }
-        assert_eq!(cluster.nodes[2].terminate(), Some(0));
-        assert_eq!(cluster.nodes[2].log().contains("may lack the memory"), warns, "{keys} keys");
+fn leave_says_beforehand_what_it_would_evict() {
+    let cluster = Cluster::started(3, &["memory.limit=16MiB"]);
+    let forecast = || {
+        let output = cluster.nodes[2].cli(&["leave", "--dry-run", "--json"]);
+        let forecast: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        forecast["evicted_keys"].as_u64().unwrap()
+    };
+    assert_eq!(forecast(), 0);
+    let mut client = cluster.client(0);
+    for number in 0..1_200 {
+        let key = format!("key:{number}");
+        assert_eq!(client.run(&["SETRANGE", &key, "15999", "x"]), Reply::Int(16_000));
     }
+    let predicted = forecast();
+    assert!((100..600).contains(&predicted), "{predicted}");
+    let left = cluster.nodes[2].cli(&["leave"]);
+    let notes = String::from_utf8_lossy(&left.stderr);
+    assert!(left.status.success() && notes.contains("more memory at n0, n1: up to"), "{notes}");
 }
 
 #[test]

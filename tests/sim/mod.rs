@@ -46,6 +46,7 @@
 //! `outages` draws stories of several outages in a row, on disks that can stall (`disk`).
 //! `blackouts` covers crashes just after a restart, and those of a majority during a split.
 //! `sequels` has fixed ones, and breaks each rule of the decision on a snapshot.
+//! `room` covers absent nodes in a full cluster, and `flushes` power cuts after a flush.
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -69,6 +70,7 @@ mod entropy;
 mod expiry;
 mod faults;
 mod fleet;
+mod flushes;
 mod history;
 mod inventory;
 #[path = "../support/key_history.rs"]
@@ -82,6 +84,7 @@ mod pollers;
 mod reads;
 mod restarts;
 mod returns;
+mod room;
 mod scale;
 mod sequels;
 mod sides;

@@ -31,27 +31,34 @@ const FLUSH_TRIES: u32 = 4;
 
 impl KeyspaceCommands {
     /// Deletes all keys of `db`, or of all databases. On the cluster port, this covers only the
-    /// slots of which this node is the primary. Then tells all tracking clients.
+    /// slots of which this node is the primary. Then tells all tracking clients, and waits until
+    /// the snapshots cannot bring the keys back.
     pub(crate) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
         if self.roles.quorum() == Quorum::Lost {
             return Err(errors::NEEDS_MAJORITY.to_owned());
         }
-        let result = self.flush_slots(db, port).await;
+        let slots = match port {
+            Port::Client => SlotSet::full(),
+            Port::Cluster => self.roles.own_report().primary,
+        };
+        let result = self.flush_slots(db, port, slots.clone()).await;
         let log = &self.observers.events;
         log.mark(Marker::FlushEnded);
         log.wait_until_delivered(&self.context.clock, self.context.options.call_timeout).await;
-        result
+        result?;
+        self.log_flush_everywhere(db, &slots).await
     }
 
     /// Retries the slots that were not flushed: a slot briefly has no primary during a handover, or
     /// just after its primary has died.
-    async fn flush_slots(&self, db: Option<Db>, port: Port) -> Result<(), String> {
+    async fn flush_slots(
+        &self,
+        db: Option<Db>,
+        port: Port,
+        mut left: SlotSet,
+    ) -> Result<(), String> {
         let clock = &self.context.clock;
         let deadline = clock.now() + self.context.options.op_timeout;
-        let mut left = match port {
-            Port::Client => SlotSet::full(),
-            Port::Cluster => self.roles.own_report().primary,
-        };
         loop {
             let timeout = deadline.saturating_since(clock.now());
             let flushed = match port {
@@ -173,7 +180,13 @@ impl KeyspaceCommands {
             }
             // A floor of all databases replaces those of single ones, which take memory.
             let frees_floors = db.is_none() && header.floors().filter_map(|it| it.0).count() > 1;
-            let is_empty = header.is_flushed(db) && !header.is_guarded() && !frees_floors;
+            // A snapshot may still have a key that has since been removed without a trace.
+            let covers_removals = header.forgotten == 0
+                || header.floors().any(|(of, floor)| {
+                    (of.is_none() || of == db) && floor.clock >= header.forgotten
+                });
+            let is_empty =
+                header.is_flushed(db) && covers_removals && !header.is_guarded() && !frees_floors;
             let is_unchanged = is_whole && is_empty && self.roles.are_replicas_in_sync(&view, slot);
             let own = if is_unchanged {
                 None

@@ -1,6 +1,7 @@
-//! Commands that ask all primaries: `scan` lists and counts keys, `flush` deletes them, and
-//! `explain` describes the copies of one.
+//! Commands that ask all primaries: `scan` lists and counts keys, `flush` deletes them,
+//! `durable_flush` keeps them from returning, and `explain` describes the copies of one.
 
+mod durable_flush;
 pub(super) mod explain;
 mod flush;
 pub(super) mod scan;

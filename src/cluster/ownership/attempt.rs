@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use chickadee_base::types::{Slot, Term};
-use chickadee_peer::wire::message::SlotEvents;
+use chickadee_peer::wire::message::{SlotEvents, SlotFloor};
 use chickadee_store::Moment;
 
 use super::Ownership;
@@ -30,6 +30,8 @@ pub(crate) struct ClaimAttempt {
     pub(super) other_copies: BTreeMap<Slot, usize>,
     /// The highest term that a node without a copy knows for any claimed slot.
     pub(super) remembered: Term,
+    /// The floors that other nodes have logged for the slots without an in-sync copy.
+    pub(super) floors: Vec<SlotFloor>,
 }
 
 /// The number of `Terms` requests that this node has received. Such a request asks for the terms of
@@ -55,6 +57,7 @@ impl Ownership {
             events: BTreeMap::new(),
             other_copies: BTreeMap::new(),
             remembered: Term::default(),
+            floors: Vec::new(),
         }
     }
 

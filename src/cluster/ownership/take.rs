@@ -32,6 +32,7 @@ use std::sync::atomic::Ordering;
 
 use chickadee_base::log;
 use chickadee_base::types::{MemberState, NodeId, Slot, SlotSet, Term};
+use chickadee_peer::wire::message::SlotFloor;
 use chickadee_peer::wire::replication::ReplicationOp;
 use chickadee_store::Shard;
 use chickadee_system::runtime::tasks::lock;
@@ -40,6 +41,7 @@ use super::Ownership;
 use super::attempt::ClaimAttempt;
 use crate::link::ToDrive;
 use crate::link::write_batch::WriteBatch;
+use crate::roles::flush_log::may_follow;
 use crate::roles::restart::late_members::StartedSlots;
 use crate::view::View;
 
@@ -186,6 +188,7 @@ impl Ownership {
         if slots.is_empty() {
             return;
         }
+        self.repeat_flushes(slots, attempt);
         let damage = self.assess_damage(view, slots, attempt);
         let kept = self.roles.own_report().kept_slots;
         let mut started = StartedSlots::default();
@@ -236,6 +239,21 @@ impl Ownership {
             log::warn!(slots = lost, "slots had no copy left and begin empty");
         } else {
             log::info!(slots, "no copy was in sync: this node's was declared in sync");
+        }
+    }
+
+    /// Applies the flushes that any node has logged, and that restored copies of `slots` lack.
+    fn repeat_flushes(&self, slots: &SlotSet, attempt: &mut ClaimAttempt) {
+        let mut floors = std::mem::take(&mut attempt.floors);
+        floors.extend(self.roles.flush_log.floors_of(slots));
+        for SlotFloor { slot, db, version } in floors {
+            let mut shard = self.context.store.lock(slot);
+            let copy = &shard.header(slot).copy;
+            let is_restored = slots.contains(slot) && !copy.is_in_sync() && copy.as_of() != 0;
+            if is_restored && may_follow(version, copy.as_of()) {
+                shard.clock_mut().observe(self.context.wall(), version.clock);
+                shard.set_floor(slot, db, version);
+            }
         }
     }
 

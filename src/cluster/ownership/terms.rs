@@ -76,7 +76,8 @@ impl Ownership {
                 remembered = remembered.max(Some(newest));
             }
         }
-        Terms { held, taken, remembered: Trailer(remembered) }
+        let floors = claims.map(|_| self.roles.flush_log.floors_of(slots)).unwrap_or_default();
+        Terms { held, taken, floors, remembered: Trailer(remembered) }
     }
 }
 

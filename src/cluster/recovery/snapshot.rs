@@ -14,13 +14,13 @@
 
 use bytes::BufMut;
 use chickadee_base::hlc;
-use chickadee_base::types::{
-    BlocksMut, BodyRef, Db, RecordRef, Slot, Version, WallMillis, intent_table_key,
-};
+use chickadee_base::types::{BlocksMut, BodyRef, Db, RecordRef, Slot, Version, intent_table_key};
 use chickadee_command::key::dump::reseeded;
 use chickadee_peer::wire::snapshot::{DecodeError, Reader, put_record};
 
 use super::Recovery;
+use crate::limits::WRITE_ARRIVAL_MAX;
+use crate::roles::restart::decision::clock_span;
 
 /// The bytes of keys and values at which a piece is full. A whole part of a slot's table fits if
 /// its entries are small, and is encoded in well under a millisecond.
@@ -29,10 +29,6 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// While a snapshot is loaded, the store may exceed its soft limit (at which eviction begins) by
 /// the memory budget divided by this number. Beyond that, loading stops.
 const SNAPSHOT_EXCESS_DIVISOR: u64 = 25;
-
-/// When an in-sync copy is saved, it is assumed to have every write that is older than this. The
-/// value exceeds the time that a write can stay in a replication queue.
-const ARRIVES_WITHIN_MILLIS: u64 = 10_000;
 
 /// The record counts from loading a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,7 +105,7 @@ impl Recovery {
         {
             return (0, None);
         }
-        let arrived = hlc::reading_at(WallMillis(wall.0.saturating_sub(ARRIVES_WITHIN_MILLIS)));
+        let arrived = hlc::reading_at(wall).saturating_sub(clock_span(WRITE_ARRIVAL_MAX));
         body.put_u16_le(slot.get());
         body.put_u64_le(if header.copy.is_in_sync() { arrived } else { header.copy.as_of() });
         body.put_u8(u8::try_from(floors.len()).unwrap_or(u8::MAX));
@@ -152,6 +148,9 @@ impl Recovery {
             };
             shard.set_floor(slot, db, reader.version()?);
         }
+        // These floors stay out of the copy: a sync would pass them to a primary, which may have
+        // continued under a lower term.
+        let flushes = self.roles.flush_log.floors_after(slot, as_of);
         while !reader.is_empty() {
             let Some(record) = reader.record_or_skip()? else {
                 loaded.unknown += 1;
@@ -160,6 +159,10 @@ impl Recovery {
             shard.clock_mut().observe(wall, record.version.clock);
             if record == watermark_record(&intent_table_key(slot), record.version.clock) {
                 shard.header_mut(slot).forget(record.version.clock);
+                continue;
+            }
+            let is_in = |db: Db| record.key.first() == Some(&db.get());
+            if flushes.iter().any(|(db, floor)| record.version <= *floor && db.is_none_or(is_in)) {
                 continue;
             }
             if record.expires_at.is_some_and(|at| at < wall) {

@@ -9,6 +9,7 @@
 //! - `quorum_state`, `quorum`, `provisional`: whether a majority answers, and the work without one.
 //! - `absence`, `bypass`, `writes`: the writes that copies may lack, and who has accepted any.
 //! - `restart`, `set_aside`: absent members, snapshots, and the copies that come late.
+//! - `flush_log`: the flushes that the snapshot lacks.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `watermarks`, `custody`: the state of this node's copies.
 //! - `stats`: the statistics that the members report.
@@ -21,6 +22,7 @@ mod bypass;
 mod custody;
 mod failover;
 pub(super) mod fence;
+pub(super) mod flush_log;
 mod hints;
 mod outage;
 pub(super) mod provisional;
@@ -104,6 +106,7 @@ pub(super) struct Roles {
     /// The number of slots that were synced to this node.
     synced: AtomicUsize,
     warm_restart: WarmRestart,
+    pub(super) flush_log: flush_log::FlushLog,
     /// The statistics that each member last reported, such as its memory use and key count.
     pub(super) stats: MemberStats,
 }
@@ -146,6 +149,7 @@ impl Roles {
             syncs: ActiveSyncs::default(),
             synced: AtomicUsize::default(),
             warm_restart: WarmRestart::default(),
+            flush_log: flush_log::FlushLog::default(),
             stats: MemberStats::new(context.wall()),
         })
     }

@@ -55,6 +55,11 @@ impl MemberStats {
         lock(&self.by_node).get(&node).map_or(0, |reported| reported.stats.used_bytes)
     }
 
+    /// Returns the memory limit that a member last reported.
+    pub(crate) fn limit_bytes(&self, node: NodeId) -> Option<u64> {
+        Some(lock(&self.by_node).get(&node)?.stats.limit_bytes).filter(|limit| *limit > 0)
+    }
+
     /// Returns one of a member's optional stats, by its id.
     pub(crate) fn stat(&self, node: NodeId, id: StatId) -> Option<u64> {
         lock(&self.by_node).get(&node)?.stats.get(id)

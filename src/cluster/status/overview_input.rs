@@ -183,6 +183,7 @@ impl StatusReporter {
             awaited,
             wait_left: wait.map(|it| it.left).unwrap_or_default(),
             not_ready: Vec::new(),
+            room_shortage: None,
             now: wall,
             cluster: facts.name.to_string(),
             replicas: facts.replicas,

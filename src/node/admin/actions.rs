@@ -7,7 +7,7 @@ use chickadee_base::types::ClusterId;
 use chickadee_system::runtime::tasks::BoxFuture;
 
 use crate::admin::status::{
-    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left, ReloadReport,
+    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left, ReloadReport,
 };
 
 /// The future of an action. The error explains to an operator why nothing was done.
@@ -19,6 +19,11 @@ pub trait Actions: Send + Sync + 'static {
     /// exits. If the node's data is not handed over in time, the node stays in the cluster unless
     /// `force` is set.
     fn leave(&self, timeout: Option<Duration>, force: bool) -> ActionFuture<'_, Left>;
+
+    /// Predicts what a leave would evict. The default is for a node without data.
+    fn forecast_leave(&self) -> ActionFuture<'_, LeaveForecast> {
+        Box::pin(std::future::ready(Ok(LeaveForecast::default())))
+    }
 
     /// Cancels a leave that was not forced, so that the node stays. The default refuses.
     fn cancel_leave(&self) -> ActionFuture<'_, ()> {

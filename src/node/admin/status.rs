@@ -653,6 +653,17 @@ pub struct Left {
     pub slots_remaining: u32,
 }
 
+/// `GET /v1/leave/forecast`: what the other nodes would lack if this one left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaveForecast {
+    /// The names of the nodes that lack the memory for the copies that they would receive.
+    pub short_nodes: Vec<String>,
+    /// The bytes that those nodes lack together.
+    pub missing_bytes: u64,
+    /// An upper estimate of the keys that they would evict; 0 if `memory.policy` is `refuse`.
+    pub evicted_keys: u64,
+}
+
 /// The response to `POST /v1/reload`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::admin_source::{NodeSource, count, shown_facts};
 use crate::admin::status::{
-    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, Left, ReloadReport,
+    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left, ReloadReport,
 };
 use crate::admin::{ActionFuture, Actions};
 
@@ -44,6 +44,23 @@ impl Actions for NodeSource {
         })
     }
 
+    fn forecast_leave(&self) -> ActionFuture<'_, LeaveForecast> {
+        Box::pin(async move {
+            let node = Arc::clone(&self.0);
+            let forecast = async move { node.forecast_leave().await };
+            let forecast = self.0.control_thread.run("leave forecast", forecast).await;
+            let forecast = forecast.ok_or("the node is stopping")?;
+            let mut short_nodes: Vec<_> = forecast.short.iter().map(|it| self.name(*it)).collect();
+            short_nodes.sort_unstable();
+            let evicts = self.0.cluster_state.store().evicts();
+            Ok(LeaveForecast {
+                short_nodes,
+                missing_bytes: forecast.missing_bytes,
+                evicted_keys: if evicts { forecast.evicted_keys } else { 0 },
+            })
+        })
+    }
+
     fn cancel_leave(&self) -> ActionFuture<'_, ()> {
         Box::pin(self.0.cancel_leave())
     }
@@ -67,9 +84,13 @@ impl Actions for NodeSource {
                             the absent members"
                     .to_owned());
             }
-            // A member that has left may have had the same name, so prefer one that has not left.
+            // A member shares its name with those that it has replaced.
             let called = table.members.iter().filter(|known| is_called(known, &member));
-            let found = called.min_by_key(|known| known.state == MemberState::Left);
+            let found = called.min_by_key(|known| match known.state {
+                MemberState::Dead => 0,
+                MemberState::Alive | MemberState::Suspect => 1,
+                MemberState::Left => 2,
+            });
             let Some(found) = found else {
                 return Err(format!("no member is called {member:?}"));
             };

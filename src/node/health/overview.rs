@@ -215,6 +215,7 @@ impl NodeState {
             snapshots,
             minority: self.minority.minority(),
             not_ready: self.reasons(),
+            room_shortage: lock(&self.room_shortage).clone(),
             ..input
         }
     }

@@ -34,7 +34,7 @@ use super::ports::{is_reachable, optional_ports};
 use crate::persist::stored_ring::{StoredRing, guessed_placeholder};
 use crate::persist::writers::key_file::KeyFile;
 use crate::persist::writers::node_file_writer::NodeFileWriter;
-use crate::persist::writers::{library_file, provisional_file, user_file};
+use crate::persist::writers::{flush_file, library_file, provisional_file, user_file};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file, snapshot_file};
 use crate::reload::certificates::{client_tls, peer_credentials_at_start};
 use crate::reload::overrides::store_policy;
@@ -249,6 +249,7 @@ impl Bootstrap {
             id: self.cluster_id(),
             stored_ring: self.placeholders(addresses),
             snapshot_wait: self.has_data().then_some(cluster.restart_wait),
+            room_wait: config.room_wait(),
             asks_last_known: self.owner.as_ref().is_none_or(|owner| owner.name == config.node.name),
             needs_majority: kept.is_some() && cluster.minority == MinorityPolicy::Refuse,
             level: if kept.is_some() { file.level } else { 0 },
@@ -374,6 +375,12 @@ impl Bootstrap {
             user_file::read(storage, name)?
         };
         cluster_state.registry().users().restore(&users);
+        let floors = if self.is_on_hold {
+            flush_file::FILE.peek(storage, name)?
+        } else {
+            flush_file::read(storage, name)?
+        };
+        cluster_state.flush_log().restore(&floors);
         cluster_state.restore_voters(self.history().voters_revision);
         cluster_state.inherit_provisional_writes(provisional);
         let ring = self.stored_ring();

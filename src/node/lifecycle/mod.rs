@@ -5,6 +5,7 @@
 //! - `shards`, `ports`, `descriptors`: threads, ports and file descriptors.
 //! - `host_address`: chooses the address to advertise, and notices when it changes.
 //! - `warm_start`, `restart_wait`: load the snapshot, and wait for absent members.
+//! - `room_wait`: keeps absent members on the ring while the others lack room for their copies.
 //! - `member_tables`: passes changes of membership on to the other parts.
 //! - `stop`, `shutdown_state`: pausing and leaving, and their progress.
 //! - `work_timeout`: the end of a wait for long work.
@@ -16,6 +17,7 @@ pub(crate) mod host_address;
 mod member_tables;
 pub(crate) mod ports;
 mod restart_wait;
+mod room_wait;
 pub(crate) mod shards;
 pub(crate) mod shutdown_state;
 pub(crate) mod start;

@@ -79,7 +79,7 @@ impl NodeState {
         }
     }
 
-    fn names_of(&self, nodes: &BTreeSet<NodeId>) -> String {
+    pub(super) fn names_of(&self, nodes: &BTreeSet<NodeId>) -> String {
         let table = self.members.table();
         let name =
             |node: &NodeId| table.get(*node).map_or_else(|| node.to_string(), MemberInfo::name);

@@ -207,6 +207,7 @@ async fn start_parts(
         listeners: ListenerTasks::default(),
         net,
         overview: OverviewState::default(),
+        room_shortage: None.into(),
         minority,
         shutdown,
         has_joined: false.into(),
@@ -284,6 +285,7 @@ fn run(
     tasks.spawn_on(control, "await join", await_join(Arc::clone(inner)));
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
     tasks.spawn_on(control, "restart wait", Arc::clone(inner).run_restart_wait());
+    tasks.spawn_on(control, "room wait", Arc::clone(inner).run_room_wait());
     let set_aside = Arc::clone(&inner.snapshots).serve_set_aside(tasks.stop_signal());
     tasks.spawn_on(control, "set aside", set_aside);
     tasks.spawn_on(control, "node file", maintain_node_file(Arc::clone(inner)));
@@ -291,6 +293,7 @@ fn run(
     tasks.spawn_on(control, "library file", Arc::clone(inner).maintain_library_file());
     tasks.spawn_on(control, "user file", Arc::clone(inner).maintain_user_file());
     tasks.spawn_on(control, "provisional file", Arc::clone(inner).maintain_provisional_file());
+    tasks.spawn_on(control, "flush file", Arc::clone(inner).maintain_flush_file());
     inner.snapshots.begin(tasks, control);
     inner.watch_disk(control);
     inner.watch_certificate(control);

@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{Instant, MemberState, Phase};
-use chickadee_cluster::Port;
+use chickadee_base::types::{Instant, MemberState, Phase, SlotSet};
 use chickadee_cluster::limits::RESIGN_WAIT;
+use chickadee_cluster::{Forecast, Port};
 use chickadee_system::config::StopPolicy;
 use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::{BoxFuture, Executor, Latch, lock};
@@ -79,7 +79,8 @@ impl Node {
     /// keeps its position on the ring. If the snapshot fails, the node logs an error and stops
     /// anyway.
     ///
-    /// If `cluster.on_stop` is `leave`, the node leaves instead, if other nodes take its slots.
+    /// If `cluster.on_stop` is `leave`, the node leaves instead, if other nodes have room for its
+    /// slots and take them.
     ///
     /// # Cancel safety
     ///
@@ -125,6 +126,7 @@ impl NodeState {
         let leaves = self.config.cluster.on_stop == StopPolicy::Leave
             && !stays_off_ring
             && !self.address_watch.is_outdated()
+            && !self.try_to_keep_place().await
             && self.try_to_drain().await;
         let stopped = if leaves {
             self.depart().await;
@@ -147,6 +149,19 @@ impl NodeState {
             within(REPORT_GRACE, self.cluster_state.refresh_reports()).await;
         }
         is_joining() && !self.cluster_state.has_last_copies()
+    }
+
+    /// Begins a pause if the others lack room for this node's copies. Returns whether they serve
+    /// all its slots then. If not, it must still leave, because its snapshot may never be loaded.
+    async fn try_to_keep_place(&self) -> bool {
+        if !self.has_successors() || !self.should_keep_place().await {
+            return false;
+        }
+        log::info!("not leaving: the other nodes lack room for this node's copies");
+        let had = Mutex::new(self.cluster_state.primary_slots());
+        self.members.set_phase(Phase::Paused).await;
+        self.wait_for_new_primaries(&had, Phase::Paused).await;
+        self.cluster_state.unclaimed(&lock(&had)) == (0, 0)
     }
 
     /// Hands all data over, if possible. Returns whether the node can leave without losing keys.
@@ -178,27 +193,12 @@ impl NodeState {
     /// `phase` is `Leaving`.
     async fn pause(&self, phase: Phase) -> Result<(), PauseError> {
         log::info!("pausing: handing over slots");
+        let timeout = self.total_timeout();
+        let began = self.clock.now();
         let had = Mutex::new(self.cluster_state.primary_slots());
         self.members.set_phase(phase).await;
         let mut rounds = self.cluster_state.completed_rounds();
-        let timeout = self.total_timeout();
-        let began = self.clock.now();
-        // Wait until the new primaries report their roles: the response to a handover may still be
-        // in flight.
-        let awaited = self
-            .wait_for_handover(timeout, |inner| {
-                // A role that this node requested earlier may still arrive, and must be handed over
-                // too.
-                let expects_none = !inner.cluster_state.is_asking();
-                let mut had = lock(&had);
-                had.union_with(&inner.cluster_state.primary_slots());
-                let (awaited, _) = inner.cluster_state.unclaimed(&had);
-                // With one copy per slot, the next primaries are custodians, which are chosen only
-                // once the view shows this node as paused.
-                let is_paused = inner.cluster_state.view().phase == phase;
-                (expects_none && awaited == 0 && is_paused, awaited)
-            })
-            .await;
+        let awaited = self.wait_for_new_primaries(&had, phase).await;
         self.control.end_event_log().await;
         let (_, stranded) = self.cluster_state.unclaimed(&lock(&had));
         if self.is_cluster_stopping() {
@@ -234,6 +234,26 @@ impl NodeState {
         }
         self.stop_tasks().await;
         saved
+    }
+
+    /// Waits until other nodes have the roles that they can take. `had` collects the roles of this
+    /// node. Returns how many are still awaited at the timeout.
+    async fn wait_for_new_primaries(&self, had: &Mutex<SlotSet>, phase: Phase) -> usize {
+        // Wait until the new primaries report their roles: the response to a handover may still be
+        // in flight.
+        self.wait_for_handover(self.total_timeout(), |inner| {
+            // A role that this node requested earlier may still arrive, and must be handed over
+            // too.
+            let expects_none = !inner.cluster_state.is_asking();
+            let mut had = lock(had);
+            had.union_with(&inner.cluster_state.primary_slots());
+            let (awaited, _) = inner.cluster_state.unclaimed(&had);
+            // With one copy per slot, the next primaries are custodians, which are chosen only
+            // once the view shows this node as paused.
+            let is_paused = inner.cluster_state.view().phase == phase;
+            (expects_none && awaited == 0 && is_paused, awaited)
+        })
+        .await
     }
 
     /// Drops the roles that were not handed over. If the whole cluster stops, any of its snapshots
@@ -413,8 +433,8 @@ impl NodeState {
         timeout: Option<Duration>,
         abort: impl Fn() -> bool,
     ) -> usize {
-        self.warn_of_evictions();
         self.members.set_phase(Phase::Leaving).await;
+        self.warn_of_evictions().await;
         self.wait_for_handover(timeout.or_else(|| self.total_timeout()), |inner| {
             let held = inner.cluster_state.own_held();
             (held == 0 || !inner.has_successors() || abort(), held)
@@ -422,15 +442,12 @@ impl NodeState {
         .await
     }
 
-    /// Warns if this node's data would not fit into other nodes that are as large and as full.
-    fn warn_of_evictions(&self) {
-        let view = self.cluster_state.view();
-        let store = self.cluster_state.store();
-        let others = view.others().count() as u64;
-        if others >= u64::from(view.table.facts.replicas.max(1))
-            && store.used() + store.used() / others > store.limit()
-        {
-            log::warn!("the other nodes may lack the memory for this node's data, and evict keys");
+    /// Warns if this node's copies do not fit into the other nodes.
+    async fn warn_of_evictions(&self) {
+        let Forecast { short, evicted_keys, .. } = self.forecast_leave().await;
+        if !short.is_empty() {
+            let short = self.names_of(&short);
+            log::warn!(short, evicted_keys, "the other nodes lack room for this node's copies");
         }
     }
 

@@ -13,6 +13,8 @@
 //! | `SlotReport` | any → any | `SlotReport`, `Unchanged` |
 //! | `HandoverWithEvents` | next primary → primary | `HandedOverWithEvents`, `HandedOver` |
 //! | `Keys`, `Flush` | coordinator → every node | `Keys`, `Flushed` |
+//! | `LogFlush` | coordinator → every node | `FlushLogged` |
+//! | `Floors` | a node with a snapshot → every node | `Floors` |
 //! | `CountKeys` | coordinator → every node | `KeyCount` |
 //! | `RandomKey`, `Scan` | coordinator → every node | `Keys` |
 //! | `DeleteKeys` | coordinator → every node | `Keys` without names, or `Reply` with an error |
@@ -44,6 +46,7 @@
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Clients` | coordinator → any | `Clients` |
 //! | `Usage` | any → every node | `Usage` |
+//! | `CopySizes` | any → every node | `CopySizes` |
 //! | `Receivers` | any → nodes with subscribers | `Listeners` |
 //! | `Nominate` | replica → primary | `Evicted` |
 //! | `UseCounts` | next primary → primary | `UseCounts` |
@@ -73,6 +76,7 @@ use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry};
+use super::sizes::CopySizes;
 use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, QuorumReport, Severity};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LastReading, LockRequest, Round, SlotResponse, TransactionId};
@@ -371,6 +375,22 @@ pub enum Request<'a> {
     },
     /// Compares or changes the stored users.
     Users(Box<UserRequest>),
+    /// Asks for the sizes of the receiver's copies.
+    CopySizes,
+    /// Asks the receiver to store the floors of a flush beside its snapshot.
+    LogFlush {
+        /// One database; `None` for all.
+        db: Option<Db>,
+        /// The flushed slots.
+        slots: SlotSet,
+    },
+    /// Asks for the floors that a flush has set in the receiver's in-sync copies.
+    Floors {
+        /// One database; `None` for all.
+        db: Option<Db>,
+        /// The flushed slots.
+        slots: SlotSet,
+    },
 }
 
 /// The request for the receipts of a bundle.
@@ -391,6 +411,30 @@ pub enum RoundNotice {
     /// The sender's statistics have changed. Their encoding ends in a trailer, so the notice must
     /// stay the last field of the request.
     Stats(Box<NodeStats>),
+}
+
+/// The version up to which a flush has deleted the entries of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotFloor {
+    /// The slot.
+    pub slot: Slot,
+    /// One database; `None` for all.
+    pub db: Option<Db>,
+    /// The version.
+    pub version: Version,
+}
+
+/// The state of a flush on a node's disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FlushLogged {
+    /// The node keeps no snapshot.
+    Unneeded,
+    /// Not written yet. Ask again.
+    Pending,
+    /// Written.
+    Written,
+    /// Not written, for this reason. The node keeps trying.
+    Failed(String),
 }
 
 /// The state of a requested snapshot.
@@ -514,6 +558,8 @@ pub struct Terms {
     /// The requested slots for which the responder is the primary, or that are being handed over to
     /// it.
     pub taken: SlotSet,
+    /// For a claim, the floors that the responder has stored for the slots beside its snapshot.
+    pub floors: Vec<SlotFloor>,
     /// For a claim, the highest term that the responder knows for a slot without a description.
     pub remembered: Trailer<Term>,
 }
@@ -787,6 +833,12 @@ pub enum Response<'a> {
     Restored,
     /// The answer to `Users`.
     Users(Box<UserAnswer>),
+    /// The answer to `CopySizes`.
+    CopySizes(CopySizes),
+    /// The answer to `LogFlush`.
+    FlushLogged(FlushLogged),
+    /// The answer to `Floors`.
+    Floors(Vec<SlotFloor>),
 }
 
 impl Request<'_> {

@@ -20,6 +20,7 @@
 //! - `clients`: requests about another node's clients.
 //! - `compressed`: compressed payloads.
 //! - `usage`: usage by prefix, and hot keys.
+//! - `sizes`: the memory that a node's copies take.
 //! - `golden`: tests that the encodings of earlier releases do not change.
 
 #![warn(clippy::indexing_slicing, clippy::arithmetic_side_effects)]
@@ -45,6 +46,7 @@ pub mod raw;
 pub mod reads;
 pub mod registry;
 pub mod replication;
+pub mod sizes;
 pub mod snapshot;
 pub mod split;
 pub mod summary;

@@ -62,7 +62,7 @@ impl Instance<'_> {
         if gossip.listen.ip() == peer.listen.ip() {
             gossip.advertise = gossip.advertise.or_else(|| peer.advertise.map(beside));
         }
-        Ok(Config { temporary_dir: Some(folder), ..loaded.config })
+        Ok(Config { temporary_dir: Some(folder), is_service: true, ..loaded.config })
     }
 }
 

@@ -95,6 +95,9 @@ pub struct Config {
     /// A folder that the node removes when it stops, if it is `node.data_dir`.
     #[doc(hidden)]
     pub temporary_dir: Option<PathBuf>,
+    /// Whether the node is an instance of a service, which waits for no absent member's return.
+    #[doc(hidden)]
+    pub is_service: bool,
     /// Section `cluster`.
     pub cluster: ClusterConfig,
     /// Section `security`.

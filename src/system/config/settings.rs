@@ -275,7 +275,8 @@ pub const SETTINGS: &[Setting] = &[
         change: Change::Forming,
         doc: "How long a dead member stays on the ring before its slots are reassigned.",
         more: "Set it longer than a restart takes, so that a restart moves no data. During this \
-               time, the slots of a dead member have one copy less.",
+               time, the slots of a dead member have one copy less. If the other nodes lack the \
+               memory for its copies, it stays for `cluster.restart_wait`.",
         put: |c, v| c.cluster.ring_grace = v.span(),
         get: |c| Value::Span(c.cluster.ring_grace),
         ..BLANK
@@ -310,10 +311,12 @@ pub const SETTINGS: &[Setting] = &[
         key: "cluster.restart_wait",
         kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
         default: "10m",
-        doc: "How long a cluster that has restarted waits for members that may have a snapshot.",
-        more: "They keep their places on the ring meanwhile. Afterwards the slots without a copy \
-               start empty. A member that is loading is awaited in any case. The shortest value \
-               among the nodes applies, and `chickadee form` ends the wait.",
+        doc: "How long absent members keep their places if going on without them would cost keys.",
+        more: "A restarted cluster waits for members that may have a snapshot, until `chickadee \
+               form`. Afterwards the slots without a copy start empty. A member that is loading \
+               is awaited in any case. A running cluster waits for a member whose copies do not \
+               fit into the other nodes, until `chickadee forget`. Afterwards they evict keys. \
+               The shortest value among the nodes applies.",
         put: |c, v| c.cluster.restart_wait = v.span(),
         get: |c| Value::Span(c.cluster.restart_wait),
         ..BLANK
@@ -347,8 +350,8 @@ pub const SETTINGS: &[Setting] = &[
         default: "pause",
         doc: "Whether a stopped node keeps its position for a restart, or leaves the cluster.",
         more: "Use `leave` for nodes that do not return, as under an autoscaler. If no other node \
-               takes the data, or the handover times out, the node pauses after all. So does the \
-               last node.",
+               takes the data, the others lack the memory for it, or the handover times out, the \
+               node pauses after all. So does the last node.",
         put: |c, v| c.cluster.on_stop = chosen(&ON_STOP, v),
         get: |c| word(&ON_STOP, c.cluster.on_stop),
         ..BLANK

@@ -56,6 +56,12 @@ impl Config {
         self
     }
 
+    /// Returns how long an absent member keeps its place if the others lack room for its copies.
+    #[doc(hidden)]
+    pub const fn room_wait(&self) -> Duration {
+        if self.is_service { Duration::ZERO } else { self.cluster.restart_wait }
+    }
+
     /// Returns these settings with the reloadable ones taken from `new`.
     #[doc(hidden)]
     #[must_use]

@@ -43,6 +43,8 @@ impl Config {
     /// | `peer.listen` | a free port on loopback |
     /// | `gossip.listen`, `gossip.advertise` | a free port at the IP address of the peer port |
     ///
+    /// An absent instance is not awaited, even if the others must evict keys to replace its copies.
+    ///
     /// Without variables, the node is a cluster of its own, which suits unit tests.
     ///
     /// # Errors

@@ -90,6 +90,7 @@ fn each_instance_of_a_service_has_its_own_name_and_folder() -> TestResult {
     assert!(one.node.name != other.node.name && one.node.data_dir != other.node.data_dir);
     assert_eq!((one.cluster.name.as_str(), one.cluster.on_stop), (&*name, StopPolicy::Leave));
     assert!(!one.snapshot.enabled && one.client.listen.is_empty() && one.admin.listen.is_empty());
+    assert!(one.clone().normalized().room_wait().is_zero(), "no absent instance is awaited");
     for wrong in ["", "my shop", "\"", "../shop"] {
         assert!(
             Config::for_service(wrong).is_err_and(|it| it.to_string().contains("cluster.name"))

@@ -16,6 +16,7 @@ const LAYERS: &[&str] = &[
     "roles",
     "peer_calls",
     "remote_clients",
+    "room",
     "locks",
     "replication",
     "usage",

@@ -37,6 +37,7 @@ pub(super) fn private() -> Router<Arc<RouterState>> {
     Router::new()
         .route("/v1/keys", get(keys))
         .route("/v1/largest", get(largest))
+        .route("/v1/leave/forecast", get(forecast_leave))
         .route("/v1/settings", get(async |State(node): Node| Json(node.source.settings())))
 }
 
@@ -62,6 +63,10 @@ async fn leave(State(node): Node, RawQuery(query): RawQuery) -> Response {
         Ok(timeout) => action_response(node.source.leave(timeout, force).await),
         Err(why) => bad_request(why),
     }
+}
+
+async fn forecast_leave(State(node): Node) -> Response {
+    action_response(node.source.forecast_leave().await)
 }
 
 async fn cancel_leave(State(node): Node) -> Response {

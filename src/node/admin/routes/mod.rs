@@ -11,7 +11,7 @@
 //! - `POST /v1/leave[?timeout=]` · `/v1/form` · `/v1/forget?member=` · `/v1/cluster?name=&value=` ·
 //!   `/v1/cluster/upgrade` · `/v1/cluster/merge?id=` · `/v1/keys/add` (body: a secret file) ·
 //!   `/v1/keys/use?id=` · `/v1/keys/remove?id=` · `/v1/reload`, and
-//!   `GET /v1/keys` · `/v1/largest` · `/v1/slowlog[?count=]` ·
+//!   `GET /v1/keys` · `/v1/largest` · `/v1/leave/forecast` · `/v1/slowlog[?count=]` ·
 //!   `/v1/settings` · `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix
 //!   socket
 //!

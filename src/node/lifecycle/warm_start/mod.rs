@@ -68,6 +68,7 @@ impl NodeState {
         if loads {
             self.cluster_state.begin_loading();
         }
+        self.review_flush_log(self.snapshots.disk.had_snapshot);
         let node = Arc::clone(self);
         let mut stop = self.tasks.stop_signal();
         self.tasks.spawn_on(control, "snapshot", async move {
@@ -79,6 +80,7 @@ impl NodeState {
                     // A later start must not mistake the file for the state of this run.
                     node.snapshots.disk.set_aside_superseded("snapshots are switched off").await;
                 }
+                node.review_flush_log(false);
                 node.watch_unused().await;
             };
             tokio::select! {
@@ -87,6 +89,14 @@ impl NodeState {
                 _ = join(work, node.store_activation()) => {}
             }
         });
+    }
+
+    /// Has flushes logged while a crash would leave a snapshot in place. `has_old_file` says
+    /// whether that of the start is still there.
+    fn review_flush_log(&self, has_old_file: bool) {
+        let is_requested = self.cluster_state.snapshot_requests().is_pending();
+        let is_needed = has_old_file || is_requested || self.snapshots.are_kept();
+        self.cluster_state.flush_log().set_needed(self.config.snapshot.enabled && is_needed);
     }
 
     /// Stores that this node may serve, when it is about to promote its first copy. A stalled disk
@@ -135,6 +145,9 @@ impl NodeState {
 
     /// Removes a used file once it no longer stands in for a replica or an absent member.
     async fn discard_used_snapshot(&self) {
+        if self.snapshots.are_kept() {
+            self.cluster_state.log_missed_flushes();
+        }
         let mut rounds = self.cluster_state.completed_rounds();
         while self.cluster_state.is_snapshot_only_spare() && !self.snapshots.are_kept() {
             within(WRITE_CHECK_INTERVAL, rounds.changed()).await;
@@ -207,6 +220,7 @@ impl NodeState {
             Some(_) if is_superseded => disk.set_aside_superseded(REASON_FULL).await,
             Some(reason) => disk.set_aside_unused(reason).await,
         }
+        self.cluster_state.flush_log().note_snapshot(head.clock);
         // A partial snapshot still shortens a sync, but must not be trusted as a complete copy.
         self.cluster_state.loaded(if fault.is_none() { head.clock } else { 0 });
         fault.is_none() || is_kept

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `snapshot` | the data for the next start | the node, after it was loaded completely, unless snapshots are kept |
 //! | `keep-snapshots` | nothing; a client has asked for a snapshot | an operator |
+//! | `flushes` | the flushes that `snapshot` lacks (see `flush_file`) | a later snapshot |
 //! | `served-since-snapshot` | nothing, or `others` if only they have served; `snapshot` may lack writes | the last node to stop in order |
 //! | `provisional-snapshot` | nothing; `snapshot` was taken without a majority | the next snapshot with one |
 //! | `snapshot-unused-N` | data that the cluster has not taken, and that may have no other copy | an operator |

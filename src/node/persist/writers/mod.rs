@@ -3,6 +3,7 @@
 //!
 //! - `node_file_writer`: the node file.
 //! - `snapshots`, `set_aside`: write the snapshot, and the data that the node gives up.
+//! - `flush_file`: the flushes that the snapshot lacks.
 //! - `disk`: the snapshot files that exist.
 //! - `key_file`, `library_file`, `user_file`: gossip keys, function libraries and users.
 //! - `provisional_file`, `export_times`: provisional writes, and the times of the last exports.
@@ -11,6 +12,7 @@
 mod checked_file;
 pub(crate) mod disk;
 mod export_times;
+pub(crate) mod flush_file;
 pub(crate) mod key_file;
 pub(crate) mod library_file;
 pub(crate) mod node_file_writer;

@@ -234,6 +234,7 @@ impl Snapshots {
                 let metrics = &self.metrics.cluster;
                 metrics.snapshot_bytes.set(level(usize::try_from(bytes).unwrap_or(usize::MAX)));
                 self.show(head);
+                self.cluster_state.flush_log().note_snapshot(head.clock);
                 log::info!(keys, bytes, ?took, "snapshot written");
                 self.disk.set_lag(lag).await;
                 if ends_run {
@@ -290,6 +291,7 @@ impl Snapshots {
 
     async fn write_snapshot(&self, head: SnapshotHead) -> Result<SnapshotSize, StorageError> {
         if self.cluster_state.snapshot_requests().is_pending() {
+            self.cluster_state.flush_log().set_needed(true);
             self.disk.record_request().await?;
         }
         let files = &self.disk.files;

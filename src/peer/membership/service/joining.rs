@@ -566,7 +566,8 @@ impl MembershipTask {
         match admit(&join, &self.core, &self.own, &self.metas) {
             Err(refusal) => self.refuse(now, &join, refusal),
             Ok(replaced) => {
-                if let Some(dead) = replaced {
+                // Without its place, the others would copy its slots until the joiner has them.
+                if let Some(dead) = replaced.filter(|dead| !self.core.awaits_room(*dead)) {
                     self.core.forget(now, dead);
                 }
                 self.lineage.note_admission(join.affiliation.0);

@@ -160,6 +160,9 @@ pub struct MembersOptions {
     pub stored_ring: Vec<MemberRecord>,
     /// `cluster.restart_wait`, if this node has a snapshot with keys of its cluster.
     pub snapshot_wait: Option<Duration>,
+    /// The time for which a dead member stays on the ring, unless [`Members::set_dispensable`]
+    /// names it.
+    pub room_wait: Duration,
     /// Whether the last known members count as seeds.
     pub asks_last_known: bool,
     /// Whether this node forms a cluster only with more than half of the last known members.
@@ -302,6 +305,7 @@ enum Command {
     SetQuorum(Quorum),
     SetAwaited(BTreeSet<NodeId>),
     EndWait,
+    SetDispensable(BTreeSet<NodeId>),
     SetFacts(FactsChange, oneshot::Sender<Result<ClusterFacts, FactsError>>),
     Upgrade(oneshot::Sender<Result<u16, UpgradeError>>),
     Keys(oneshot::Sender<VersionedKeys>),
@@ -415,6 +419,12 @@ impl Members {
     /// Takes the awaited members and the placeholders off the ring.
     pub async fn end_wait(&self) {
         self.send(Command::EndWait).await;
+    }
+
+    /// Sets the absent members that leave the ring after `ring_grace`, or when a node takes their
+    /// name. The others stay for [`MembersOptions::room_wait`].
+    pub async fn set_dispensable(&self, members: BTreeSet<NodeId>) {
+        self.send(Command::SetDispensable(members)).await;
     }
 
     /// Changes the cluster facts, and returns the new ones.

@@ -230,7 +230,7 @@ fn member_client(options: &MembersOptions, parts: &MembersParts) -> MemberClient
 }
 
 fn membership(options: &MembersOptions, parts: &MembersParts, now: Instant) -> Membership {
-    Membership::new(
+    let mut core = Membership::new(
         MembershipOptions {
             identity: options.identity.clone(),
             profile: options.profile,
@@ -241,7 +241,9 @@ fn membership(options: &MembersOptions, parts: &MembersParts, now: Instant) -> M
         parts.randomness.next_u64(),
         parts.metrics.clone(),
         now,
-    )
+    );
+    core.set_room_wait(options.room_wait);
+    core
 }
 
 impl MembershipTask {
@@ -456,6 +458,11 @@ impl MembershipTask {
         }
     }
 
+    fn end_wait(&mut self) {
+        self.core.end_wait();
+        self.push_pull_with_some();
+    }
+
     pub(super) fn handle_command(&mut self, command: Command) {
         let now = self.now();
         match command {
@@ -476,10 +483,8 @@ impl MembershipTask {
             Command::SetPhase(phase) => self.announce_phase(now, phase),
             Command::SetQuorum(quorum) => self.core.set_quorum(now, quorum),
             Command::SetAwaited(members) => self.core.set_awaited(now, members),
-            Command::EndWait => {
-                self.core.end_wait();
-                self.push_pull_with_some();
-            }
+            Command::SetDispensable(members) => self.core.set_dispensable(members),
+            Command::EndWait => self.end_wait(),
             Command::SetFacts(change, answer) => {
                 let _caller_may_have_gone = answer.send(self.set_facts(now, change));
             }

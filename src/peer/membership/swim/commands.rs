@@ -310,6 +310,28 @@ impl Membership {
         self.schedule_removals(now);
     }
 
+    /// Sets how long a dead member stays on the ring unless it is dispensable. Zero ends that rule.
+    pub(crate) const fn set_room_wait(&mut self, room_wait: Duration) {
+        self.room_wait = room_wait;
+    }
+
+    /// Sets the absent members that need not wait for room.
+    pub(crate) fn set_dispensable(&mut self, dispensable: BTreeSet<NodeId>) {
+        self.dispensable = dispensable;
+    }
+
+    /// Returns whether a member keeps its place because the others may lack room for its copies.
+    /// The wait of a restarted cluster has its own rules.
+    pub(crate) fn awaits_room(&self, node: NodeId) -> bool {
+        let has_place = |it: &Member| {
+            it.identity.phase.on_ring() && !it.removed && !it.identity.is_placeholder()
+        };
+        !self.room_wait.is_zero()
+            && !self.dispensable.contains(&node)
+            && !self.awaited.contains(&node)
+            && self.table.get(node).is_some_and(has_place)
+    }
+
     /// Takes the awaited members and the placeholders off the ring.
     pub(crate) fn end_wait(&mut self) {
         let awaited = std::mem::take(&mut self.awaited);

@@ -42,6 +42,9 @@ const REMEMBERED: Duration = Duration::from_hours(24);
 /// staggered. The first removal notice then reaches the others before they send their own.
 const REMOVAL_SPREAD: Duration = Duration::from_secs(2);
 
+/// How often a member that keeps its place for lack of room is considered for removal.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The number of suspicion timeouts after which this node declares a member dead, if this node
 /// learned of the suspicion by gossip. This leaves time for either the member's refutation, or the
 /// death notice from the node that raised the suspicion, to arrive.
@@ -202,6 +205,10 @@ pub struct Membership {
     pub(super) replicas: u8,
     /// The dead members that stay on the ring beyond `ring_grace`, as all placeholders do.
     pub(super) awaited: BTreeSet<NodeId>,
+    /// The time for which a dead member stays on the ring, if it is not `dispensable`.
+    pub(super) room_wait: Duration,
+    /// The absent members that need not keep their places for `room_wait`.
+    pub(super) dispensable: BTreeSet<NodeId>,
     /// The time at which this node last regained a majority.
     pub(super) majority_regained: Option<Instant>,
     pub(super) started: Instant,
@@ -272,6 +279,8 @@ impl Membership {
             failures: BTreeMap::new(),
             replicas: 1,
             awaited: BTreeSet::new(),
+            room_wait: Duration::ZERO,
+            dispensable: BTreeSet::new(),
             majority_regained: None,
             started: now,
             first_generation,
@@ -310,6 +319,7 @@ impl Membership {
         *self = Self {
             events: [Event::Identity(identity)].into(),
             quorum: self.quorum,
+            room_wait: self.room_wait,
             refutations: self.refutations,
             is_closed: true,
             ..Self::new(options, key_ring, self.rng.next_u64(), self.metrics.clone(), now)
@@ -621,6 +631,8 @@ impl Membership {
         let due = since + self.grace_of(node);
         if now < due {
             self.timers.arm(due, TimerAction::Remove(node, generation));
+        } else if self.awaits_room(node) && now < since + self.room_wait {
+            self.timers.arm(now + ROOM_CHECK_INTERVAL, TimerAction::Remove(node, generation));
         } else {
             self.remove_and_announce(node, generation);
         }

@@ -25,6 +25,7 @@ use crate::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::wire::registry::{
     EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
 };
+use crate::wire::sizes::{CopySize, CopySizes};
 use crate::wire::split::{
     CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, DataState, ExclusionNotice, QuorumReport,
     Rival, Severity, Voter, VoterReport,
@@ -287,6 +288,9 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         Request::Withdraw(9),
         Request::Forward(ForwardRequest { anchor: slot(7), programs: vec!["run".into()] }),
         Request::Probe { node: NODE },
+        Request::CopySizes,
+        Request::LogFlush { db: Some(db(7)), slots: SlotSet::new() },
+        Request::Floors { db: Some(db(7)), slots: SlotSet::new() },
         Request::Terms { slots: slots(50), claims: Some(vec![318, u32::MAX]) },
         Request::Terms { slots: SlotSet::new(), claims: None },
     ]
@@ -476,8 +480,13 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         followers: vec![(OTHER_NODE, true), (NODE, false)],
     };
     let held = CopyDescription { term: TERM, digest: 377, writes: 378, is_stale: true };
-    let terms =
-        Terms { held: vec![Some(held), None], taken: slots(140), remembered: Trailer(None) };
+    let terms = Terms {
+        held: vec![Some(held), None],
+        taken: slots(140),
+        floors: Vec::new(),
+        remembered: Trailer(None),
+    };
+    let version = chickadee_base::types::Version { term: 3, clock: 4, origin: 5 };
     let floors = vec![(None, VERSION), (Some(db(8)), VERSION)];
     vec![
         Response::Replicated(outcomes()),
@@ -494,6 +503,16 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::Member(MemberAnswer::Starter { node: NODE, first: true }),
         Response::Unsupported,
         Response::Present(true),
+        Response::CopySizes(CopySizes {
+            limit: 1,
+            in_sync: SlotSet::new(),
+            copies: vec![(slot(2), CopySize { bytes: 3, keys: 4 })],
+        }),
+        Response::FlushLogged(FlushLogged::Unneeded),
+        Response::FlushLogged(FlushLogged::Pending),
+        Response::FlushLogged(FlushLogged::Written),
+        Response::FlushLogged(FlushLogged::Failed("a".to_owned())),
+        Response::Floors(vec![SlotFloor { slot: slot(1), db: Some(db(2)), version }]),
         Response::Terms(terms.clone()),
         Response::Terms(Terms { remembered: Trailer(Some(TERM)), ..terms }),
     ]

@@ -308,6 +308,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             data_dir: machine.data_dir.clone(),
         },
         temporary_dir: None,
+        is_service: false,
         cluster: ClusterConfig {
             name: fallback_name().as_str().parse().expect("a plain word is a name"),
             join: Vec::new(),

@@ -265,6 +265,7 @@ impl World {
             last_known: setup.last_known,
             stored_ring: Vec::new(),
             snapshot_wait: setup.has_keys.then_some(Duration::from_mins(10)),
+            room_wait: Duration::ZERO,
             asks_last_known: true,
             needs_majority: setup.needs_majority,
             form: setup.form,
