@@ -69,6 +69,7 @@ pub struct ClusterParts {
 
 impl ClusterState {
     /// Creates the shared state of a node. Its first view is built from `parts.table`.
+    #[expect(clippy::too_many_lines, reason = "one table of what each subsystem receives")]
     pub fn new(options: ClusterOptions, parts: ClusterParts) -> Arc<Self> {
         let queue = parts.store.shards().saturating_mul(REPLICATION_QUEUE_MAX);
         parts.metrics.cluster.queue_limit.set(level(queue));
@@ -121,6 +122,8 @@ impl ClusterState {
             summaries,
             outbox: Arc::default(),
             destinations: Arc::default(),
+            losses: Arc::default(),
+            watch: Arc::default(),
             wait_budget: Arc::default(),
             snapshot_requests: Arc::new(SnapshotRequests::default()),
             key_locks,
@@ -156,6 +159,8 @@ impl ClusterHandle {
             summaries: Arc::clone(&state.summaries),
             outbox: Arc::clone(&state.outbox),
             destinations: Arc::clone(&state.destinations),
+            losses: Arc::clone(&state.losses),
+            watch: Arc::clone(&state.watch),
             wait_budget: Arc::clone(&state.wait_budget),
             answer_times: AnswerTimes::default(),
         });

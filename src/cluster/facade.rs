@@ -1026,6 +1026,31 @@ impl ClusterHandle {
         Arc::clone(&self.services.publisher).run_announcer(stop).await;
     }
 
+    /// Disconnects subscribers that may have missed a message, until the node stops.
+    #[doc(hidden)]
+    pub async fn run_loss_watch(self, stop: Stop) {
+        Arc::clone(&self.services.publisher).run_watch(stop).await;
+    }
+
+    /// Delivers the last messages of this stopping node, whose clients are closed.
+    #[doc(hidden)]
+    pub async fn end_messages(&self) {
+        self.services.publisher.end_messages().await;
+    }
+
+    /// Tells tracking clients and the library's event streams that any key may have changed.
+    #[doc(hidden)]
+    pub fn report_event_gap(&self) {
+        self.services.event_reader.report_gap();
+    }
+
+    /// Returns the silent voters if they are more than half of all, and the age of that state.
+    #[doc(hidden)]
+    pub fn silent_majority(&self) -> Option<(Vec<NodeId>, Duration)> {
+        let (tally, age) = self.state.roles.tally();
+        (tally.silent.len() * 2 > tally.voters).then(|| (tally.silent.into_iter().collect(), age))
+    }
+
     /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
     /// only this node writes one. The error is the text of the reply.
     #[doc(hidden)]

@@ -43,7 +43,7 @@
 //! | `replica_reads/` | `HeldLeases`, `ReplicaReader`\* | reads at a replica, under a lease |
 //! | `primary/` | `Primary`, `Evictor`\* | reads and writes under the shard lock; eviction, also for a full replica |
 //! | `key_events/`, `snapshot_requests` | `EventReader`\*, `SnapshotRequester`\* | keyspace events; `SAVE` |
-//! | `publisher/` | `Summaries`, `Publisher`\* | sends messages to the nodes that have subscribers, in commit order; spools them for a stalled node |
+//! | `publisher/` | `Summaries`, `Publisher`\* | sends messages to the nodes that have subscribers, in commit order; spools them for a stalled node; disconnects subscribers that may have missed one |
 //! | `usage/` | `Usage`, `UsageCollector`\* | samples operations, and gathers the stats of all nodes |
 //! | `replication/` | `Replication`, `Replicator`\* | queues, sends and applies writes; grants read leases |
 //! | `locks/` | `KeyLocks` | key locks and intent tables |
@@ -140,7 +140,7 @@ pub use call::connection::{ConnectionState, LockWait, ReadScope};
 pub use call::plan::Port;
 pub use call::waves::{WavePosition, Waves, plan_waves};
 pub use call::{CommandCall, StartResult};
-pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, SlowCommand};
+pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, PauseSpans, SlowCommand};
 pub use chickadee_peer::wire::operation::{
     OperationContext, OperationOutcome, OperationReply, ReplyDetails, outcome_of,
 };

@@ -1,8 +1,9 @@
 //! Sends other nodes requests about their clients. The server creates and answers these requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use chickadee_base::types::NodeId;
+use chickadee_base::types::{NodeId, Phase};
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest};
 use chickadee_peer::wire::message::{Request, Response};
@@ -46,7 +47,8 @@ impl RemoteClients {
     }
 
     /// Sends a request to each other member that may have clients. Returns their names in order,
-    /// each with its answer, or with a phrase that says why there is none.
+    /// each with its answer, or with a phrase that says why there is none. A silent member that has
+    /// announced its stop is left out: it closes its clients, or has exited.
     #[doc(hidden)]
     pub async fn survey(
         &self,
@@ -57,9 +59,15 @@ impl RemoteClients {
         for member in view.members_with_clients() {
             let name = member.name();
             let node = member.identity.node;
-            calls.push(async move { (name, self.answer_of(node, request).await) });
+            let is_stopping = member.identity.phase == Phase::Paused;
+            let timeout =
+                if is_stopping { self.context.options.call_timeout } else { CLIENT_SURVEY_TIMEOUT };
+            calls.push(async move {
+                let answer = self.answer_of(node, request, timeout).await;
+                (answer.is_ok() || !is_stopping).then_some((name, answer))
+            });
         }
-        let mut answers = join_all(calls).await;
+        let mut answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         answers.sort_by(|(one, _), (other, _)| one.cmp(other));
         answers
     }
@@ -69,12 +77,13 @@ impl RemoteClients {
         &self,
         node: NodeId,
         request: &ClientRequest,
+        timeout: Duration,
     ) -> Result<ClientAnswer, &'static str> {
         if self.is_gone(node) {
             return Err("dead or cut off");
         }
         let request = Request::Clients(request.clone()).encode();
-        let answer = self.calls.peers.call(node, request, CLIENT_SURVEY_TIMEOUT).await;
+        let answer = self.calls.peers.call(node, request, timeout).await;
         match answer.as_deref().map(Response::decode) {
             Ok(Some(Response::Clients(answer))) => Ok(answer),
             _ => Err("no answer"),

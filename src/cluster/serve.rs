@@ -7,6 +7,7 @@ use bytes::Bytes;
 use chickadee_base::types::{Db, Instant, NodeId, Slot, SlotSet};
 use chickadee_peer::piggyback::{LaneSession, Piggyback};
 use chickadee_peer::wire::bundle;
+use chickadee_peer::wire::clients::ClientRequest;
 use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::message::{Request, Response, SlotOperation};
 use chickadee_peer::wire::raw::Raw;
@@ -354,7 +355,14 @@ impl PeerService {
                 respond_now(&services.publisher.serve_summary(from.node, known))
             }
             Request::Subscribed(entries) => respond_now(&state.summaries.add(from.node, &entries)),
-            Request::Clients(request) => serve_clients(observers.clients.get(), &request),
+            Request::Losses(known) => services.publisher.serve_losses(from.node, known),
+            Request::Clients(request) => {
+                let answer = serve_clients(observers.clients.get(), &request);
+                if matches!(request, ClientRequest::Invalidate { .. }) {
+                    state.watch.begin(state.context.clock.now());
+                }
+                answer
+            }
             Request::Events(place) => services.event_reader.serve_events(from.node, place),
             Request::Await(_) | Request::Leave(..) => services.dispatcher.serve_waiting(&decoded),
             Request::Probe { node } => services.reconciler.probe(node),

@@ -21,10 +21,12 @@ use crate::ownership::{Ownership, Reconciler};
 use crate::primary::{Evictor, Primary};
 use crate::program::Programs;
 use crate::publisher::Publisher;
+use crate::publisher::losses::Losses;
 use crate::publisher::outbox::MessageOutbox;
 use crate::publisher::sender::Destinations;
 use crate::publisher::summaries::Summaries;
 use crate::publisher::wait_budget::WaitBudget;
+use crate::publisher::watch::Watch;
 use crate::recovery::{CopyTransfer, Recovery};
 use crate::registry::Registry;
 use crate::registry::exchange::RegistryExchange;
@@ -49,6 +51,8 @@ pub struct ClusterState {
     pub(super) summaries: Arc<Summaries>,
     pub(super) outbox: Arc<MessageOutbox>,
     pub(super) destinations: Arc<Destinations>,
+    pub(super) losses: Arc<Losses>,
+    pub(super) watch: Arc<Watch>,
     pub(super) wait_budget: Arc<Mutex<WaitBudget>>,
     pub(super) snapshot_requests: Arc<SnapshotRequests>,
     pub(super) key_locks: Arc<KeyLocks>,

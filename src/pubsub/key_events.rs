@@ -33,7 +33,8 @@ pub enum KeyEvent {
         key: Bytes,
     },
     /// Events were missed, so any key may have changed. This is reported when this node starts to
-    /// read the cluster's events, when a node dies, and when the program reads events too slowly.
+    /// read the cluster's events, when a node dies, while this node is cut off, and when the
+    /// program reads events too slowly.
     Missed,
 }
 

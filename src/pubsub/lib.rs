@@ -5,12 +5,14 @@
 //!
 //! A message is put into the mailbox of each subscriber (`mailbox`), and the subscriber's
 //! connection takes it from there. `patterns` finds the patterns that match. `replies` answers
-//! `PUBLISH` and `PUBSUB`. `summary` tells other nodes which messages this node needs.
+//! `PUBLISH` and `PUBSUB`. `summary` tells other nodes which messages this node needs. `gaps`
+//! disconnects the subscribers that may have missed one.
 //!
 //! A *key event* reports a change to a key, such as a write or an expiry. Key events also reach
 //! clients through their mailboxes: as keyspace notifications, and as invalidations for client-side
 //! caching (`tracking`). A program that embeds the node can receive them too (`key_events`).
 
+mod gaps;
 mod key_events;
 pub mod limits;
 mod mailbox;
@@ -29,9 +31,12 @@ use chickadee_base::types::channel::{ByKind, ChannelKind};
 use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{Db, Event, Instant, Notices, WriterTag};
 use chickadee_command::glob;
+use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::lock;
+use gaps::RedirectTargets;
 use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
+use limits::READING_START_MAX;
 pub use mailbox::{Mail, Mailbox};
 use patterns::PatternIndex;
 pub use patterns::is_costly_pattern;
@@ -82,6 +87,7 @@ pub struct Channels {
     summary: SharedSummary,
     /// The keys that clients cache.
     tracked: TrackingTable,
+    redirect_targets: RedirectTargets,
     /// The bits of [`Notices`].
     notices: AtomicU16,
     /// The key events for a program that embeds the node.
@@ -360,6 +366,15 @@ impl Channels {
         let must_wait = !*is_reading.borrow();
         must_wait.then_some(async move {
             let _the_node_may_stop = is_reading.wait_for(|is_reading| *is_reading).await;
+        })
+    }
+
+    /// Returns a future that waits until this node gets all keyspace notifications, if they are on
+    /// and it does not yet. They may be turned off meanwhile, so the wait is limited.
+    pub fn await_notifications(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let reading = self.notices().are_on().then(|| self.await_reading())??;
+        Some(async move {
+            within(READING_START_MAX, reading).await;
         })
     }
 

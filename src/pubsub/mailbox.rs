@@ -111,11 +111,13 @@ impl Mailbox {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Asks the client's connection to close once its current requests are answered.
+    /// Asks the client's connection to close once its current requests are answered. Returns
+    /// `false` if that was asked before.
     #[doc(hidden)]
-    pub fn disconnect(&self) {
-        self.must_disconnect.store(true, Ordering::Release);
+    pub fn disconnect(&self) -> bool {
+        let is_new = !self.must_disconnect.swap(true, Ordering::AcqRel);
         self.filled.notify_one();
+        is_new
     }
 
     /// Returns whether [`Self::disconnect`] was called.

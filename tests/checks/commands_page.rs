@@ -105,8 +105,15 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "client|maint_notifications",
         "Sends [notices](clients.md#notice-of-a-stop) only on the client port.",
     ),
-    ("client|list client|kill client|unblock", "See [other clients](#other-clients)."),
-    ("client|pause client|unpause", "Covers only the clients of this node."),
+    (
+        "client|list client|kill client|unblock client|pause client|unpause monitor script|kill \
+         function|kill",
+        "See [other clients](#other-clients).",
+    ),
+    (
+        "pubsub|shardnumsub",
+        "Refuses the channel `0` alone, which is [Redisson's](clients.md#redisson) probe.",
+    ),
     (
         "client|pause",
         "`WRITE` also pauses a script that declares `no-writes`, unless its command ends in `_RO`: \
@@ -119,7 +126,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Knows only some of the parameters of Redis. The size limits of encodings are constants, \
          which only `OBJECT ENCODING` uses.",
     ),
-    ("monitor slowlog|get slowlog|len latency|histogram", "Covers only this node."),
+    ("slowlog|get slowlog|len latency|histogram", "Covers only this node."),
     ("latency|latest latency|history module|list", "Always empty."),
     ("role", "Always `master`, without replicas, except on the sentinel port."),
     (

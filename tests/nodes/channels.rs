@@ -152,6 +152,16 @@ fn messages_for_a_dead_node_are_counted() {
 }
 
 #[test]
+fn redissons_probe_for_shard_channels_is_refused() {
+    let cluster = Cluster::started(1, &[]);
+    let mut client = Client::connect(cluster.nodes[0].address("cluster"));
+    assert!(client.run(&words("PUBSUB SHARDNUMSUB 0")).is_error());
+    for query in ["PUBSUB SHARDNUMSUB 1", "PUBSUB SHARDNUMSUB 0 0", "PUBSUB NUMSUB 0"] {
+        assert!(!client.run(&words(query)).is_error(), "{query}");
+    }
+}
+
+#[test]
 fn one_client_subscribes_to_twenty_thousand_patterns() {
     let cluster = Cluster::started(2, &[]);
     let mut listener = cluster.client(0);

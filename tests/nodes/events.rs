@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use crate::support::resp::{Client, NIL, Reply, bulk, ok};
 use crate::support::{Cluster, pause, wait_for};
 
+const REDIS_PY: &str = "CLIENT SETINFO LIB-NAME redis-py(django-redis_v6)";
+
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
@@ -129,7 +131,7 @@ fn a_tracked_key_is_invalidated_by_a_change_at_any_node() {
 
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn the_death_of_a_node_names_the_tracked_keys_and_closes_broadcasts() {
+fn the_death_of_a_node_names_the_tracked_keys_and_closes_subscribers() {
     let mut cluster = Cluster::started(3, &[]);
     let (mut reader, mut listener) = tracking_clients(&cluster, 0, "");
     let mut writer = cluster.client(1);
@@ -142,9 +144,48 @@ fn the_death_of_a_node_names_the_tracked_keys_and_closes_broadcasts() {
     expect_invalidation(&mut listener, Some("0"));
     reader.run(&["GET", "unchanged"]);
     let (mut broadcast, _) = tracking_clients(&cluster, 0, " BCAST");
+    let subscribers = ["SUBSCRIBE a", "PSUBSCRIBE a*", "SSUBSCRIBE a"].map(|line| {
+        let mut subscriber = cluster.client(0);
+        subscriber.run(&words(line));
+        subscriber
+    });
+    let (_far_reader, redirect_target) = new_tracker(&cluster, [2, 1], "");
     cluster.nodes[2].kill();
     expect_invalidation(&mut listener, Some("unchanged"));
     assert_eq!(broadcast.rest(), "");
+    for client in subscribers.iter().chain([&redirect_target]) {
+        wait_closed(client);
+    }
+}
+
+fn wait_closed(client: &Client) {
+    wait_for("the node closes the connection", || client.is_closed().unwrap().then_some(()));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn a_node_without_its_majority_also_closes_later_subscribers() {
+    let cluster = Cluster::started(3, &[]);
+    cluster.nodes[1..].iter().for_each(|node| node.signal("STOP"));
+    let subscriber = wait_for("the node serves alone", || {
+        let is_alone = cluster.nodes[0].status()?["members"]["dead"] == 2;
+        let mut subscriber = cluster.client(0);
+        (is_alone && !subscriber.try_run(&["SUBSCRIBE", "news"]).ok()?.is_error())
+            .then_some(subscriber)
+    });
+    wait_closed(&subscriber);
+}
+
+#[test]
+fn the_first_event_after_config_set_reaches_an_earlier_subscriber() {
+    let cluster = Cluster::started(2, &[]);
+    let (mut writer, mut listener) = (cluster.client(0), cluster.client(1));
+    listener.run(&words("SUBSCRIBE __keyevent@0__:set"));
+    assert_eq!(writer.run(&words("CONFIG SET notify-keyspace-events EA")), ok());
+    writer.run(&words("MSET a 1 b 1 c 1 d 1"));
+    for _ in 0..4 {
+        listener.receive().expect("each key has its event");
+    }
 }
 
 /// Returns a tracking client and the recipient of its invalidations, at these two nodes.
@@ -164,6 +205,8 @@ fn planned_changes_invalidate_nothing_and_lose_no_expiry() {
     reader.run(&["GET", "unchanged"]);
     let (mut writer, mut listener) = (cluster.client(0), cluster.client(0));
     listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
+    let mut subscriber = cluster.client(1);
+    subscriber.run(&words("SUBSCRIBE news"));
     let mut unheard = BTreeSet::new();
     std::thread::scope(|scope| {
         let changes = scope.spawn(|| {
@@ -172,6 +215,8 @@ fn planned_changes_invalidate_nothing_and_lose_no_expiry() {
             assert_eq!(cluster.nodes[2].terminate(), Some(0));
             cluster.nodes[2].start();
             cluster.wait_settled(4);
+            assert!(cluster.nodes[3].cli(&["leave"]).status.success());
+            cluster.wait_agreed(&[0, 1, 2], 3);
         });
         while !changes.is_finished() {
             for _ in 0..10 {
@@ -183,6 +228,7 @@ fn planned_changes_invalidate_nothing_and_lose_no_expiry() {
         }
     });
     assert_eq!(received_messages(&mut invalidations), []);
+    assert_eq!(received_messages(&mut subscriber), []);
     while !unheard.is_empty() {
         let Ok(Reply::Array(Some(parts))) = listener.receive() else { panic!("lost {unheard:?}") };
         unheard.remove(&parts[2].text().unwrap());
@@ -346,7 +392,7 @@ fn by_default_a_node_that_stops_names_no_address() {
     let [mut without, mut with] = ["none", "internal-ip"].map(|kind| {
         let mut client = cluster.client(0);
         let ask = format!("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type {kind}");
-        for line in ["HELLO 3", &ask, &format!("CLIENT SETNAME {kind}")] {
+        for line in ["HELLO 3", REDIS_PY, &ask, &format!("CLIENT SETNAME {kind}")] {
             client.send(&words(line)).unwrap();
         }
         wait_for("the node has read the request", || {
@@ -357,25 +403,37 @@ fn by_default_a_node_that_stops_names_no_address() {
     });
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
     let heard = without.rest();
-    assert!(heard.ends_with(">4\r\n$6\r\nMOVING\r\n:1\r\n:30\r\n_\r\n"), "{heard}");
+    assert!(heard.ends_with(">4\r\n$6\r\nMOVING\r\n:1\r\n:5\r\n_\r\n"), "{heard}");
     assert!(!with.rest().contains("MOVING"), "a client that requires an address gets no `MOVING`");
 }
 
 #[test]
-fn clients_get_a_new_address_before_their_node_stops() {
+fn only_libraries_that_survive_it_get_a_new_address_before_their_node_stops() {
     let mut cluster = Cluster::started(2, &["client.moving_address=true"]);
     let mut client = cluster.client(0);
     let mut other = cluster.client(0);
-    for line in ["HELLO 3", "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip"] {
+    let ask = "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip";
+    for line in ["HELLO 3", REDIS_PY, ask] {
         client.send(&words(line)).unwrap();
     }
+    let unfit = ["node-redis", "ioredis", ""].map(|library| {
+        let mut client = cluster.client(0);
+        for line in ["HELLO 3", &format!("CLIENT SETINFO LIB-NAME {library}"), ask] {
+            client.send(&words(line)).unwrap();
+        }
+        client
+    });
     other.send(&words("HELLO 3")).unwrap();
     assert!(cluster.client(0).run(&words("CLIENT MAINT_NOTIFICATIONS ON here please")).is_error());
     let next = cluster.nodes[1].address("client").to_string();
     assert_eq!(cluster.nodes[0].terminate(), Some(0));
     let expected =
-        format!("+OK\r\n>4\r\n$6\r\nMOVING\r\n:1\r\n:30\r\n${}\r\n{next}\r\n", next.len());
+        format!("+OK\r\n>4\r\n$6\r\nMOVING\r\n:1\r\n:5\r\n${}\r\n{next}\r\n", next.len());
     let heard = client.rest();
     assert!(heard.ends_with(&expected), "{heard}");
     assert!(!other.rest().contains("MOVING"), "it did not ask");
+    for mut client in unfit {
+        let heard = client.rest();
+        assert!(heard.ends_with("+OK\r\n+OK\r\n"), "{heard}");
+    }
 }

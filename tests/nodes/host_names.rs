@@ -132,7 +132,8 @@ fn every_address_for_clients_has_the_host_name() {
         });
     }
 
-    let subscribe = "HELLO 3\r\nCLIENT MAINT_NOTIFICATIONS ON\r\nSUBSCRIBE +switch-master";
+    let subscribe = "HELLO 3\r\nCLIENT SETINFO LIB-NAME redis-py\r\n\
+                     CLIENT MAINT_NOTIFICATIONS ON\r\nSUBSCRIBE +switch-master";
     let mut listener = site.send(home, subscribe);
     read_until(&mut listener, "+switch-master");
     let mut plain = Client::connect(site.cluster.nodes[home].address("cluster"));

@@ -80,6 +80,7 @@ mod locks;
 mod minority;
 #[cfg(feature = "slow-tests")]
 mod oracle;
+mod other_clients;
 #[cfg(feature = "slow-tests")]
 mod parameters;
 #[cfg(feature = "slow-tests")]

@@ -330,31 +330,27 @@ fn the_client_port_is_standalone_for_libraries_that_detect_a_cluster() {
 
 /// This imitates the library, which is anonymous at a sentinel and names itself to its master.
 #[test]
-fn stack_exchange_in_sentinel_mode_is_reported_by_its_master() {
-    let cluster = Cluster::started(2, &[OWN_PORT]);
+fn stack_exchange_is_refused_a_master_and_works_without_sentinel() {
+    let cluster = Cluster::started(1, &[OWN_PORT]);
     let node = &cluster.nodes[0];
-    let is_counted = |library: &str, command: &str| {
-        let mut client = cluster.client(0);
-        ask(&mut client, &format!("CLIENT SETINFO lib-name {library}"));
-        ask(&mut client, command);
-        node.metric("chickadee_sentinel_unordered_queries_total", "") > 0.0
-    };
-    assert!(!is_counted("SE.Redis", "ROLE"), "no client has asked a sentinel");
-    let mut sentinel = Client::connect(cluster.nodes[1].address("sentinel"));
-    ask(&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME chickadee");
-    assert!(!is_counted("jedis", "ROLE"));
-    assert!(!is_counted("SE.Redis", "SENTINEL MASTERS"), "it sends this in every mode");
-    assert!(!is_counted("SE.Redis", "INFO"), "it sends this in every mode");
-    wait_for("the library is counted", || is_counted("SE.Redis", "ROLE").then_some(()));
-    node.wait_logged("StackExchange.Redis");
-    let findings = String::from_utf8(node.cli(&["doctor", "--json"]).stdout).unwrap();
-    assert!(findings.contains("StackExchange.Redis"), "{findings}");
+    for (handshake, is_refused) in [
+        ("PING|SENTINEL MASTERS|INFO replication|INFO server|PING|INFO replication", true),
+        ("CLIENT SETINFO lib-name SE.Redis", true),
+        ("SENTINEL MASTERS|SUBSCRIBE +sentinel|UNSUBSCRIBE", false),
+        ("INFO|SENTINEL MASTERS|INFO replication|INFO server", false),
+    ] {
+        let mut sentinel = Client::connect(node.address("sentinel"));
+        for line in handshake.split('|') {
+            ask(&mut sentinel, line);
+        }
+        let reply = ask(&mut sentinel, "SENTINEL GET-MASTER-ADDR-BY-NAME chickadee");
+        let expected = if is_refused { "the list of client ports" } else { "127.0.0.1" };
+        assert!(reply.contains(expected), "{handshake}: {reply}");
+    }
+    node.wait_logged("Sentinel client refused");
 
-    let mut at_next_master = cluster.client(1);
-    ask(&mut at_next_master, "CLIENT SETINFO lib-name SE.Redis");
-    wait_for("a later master warns without ROLE", || {
-        ask(&mut at_next_master, "INFO replication");
-        (cluster.nodes[1].metric("chickadee_sentinel_unordered_queries_total", "") > 0.0)
-            .then_some(())
-    });
+    let mut standalone = cluster.client(0);
+    for line in ["CLIENT SETINFO lib-name SE.Redis", "INFO replication", "ROLE", "SET key v"] {
+        assert!(!ask(&mut standalone, line).starts_with("ERR"), "{line}");
+    }
 }

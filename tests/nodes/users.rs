@@ -436,8 +436,8 @@ fn a_user_is_revoked_at_every_node_or_the_reply_names_the_node() {
     apps.iter().for_each(wait_closed);
 
     let apps = all();
-    assert_eq!(admin.run(&["CLIENT", "KILL", "TYPE", "normal"]), Reply::Int(1));
-    admin.pipeline(&[vec!["MULTI"], kill.to_vec(), vec!["EXEC"]]);
+    admin.pipeline(&[vec!["MULTI"], kill.to_vec()]);
+    assert_eq!(admin.run(&["EXEC"]), Reply::Array(Some(vec![Reply::Int(3)])));
     apps.iter().for_each(wait_closed);
 
     // The cluster port covers one node. The user's clients at the others can still be killed.

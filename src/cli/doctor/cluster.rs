@@ -74,21 +74,6 @@ pub(super) fn majority(facts: &Facts) -> Vec<Finding> {
     vec![finding("majority", verdict.said.clone(), verdict.advice.clone())]
 }
 
-/// Reports a library that may reorder its commands in Sentinel mode.
-pub(super) fn sentinel_clients(facts: &Facts) -> Vec<Finding> {
-    let queries =
-        facts.node.as_ref().and_then(|it| it.stats.get("sentinel_unordered_queries_total"));
-    if !queries.is_some_and(|count| *count > 0.0) {
-        return Vec::new();
-    }
-    vec![Finding::warn(
-        "sentinel clients",
-        "StackExchange.Redis has used Sentinel mode since this node started: it may reorder \
-         commands once its master has restarted",
-        "give it the list of client ports, or use cluster mode; the log has its address",
-    )]
-}
-
 /// Checks that no member is suspect or dead, and that every slot has all its copies.
 pub(super) fn members(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "members";

@@ -108,7 +108,6 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     cluster::memory_per_weight,
     cluster::largest_value,
     cluster::transactions,
-    cluster::sentinel_clients,
     cluster::versions,
     cluster::level,
 ];

@@ -44,6 +44,7 @@ impl Stops {
             self.note_run(&run_id);
         }
         connection.send(&[b"HELLO", b"3"]).await?;
+        connection.send(&[b"CLIENT", b"SETINFO", b"LIB-NAME", b"chickadee"]).await?;
         connection
             .send(&[b"CLIENT", b"MAINT_NOTIFICATIONS", b"ON", b"moving-endpoint-type", b"none"])
             .await?;

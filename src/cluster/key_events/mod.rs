@@ -3,8 +3,8 @@
 //!
 //! Each node is long-polled for new entries in its event log (see the module
 //! `observers::event_log`). If events are missing, or a node does not answer, caching clients are
-//! told of a *gap*; `source` decides when. Subscribers to notifications cannot be told of a gap, so
-//! it is logged as a warning.
+//! told of a *gap*; `source` decides when. Subscribers to notifications are disconnected if events
+//! are lost; the silence of a node is left to `publisher::watch`, which is more patient.
 //!
 //! The reply to a node's first `CLIENT TRACKING` waits until all logs are read. There is a *gap*
 //! when the reader falls behind, when a node is silent for a second, and after a failover. The
@@ -15,7 +15,7 @@
 //!
 //! Clients are told of a flush when its coordinator logs the end, or after a second without that.
 //!
-//! | notifications are lost when | metric |
+//! | notifications are lost, and their subscribers disconnected, when | metric |
 //! |---|---|
 //! | writes fill the log faster than a node reads it | `chickadee_events_dropped_total`, at the reader |
 //! | a key expires shortly before a failover of its slot | `chickadee_events_withheld_total`, at the new primary |
@@ -147,6 +147,7 @@ impl EventReader {
                 let source = Source::new(generation, from_start, self.context.clock.now());
                 if sources.insert(node, source).is_some_and(|earlier| earlier.is_open()) {
                     self.report_gap();
+                    self.report_loss(node);
                 }
                 starting.extend((!from_start).then_some(node));
             }
@@ -167,6 +168,7 @@ impl EventReader {
             {
                 if !is_whole {
                     count_gap(self, node, source.next(), next, &mut reading.warnings);
+                    self.report_loss(node);
                 }
                 let has_gap = self.deliver(node, events.0, &mut reading.flush_due).await;
                 let last = parts(events.0).last().map(Marker::decode);
@@ -176,8 +178,12 @@ impl EventReader {
             }
             _ => (false, source.handle_silence(self.context.view().phase_of(node), now)),
         };
-        if is_gap || source.is_open() && self.context.view().liveness(node) == Liveness::Gone {
+        let is_lost = source.is_open() && self.context.view().liveness(node) == Liveness::Gone;
+        if is_gap || is_lost {
             self.report_gap();
+        }
+        if is_lost {
+            self.report_loss(node);
         }
         is_answered
     }
@@ -206,6 +212,7 @@ impl EventReader {
                     *flush_due = None;
                     channels.tell_flush();
                 }
+                Marker::Withheld => self.report_loss(from),
                 Marker::End => {}
             }
         }
@@ -213,10 +220,19 @@ impl EventReader {
         has_gap
     }
 
-    fn report_gap(&self) {
+    pub(super) fn report_gap(&self) {
         if !Rule::InvalidateAfterGap.is_broken() {
             self.context.metrics.cluster.events_missed.increment(1);
             self.observers.channels.miss_events();
+        }
+    }
+
+    /// Disconnects the subscribers to notifications, because events of `node` will never arrive.
+    fn report_loss(&self, node: NodeId) {
+        let clients = self.observers.channels.miss_notifications();
+        if clients > 0 {
+            let node = self.context.name(node);
+            log::warn!(%node, clients, "subscribers closed: keyspace events may have been missed");
         }
     }
 

@@ -70,6 +70,8 @@ pub(crate) enum Marker {
     FlushEnded,
     /// This node has handed over all its slots, and stops.
     End,
+    /// Expiries around a failover were not logged.
+    Withheld,
 }
 
 impl Marker {
@@ -79,12 +81,14 @@ impl Marker {
             Self::SlotFlushed => &[1],
             Self::FlushEnded => &[2],
             Self::End => &[3],
+            Self::Withheld => &[4],
         }
     }
 
     /// Decodes an entry that is no known event. An unknown one is a gap.
     pub(crate) fn decode(entry: &[u8]) -> Self {
-        let mut known = [Self::SlotFlushed, Self::FlushEnded, Self::End].into_iter();
+        let mut known =
+            [Self::SlotFlushed, Self::FlushEnded, Self::End, Self::Withheld].into_iter();
         known.find(|it| entry.strip_prefix(&[0]) == Some(it.suffix())).unwrap_or(Self::Gap)
     }
 }
@@ -465,6 +469,7 @@ impl EventLog {
     pub(crate) fn count_withheld_events(&self, metrics: &Metrics) {
         let events = self.take_withheld();
         if events > 0 {
+            self.mark(Marker::Withheld);
             metrics.cluster.events_withheld.increment(events);
             log::warn!(events, "keyspace events of expiries before a failover were withheld");
         }

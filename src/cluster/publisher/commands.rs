@@ -26,6 +26,16 @@ use crate::call::{CommandCall, StartResult, args_len, error_reply};
 use crate::context::transfer_time;
 use crate::limits::{CHANNEL_NAMES_BYTES, MESSAGE_BATCH_BYTES, MESSAGES_IN_FLIGHT_MAX};
 
+const PROBE_REFUSED: &str = "ERR this query is Redisson's probe for shard channels, which it must \
+                             not use: to count the channel 0, name another one with it";
+
+/// Returns whether a command is the query by which Redisson, in cluster mode, decides to use shard
+/// channels. It drops such a subscription for good whenever the slot gets another master, and then
+/// keeps outdated local caches. If the query fails, it uses ordinary channels, which it moves.
+fn is_redisson_probe(command: &ChannelCommand<'_, '_>) -> bool {
+    matches!(command, ChannelCommand::Listeners { kind: ChannelKind::Shard, names: [b"0"] })
+}
+
 /// Returns how many of these messages are sent at a time.
 fn batch_len(messages: &[OwnedCommand]) -> usize {
     let bytes: usize = messages.iter().flat_map(|it| &it.args).map(Bytes::len).sum();
@@ -141,6 +151,10 @@ impl Publisher {
             let own = self.deliver_locally(kind, channel, message);
             let sent = self.send_to_peers(kind, channel, message);
             return self.reply_to_message(call, own, sent, out);
+        }
+        if is_redisson_probe(&command) {
+            reply.error(PROBE_REFUSED);
+            return StartResult::Done;
         }
         let own = self.observers.channels.answer(&command);
         // A query on the cluster port covers this node only, as in Redis: cluster clients ask every

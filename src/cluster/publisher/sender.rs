@@ -13,7 +13,7 @@
 //!
 //! Messages in flight are also dropped when their connection breaks. The publisher's node logs a
 //! warning, and counts each in `chickadee_messages_unanswered_total`. Nothing is sent or counted
-//! for a member that has stopped or is declared dead.
+//! for a member that has stopped or is declared dead. Every drop is recorded in `losses`.
 //!
 //! # Decision: publishers wait, but not for a stalled node
 //!
@@ -93,6 +93,7 @@ impl Publisher {
         let now = self.context.clock.now();
         let is_responsive = self.links.is_answering(view, node);
         if !is_responsive && view.phase_of(node) == Some(Phase::Paused) {
+            self.losses.record(node, now);
             return None;
         }
         if !is_responsive && self.last_answer(node).is_none_or(|at| now >= at + SILENT_PEER_WAIT) {
@@ -111,7 +112,7 @@ impl Publisher {
             })),
         });
         if message.is_none() {
-            self.count_dropped(node, 1);
+            self.count_dropped(node, 1, now);
         }
         message
     }
@@ -134,7 +135,7 @@ impl Publisher {
         let mut pause = (sent + CHECK_INTERVAL).saturating_since(self.context.clock.now());
         loop {
             if let Some(answer) = poll_for(pause, &mut call).await {
-                return self.note_delivery(node, &answer);
+                return self.note_delivery(node, &answer, sent);
             }
             let now = self.context.clock.now();
             let progress = self.last_answer(node).unwrap_or(sent).max(sent);
@@ -150,7 +151,7 @@ impl Publisher {
         let publisher = Arc::clone(self);
         tasks::spawn("late message", async move {
             let answer = call.await;
-            publisher.note_delivery(node, &answer);
+            publisher.note_delivery(node, &answer, sent);
             drop(in_flight);
         });
         None
@@ -211,7 +212,7 @@ impl Publisher {
             has_answered = has_answered || self.calls.answers_ping(node).await;
             let now = self.context.clock.now();
             if !has_answered {
-                self.count_dropped(node, self.with_spool(node, |spool| spool.expire(now)));
+                self.count_dropped(node, self.with_spool(node, |spool| spool.expire(now)), now);
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 continue;
             }
@@ -222,7 +223,7 @@ impl Publisher {
             }
             for (call, reply) in calls {
                 let answer = call.await;
-                match self.note_delivery(node, &answer) {
+                match self.note_delivery(node, &answer, now) {
                     Some(_) if reply.is_closed() => {}
                     Some(receivers) => replies.push((reply, receivers)),
                     None => has_answered = false,
@@ -252,10 +253,10 @@ impl Publisher {
     }
 
     /// Records the outcome of a message. Returns the number of its receivers, if it has arrived.
-    fn note_delivery(&self, node: NodeId, answer: &Answer) -> Option<u64> {
+    fn note_delivery(&self, node: NodeId, answer: &Answer, sent: Instant) -> Option<u64> {
         self.roles.note_answer(node, answer);
         let Ok(Some(Response::Listeners(counts))) = answer.as_deref().map(Response::decode) else {
-            self.count_dropped(node, 1);
+            self.count_dropped(node, 1, sent);
             return None;
         };
         let mut times = lock(&self.answer_times.0);
@@ -265,7 +266,11 @@ impl Publisher {
         counts.first().copied()
     }
 
-    fn count_dropped(&self, node: NodeId, messages: usize) {
+    /// Records the loss of messages, none of which was published after `sent`.
+    fn count_dropped(&self, node: NodeId, messages: usize, sent: Instant) {
+        if messages > 0 {
+            self.losses.record(node, sent);
+        }
         // A node that stops disconnects its subscribers, so they miss nothing unknowingly.
         let phase = self.context.view().phase_of(node);
         if messages == 0 || matches!(phase, Some(Phase::Paused | Phase::Leaving)) {
@@ -280,6 +285,13 @@ impl Publisher {
                 log::warn!(%node, "pub/sub messages dropped: a node does not answer");
             }
         });
+    }
+
+    /// Returns the peers that have messages in flight, or a spool.
+    pub(super) fn pending_destinations(&self) -> Vec<NodeId> {
+        let destinations = lock(&self.destinations.0);
+        let is_pending = |it: &Destination| it.spool.is_some() || it.direct.receiver_count() > 0;
+        destinations.iter().filter(|(_, it)| is_pending(it)).map(|(node, _)| *node).collect()
     }
 
     fn last_answer(&self, node: NodeId) -> Option<Instant> {

@@ -147,12 +147,6 @@ impl Registry {
         lock(&self.table).get(subject)?.value.clone()
     }
 
-    /// Returns the time of a subject's last change.
-    #[doc(hidden)]
-    pub fn changed_at(&self, subject: &Subject) -> Option<WallMillis> {
-        Some(WallMillis(lock(&self.table).get(subject)?.version.clock))
-    }
-
     /// Returns the master of each bucket of Sentinel clients that has one.
     pub fn masters(&self) -> BTreeMap<u16, MasterAssignment> {
         let assignment = |entry: &RegistryEntry| {

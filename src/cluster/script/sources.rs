@@ -12,10 +12,11 @@ use chickadee_command::Id;
 use chickadee_peer::wire::message::{Request, Response};
 use chickadee_peer::wire::raw::Raw;
 use chickadee_script::{self as script, Sha};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use futures_util::{StreamExt, stream};
 
 use super::ScriptCatalog;
+use crate::call::plan::Port;
 use crate::call::{CommandCall, StartResult, error_reply};
 use crate::limits::REPORT_TIMEOUT;
 use crate::program::scripts::NODE_STOPPING;
@@ -74,9 +75,10 @@ impl ScriptCatalog {
             }
             _ => {
                 let stopped = self.programs.scripts.kill();
-                let answers = self.ask_members(&Request::KillScripts);
+                let answers =
+                    (call.port == Port::Client).then(|| self.ask_members(&Request::KillScripts));
                 StartResult::Waiting(Box::pin(async move {
-                    let others = answers.await;
+                    let others = OptionFuture::from(answers).await.unwrap_or_default();
                     let stopped = stopped || others.contains(&Response::Present(true).encode());
                     if stopped {
                         Bytes::from_static(b"+OK\r\n")

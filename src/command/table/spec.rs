@@ -130,6 +130,9 @@ impl CommandSpec {
                 | Id::ClientList
                 | Id::ClientKill
                 | Id::ClientUnblock
+                | Id::ClientPause
+                | Id::ClientUnpause
+                | Id::Monitor
                 | Id::AclLoad
                 | Id::AclSetUser
                 | Id::AclDelUser

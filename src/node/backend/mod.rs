@@ -2,7 +2,11 @@
 //!
 //! - `slot_map`, `sentinel`: what cluster clients and Sentinel clients are told.
 //! - `peer_check`: checks that a node answers before clients are sent to it.
+//! - `isolation`: disconnects the subscribers of a node that is cut off.
+//! - `pause`: extends `CLIENT PAUSE` to members that start during it.
 
+mod isolation;
+mod pause;
 mod peer_check;
 mod sentinel;
 mod slot_map;
@@ -226,14 +230,6 @@ impl Backend for NodeBackend {
         let node = Arc::clone(&self.node);
         let cluster = self.cluster.clone();
         Box::pin(async move { node.confirm_masters(&cluster, &buckets).await })
-    }
-
-    fn record_reordering(&self, bucket: ClientBucket) {
-        self.node.record_reordering(&self.cluster, bucket);
-    }
-
-    fn may_reorder(&self, bucket: ClientBucket) -> bool {
-        self.node.may_reorder(bucket)
     }
 
     fn zone(&self) -> Option<&str> {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use chickadee_base::types::{HostNameTable, OptionalPorts, Phase};
 use chickadee_cluster::ClusterHandle;
 use chickadee_peer::membership::service::MemberInfo;
@@ -17,9 +16,6 @@ use crate::server::{Availability, ClientBucket, Generations, Masters, SentinelNo
 
 /// How long a master waits for another node's assignments before it names itself.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long a bucket counts as using Sentinel after a sign of that. So the warning about reordered
-/// commands ends for an application that has changed its mode.
-const SENTINEL_USE_MILLIS: u64 = 3_600_000;
 
 /// Describes a peer, with those of its addresses that other hosts can reach. Returns `None` if the
 /// peer's current addresses are not known yet.
@@ -92,25 +88,6 @@ impl NodeState {
             assignments: is_shared.then(|| self.cluster_state.registry().masters()),
             names,
         }
-    }
-
-    /// Records in the registry that a client of a bucket may reorder its commands.
-    pub(crate) fn record_reordering(&self, cluster: &ClusterHandle, bucket: ClientBucket) {
-        if !self.may_reorder(bucket) {
-            let record = (Subject::Master(bucket.reordering_number()), Some(Bytes::new()));
-            // The change is sent at once, and nodes that miss it get it later.
-            drop(cluster.change_registry([record].into()));
-        }
-    }
-
-    /// Returns whether a bucket has that record, and the record or the bucket's master is new.
-    pub(crate) fn may_reorder(&self, bucket: ClientBucket) -> bool {
-        let changed_at =
-            |number| self.cluster_state.registry().changed_at(&Subject::Master(number));
-        changed_at(bucket.reordering_number()).is_some_and(|recorded| {
-            let latest = recorded.max(changed_at(bucket.number()).unwrap_or_default());
-            self.clock.wall().saturating_since(latest) < SENTINEL_USE_MILLIS
-        })
     }
 
     /// Checks that the masters of these buckets answer, replaces those that do not, and sends new

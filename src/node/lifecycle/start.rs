@@ -311,6 +311,10 @@ fn run(
         tasks.spawn_on(&shard.executor, "stored users", exchange);
         let announcer = shard.cluster.clone().run_announcer(tasks.stop_signal());
         tasks.spawn_on(&shard.executor, "announce subscriptions", announcer);
+        let watch = shard.cluster.clone().run_loss_watch(tasks.stop_signal());
+        tasks.spawn_on(&shard.executor, "watch for lost messages", watch);
+        tasks.spawn_on(&shard.executor, "watch isolation", Arc::clone(inner).watch_isolation());
+        tasks.spawn_on(control, "pause new members", Arc::clone(inner).pause_new_members());
     }
     accept_clients(inner, entrances);
     inner.log_started();

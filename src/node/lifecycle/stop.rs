@@ -9,6 +9,7 @@
 //! The handover and the snapshot take as long as the data needs. They time out after
 //! `STALL_TIMEOUT` without progress, unless the operator has set a total time instead.
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -107,6 +108,12 @@ impl Node {
             there @ Executor::Thread(_) => there.run("stop", stop).await,
         }
     }
+}
+
+/// Returns whether redis-py finds a node when `MOVING` sends it from `own` to `other`. It takes
+/// only the host of that address, and keeps its port.
+fn shares_host_or_port(other: SocketAddr, own: SocketAddr) -> bool {
+    other.port() == own.port() || other.ip() == own.ip()
 }
 
 impl NodeState {
@@ -338,13 +345,13 @@ impl NodeState {
         held
     }
 
-    /// Announces that the node has left, closes its clients and stops the tasks.
+    /// Closes the clients, announces that the node has left, and stops the tasks.
     async fn depart(&self) {
         self.control.end_event_log().await;
         self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
-        self.members.leave().await;
         self.close_clients().await;
+        self.members.leave().await;
         self.stop_tasks().await;
     }
 
@@ -557,13 +564,17 @@ impl NodeState {
         });
         let names = self.server.host_names();
         let targets = others.filter_map(|member| {
+            let client = if_open(member.meta.as_ref()?.client)?;
+            let client_tls = member.ports.client_tls;
             Some(MovingTarget {
-                client: if_open(member.meta.as_ref()?.client)?,
-                client_tls: member.ports.client_tls,
+                client: Some(client).filter(|it| shares_host_or_port(*it, self.addresses.client)),
+                client_tls: client_tls.filter(|it| {
+                    self.addresses.client_tls.is_some_and(|own| shares_host_or_port(*it, own))
+                }),
                 names: names.of(member.identity.node).clone(),
             })
         });
-        self.server.clients().notify_moving_to(&targets.collect::<Vec<_>>());
+        self.server.clients().notify_moving(&targets.collect::<Vec<_>>());
     }
 
     /// Keeps the cluster port open while its clients are active, so that they get `MOVED`. Some
@@ -626,6 +637,7 @@ impl NodeState {
         if clients > 0 {
             log::warn!(clients, "clients did not close in time: dropping their connections");
         }
+        self.control.end_messages().await;
     }
 
     /// Closes the transport, and stops all tasks except those of admin HTTP.

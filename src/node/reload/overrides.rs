@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use chickadee_base::log;
 use chickadee_base::resp::errors;
-use chickadee_cluster::{ClusterHandle, Port};
+use chickadee_cluster::{ClientRequest, ClusterHandle, Port};
 use chickadee_peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
 use chickadee_store::Policy;
 use chickadee_system::config::tunables::{self, Tunables};
@@ -122,9 +122,19 @@ impl NodeState {
         }
         let confirmed = (!changes.is_empty()).then(|| cluster.change_registry(changes));
         self.apply_overrides(&mut sources);
+        let remote = values.contains_key(tunables::NOTICES).then(|| cluster.remote_clients());
+        let own_reading =
+            remote.as_ref().and_then(|_| self.cluster_state.channels().await_notifications());
         Ok(Box::pin(async move {
             if let Some(confirmed) = confirmed {
                 confirmed.await;
+            }
+            // A client that has subscribed already must get the event of the next command.
+            if let Some(reading) = own_reading {
+                reading.await;
+            }
+            if let Some(remote) = remote {
+                remote.ask_all(&ClientRequest::AwaitNotifications).await;
             }
         }))
     }

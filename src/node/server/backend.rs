@@ -295,16 +295,6 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// Tells all nodes that a Sentinel client of this bucket may reorder its commands.
-    #[doc(hidden)]
-    fn record_reordering(&self, _bucket: ClientBucket) {}
-
-    /// Returns whether the bucket has had such a client, and still seems to use Sentinel.
-    #[doc(hidden)]
-    fn may_reorder(&self, _bucket: ClientBucket) -> bool {
-        false
-    }
-
     /// Returns the id of this node. Clients may ask before a login, so it should be cheap.
     #[doc(hidden)]
     fn node_id(&self) -> NodeId {

@@ -163,8 +163,8 @@ pub struct Server {
     refused_accepts: Mutex<LogThrottle>,
     /// The log throttle for HTTP requests at client ports.
     refused_browsers: Mutex<LogThrottle>,
-    /// The log throttle for Sentinel clients that may reorder their commands.
-    unordered_clients: Mutex<LogThrottle>,
+    /// The log throttle for libraries that are refused a master.
+    refused_libraries: Mutex<LogThrottle>,
     /// The log throttle for refused logins.
     refused_logins: Mutex<LogThrottle>,
     /// The log throttle for clients without a trusted certificate.
@@ -211,7 +211,7 @@ impl Server {
             denials: Mutex::default(),
             refused_accepts: Mutex::default(),
             refused_browsers: Mutex::default(),
-            unordered_clients: Mutex::default(),
+            refused_libraries: Mutex::default(),
             refused_logins: Mutex::default(),
             refused_certificates: Mutex::default(),
         })

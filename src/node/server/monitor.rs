@@ -1,14 +1,24 @@
 //! `MONITOR`: streams the commands of this node's clients to the monitoring clients.
+//!
+//! A monitor at another node has a mailbox here too, which `clients::remote_monitor` empties.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::types::{Db, WallMillis};
+use chickadee_cluster::limits::MAILBOX_MAX;
 use chickadee_command::{CommandSpec, Flags, Id};
-use chickadee_pubsub::Mailbox;
-use chickadee_system::runtime::tasks::lock;
+use chickadee_pubsub::{Mail, Mailbox};
+use chickadee_system::runtime::tasks::{self, lock};
+
+/// How long commands are collected for a monitor at another node that fetches none.
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size in bytes at which one fetch of commands is full.
+const FETCH_BYTES: usize = 1024 * 1024;
 
 /// The clients that have sent `MONITOR`.
 #[derive(Debug, Default)]
@@ -16,6 +26,15 @@ pub(super) struct Monitors {
     /// The number of monitors. It is read before each command, and is nearly always zero.
     count: AtomicUsize,
     mailboxes: Mutex<Vec<Arc<Mailbox>>>,
+    /// The monitors at other nodes, by client id.
+    remote: Mutex<BTreeMap<u64, RemoteMonitor>>,
+}
+
+#[derive(Debug)]
+struct RemoteMonitor {
+    mailbox: Arc<Mailbox>,
+    /// Whether it has fetched commands since the last check.
+    is_active: bool,
 }
 
 /// A client's registration as a monitor. It ends when this is dropped.
@@ -41,6 +60,23 @@ impl Monitors {
         mailboxes.push(mailbox);
         self.count.store(mailboxes.len(), Ordering::Relaxed);
         MonitorGuard { monitors: Arc::clone(self), client }
+    }
+
+    /// Takes the commands for a monitor at another node. The first call starts to collect them.
+    pub(super) fn fetch(self: &Arc<Self>, client: u64) -> Mail {
+        let mut remote = lock(&self.remote);
+        let monitor = remote.entry(client).or_insert_with(|| {
+            let mailbox = Arc::new(Mailbox::new(client, MAILBOX_MAX));
+            tasks::spawn("remote monitor", expire_remote(self.add(Arc::clone(&mailbox))));
+            RemoteMonitor { mailbox, is_active: true }
+        });
+        monitor.is_active = true;
+        monitor.mailbox.take(FETCH_BYTES)
+    }
+
+    /// Returns whether a client is a monitor.
+    pub(super) fn contains(&self, client: u64) -> bool {
+        lock(&self.mailboxes).iter().any(|mailbox| mailbox.client() == client)
     }
 
     /// Returns whether there is any monitor.
@@ -71,6 +107,20 @@ impl Monitors {
         line.push_str("\r\n");
         let line = Bytes::from(line);
         lock(&self.mailboxes).iter().for_each(|mailbox| mailbox.tell(line.clone()));
+    }
+}
+
+/// Ends the registration of a monitor at another node once it no longer fetches commands.
+async fn expire_remote(guard: MonitorGuard) {
+    let monitors = Arc::clone(&guard.monitors);
+    loop {
+        tokio::time::sleep(REMOTE_TIMEOUT).await;
+        let mut remote = lock(&monitors.remote);
+        if !remote.get_mut(&guard.client).is_some_and(|it| std::mem::take(&mut it.is_active)) {
+            remote.remove(&guard.client);
+            // Under the lock, because the guard would also end a newer registration.
+            return drop(guard);
+        }
     }
 }
 
@@ -111,7 +161,6 @@ fn quote(bytes: &[u8], line: &mut String) {
 #[cfg(test)]
 mod tests {
     use chickadee_command::table::lookup;
-    use chickadee_pubsub::Mail;
 
     use super::*;
 

@@ -1,8 +1,11 @@
 //! `CLIENT PAUSE`: suspends all commands of this node's clients, or only the writes.
+//!
+//! On the client port, `commands::pause` begins it at every node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chickadee_base::types::Instant;
+use chickadee_cluster::PauseSpans;
 use chickadee_command::{CommandSpec, Flags, Id};
 use chickadee_system::runtime::clock::{Clock, sleep_until};
 use tokio::sync::watch;
@@ -14,6 +17,8 @@ use crate::server::session::queue::TransactionQueue;
 struct PauseDeadlines {
     writes: Instant,
     all: Instant,
+    /// Whether the pause was begun at all nodes.
+    is_shared: bool,
 }
 
 impl PauseDeadlines {
@@ -44,13 +49,21 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    /// Pauses commands until `end`. An existing longer pause is not shortened.
-    pub(super) fn begin(&self, end: Instant, writes_only: bool) {
+    /// Pauses commands from `now` on. An existing longer pause is not shortened.
+    pub(super) fn begin(&self, spans: PauseSpans, now: Instant, is_shared: bool) {
         self.until.send_modify(|until| {
-            let of = if writes_only { &mut until.writes } else { &mut until.all };
-            *of = end.max(*of);
-            self.is_on.store(true, Ordering::Release);
+            until.is_shared = is_shared || until.is_shared && until.writes.max(until.all) > now;
+            until.writes = until.writes.max(now + spans.writes);
+            until.all = until.all.max(now + spans.all);
+            self.is_on.store(true, Ordering::SeqCst);
         });
+    }
+
+    /// Returns the rest of a pause that was begun at all nodes.
+    pub(super) fn shared_rest(&self, now: Instant) -> Option<PauseSpans> {
+        let until = self.check_deadlines(now).filter(|it| it.is_shared)?;
+        let writes = until.writes.saturating_since(now);
+        Some(PauseSpans { writes, all: until.all.saturating_since(now) })
     }
 
     /// Lets all commands run again.
@@ -69,7 +82,7 @@ impl Pause {
         queue: Option<&TransactionQueue>,
         clock: &dyn Clock,
     ) -> bool {
-        self.is_on.load(Ordering::Acquire)
+        self.is_on.load(Ordering::SeqCst)
             && spec.id != Id::ClientUnpause
             && self.check_deadlines(clock.now()).is_some_and(|it| it.of(spec, queue) > clock.now())
     }
@@ -115,24 +128,28 @@ mod tests {
 
     use super::*;
 
+    fn spans(writes: u64, all: u64) -> PauseSpans {
+        PauseSpans { writes: Duration::from_millis(writes), all: Duration::from_millis(all) }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn commands_wait_until_the_pause_is_over() {
         let pause = Pause::default();
         let clock = SimulatedClock::new(WallMillis(0));
         let [get, set] = ["get", "set"].map(|name| lookup(name.as_bytes()).unwrap());
         let after = |millis| Instant::from_origin(Duration::from_millis(millis));
-        pause.begin(after(300), true);
+        pause.begin(spans(300, 0), clock.now(), false);
         assert!(pause.applies_to(set, None, &clock) && !pause.applies_to(get, None, &clock));
         pause.wait(set, None, &clock).await;
         assert_eq!(clock.now(), after(300));
 
-        pause.begin(after(500), false);
-        pause.begin(after(400), false);
+        pause.begin(spans(0, 200), clock.now(), false);
+        pause.begin(spans(0, 100), clock.now(), false);
         assert!(pause.applies_to(set, None, &clock) && pause.applies_to(get, None, &clock));
         pause.wait(get, None, &clock).await;
         assert_eq!(clock.now(), after(500), "a later, shorter pause does not end the pause early");
 
-        pause.begin(after(9_000), false);
+        pause.begin(spans(0, 9_000), clock.now(), false);
         let ends = async {
             tokio::time::sleep(Duration::from_millis(100)).await;
             pause.end();
@@ -145,7 +162,7 @@ mod tests {
     async fn a_pause_that_has_run_out_costs_nothing() {
         let pause = Pause::default();
         let clock = SimulatedClock::new(WallMillis(0));
-        pause.begin(clock.now(), false);
+        pause.begin(spans(0, 0), clock.now(), false);
         assert!(!pause.applies_to(Id::Get.spec(), None, &clock));
         assert!(!pause.is_on.load(Ordering::Acquire));
     }

@@ -27,6 +27,25 @@ pub enum ClientRequest {
     SlowLog(u8),
     /// `ACL LOAD`. The answer has the count 1, or the error as its lines.
     LoadUsers,
+    /// `CLIENT PAUSE`. The answer has the count 1 once the pause holds, and else a reason as its
+    /// lines.
+    Pause(PauseSpans),
+    /// `CLIENT UNPAUSE`.
+    Unpause,
+    /// Fetches, as the answer's lines, the commands for the `MONITOR` of the sender's client with
+    /// this id. The first request starts to collect them. The count is 1 if some were lost.
+    Monitor(u64),
+    /// Waits until the receiver gets the keyspace notifications of all nodes, if they are on.
+    AwaitNotifications,
+}
+
+/// The times for which commands are paused, from now on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseSpans {
+    /// The time for writes.
+    pub writes: Duration,
+    /// The time for all commands.
+    pub all: Duration,
 }
 
 /// The answer to a [`ClientRequest`].

@@ -27,6 +27,7 @@
 //! | `Publish`, `Listeners` | coordinator → every node | `Listeners` |
 //! | `Summary` | publisher → every node | `Summary`, `Present` |
 //! | `Subscribed` | any → holders of leases | `Present` |
+//! | `Losses` | a node with subscribers → every node | `Losses` |
 //! | `ChannelNames` | coordinator → every node | `Names` |
 //! | `RunLong` | coordinator → primary | as `Run` |
 //! | `KeepScript`, `FlushScripts`, `KillScripts` | any → every node | `Present` |
@@ -58,6 +59,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::types::channel::ChannelKind;
@@ -71,6 +73,7 @@ use super::clients::{ClientAnswer, ClientRequest};
 use super::comparison::{CompareAnswer, CompareRequest};
 use super::encoding::{append, put_varint, put_varint_before, take_bytes, take_varint};
 use super::forwarding::{ForwardAnswer, ForwardRequest};
+use super::losses::LossReport;
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
@@ -391,6 +394,8 @@ pub enum Request<'a> {
         /// The flushed slots.
         slots: SlotSet,
     },
+    /// Waits briefly until the receiver's report of its losses differs from this one.
+    Losses(Option<LossReport>),
 }
 
 /// The request for the receipts of a bundle.
@@ -839,6 +844,13 @@ pub enum Response<'a> {
     FlushLogged(FlushLogged),
     /// The answer to `Floors`.
     Floors(Vec<SlotFloor>),
+    /// The answer to `Losses`.
+    Losses {
+        /// The messages that may not have reached the caller.
+        report: LossReport,
+        /// The present time on the responder's clock.
+        now: Duration,
+    },
 }
 
 impl Request<'_> {

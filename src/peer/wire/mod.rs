@@ -16,7 +16,7 @@
 //! - `member`, `keys`: the membership messages, and the gossip key ring.
 //! - `registry`: the entries of the state that all nodes share.
 //! - `users`: the users of `ACL SETUSER`.
-//! - `summary`: the summary of a node's subscriptions.
+//! - `summary`: the summary of a node's subscriptions. `losses`: its undelivered messages.
 //! - `clients`: requests about another node's clients.
 //! - `compressed`: compressed payloads.
 //! - `usage`: usage by prefix, and hot keys.
@@ -39,6 +39,7 @@ mod golden;
 pub mod hello;
 pub mod key_list;
 pub mod keys;
+pub mod losses;
 pub mod member;
 pub mod message;
 pub mod operation;

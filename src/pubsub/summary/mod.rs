@@ -26,8 +26,8 @@
 //! publishes less than once a second still calls every member.
 //!
 //! *Rejected:* summaries without leases, because a node that is cut off cannot be told of a
-//! subscription. Permanent leases, which are periodic work for each pair of nodes. A home node for
-//! each channel, which adds a hop and a failover, and cannot serve patterns.
+//! subscription. Permanent leases, which are periodic work even without subscribers. A home node
+//! for each channel, which adds a hop and a failover, and cannot serve patterns.
 
 mod own;
 mod peers;
@@ -39,6 +39,7 @@ use chickadee_base::types::{Generation, Instant, NodeId};
 use chickadee_peer::wire::summary::{SummaryUpdate, SummaryVersion};
 use chickadee_system::runtime::tasks::lock;
 use own::OwnSummary;
+pub(crate) use own::literal_prefix;
 pub use own::{Announcement, Lease};
 pub use peers::{PeerSummaries, Renewal, Routing};
 use tokio::sync::{Notify, watch};

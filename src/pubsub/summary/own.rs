@@ -171,11 +171,15 @@ impl OwnSummary {
 /// shard channels of the same name share an entry.
 fn entry_of(kind: ChannelKind, name: &[u8]) -> SummaryEntry {
     if kind == ChannelKind::Pattern {
-        let mut literals = name.split(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'));
-        SummaryEntry::prefix(literals.next().unwrap_or_default())
+        SummaryEntry::prefix(literal_prefix(name))
     } else {
         SummaryEntry::name(name)
     }
+}
+
+/// Returns the text of a pattern before its first special character.
+pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    pattern.split(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\')).next().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -59,6 +59,10 @@ struct PeerSummary {
     /// An announcement may overtake the answer, whose summary then lacks that entry. So
     /// `end_renewal` adds these entries to the summary.
     recorded: Option<Vec<SummaryEntry>>,
+    /// The time of the last message for which the peer was a live member.
+    last_message: Option<Instant>,
+    /// The time of the last message before that one for which it was not.
+    last_omission: Option<Instant>,
 }
 
 impl PeerSummaries {
@@ -71,11 +75,14 @@ impl PeerSummaries {
     ) -> Routing {
         // Renew only if messages are less than a lease apart. Otherwise each lease would end before
         // it is used.
-        let is_frequent =
-            self.last_message.replace(now).is_some_and(|last| now < last + SUMMARY_LEASE);
+        let previous = self.last_message.replace(now);
+        let is_frequent = previous.is_some_and(|last| now < last + SUMMARY_LEASE);
         let mut routing = Routing::default();
         for peer in peers {
             let summary = self.peers.entry(peer).or_default();
+            if summary.last_message.replace(now) != previous {
+                summary.last_omission = previous;
+            }
             if summary.excludes(channel, now) {
                 routing.skipped += 1;
             } else {
@@ -88,9 +95,16 @@ impl PeerSummaries {
             }
         }
         if !routing.renewals.is_empty() {
-            self.peers.retain(|_, summary| !summary.is_idle_for(RETENTION, now));
+            self.peers
+                .retain(|_, it| it.last_message == Some(now) || !it.is_idle_for(RETENTION, now));
         }
         routing
+    }
+
+    /// Returns the time of the last message that was routed while `peer` was dead or unknown.
+    pub fn last_omission(&self, peer: NodeId) -> Option<Instant> {
+        let current = self.peers.get(&peer).filter(|it| it.last_message == self.last_message);
+        current.map_or(self.last_message, |it| it.last_omission)
     }
 
     /// Applies the answer to a renewal. `update` is `None` if the peer granted no lease.

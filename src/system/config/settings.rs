@@ -854,7 +854,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "client.moving_address",
         kind: Kind::Switch,
         default: "false",
-        doc: "Whether a stopping node sends its clients the address of another node (`MOVING`).",
+        doc: "Whether a stopping node sends redis-py the address of another node (`MOVING`).",
         more: "Without an address, clients reconnect to the one that they were configured with. \
                Turn it on only if every client can reach the `client.advertise` address of every \
                node: not behind a load balancer or NAT. An IPv6 address is never sent.",

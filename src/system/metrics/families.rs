@@ -376,10 +376,6 @@ family! {
             "The limit of client connections."
             clients_limit;
         }
-        Counter "chickadee_sentinel_unordered_queries_total" {
-            "Queries by StackExchange.Redis in Sentinel mode, where it may reorder commands."
-            sentinel_unordered;
-        }
         Gauge "chickadee_client_buffer_bytes" {
             "Bytes of incomplete requests and unsent replies."
             buffers;

@@ -54,6 +54,11 @@ impl Summaries {
         }
     }
 
+    /// Returns the time of the last message that was published while `peer` was dead or unknown.
+    pub(super) fn last_omission(&self, peer: NodeId) -> Option<Instant> {
+        lock(&self.peers).last_omission(peer)
+    }
+
     /// Adds the entries that a peer has announced, and returns the answer.
     pub(crate) fn add(&self, peer: NodeId, entries: &[SummaryEntry]) -> Response<'static> {
         lock(&self.peers).add(peer, entries);
@@ -64,9 +69,6 @@ impl Summaries {
 impl Publisher {
     /// Returns the peers that may have a subscriber for a channel. Renews the leases that are due.
     pub(super) fn recipients(self: &Arc<Self>, view: &View, channel: &[u8]) -> Vec<NodeId> {
-        if view.peers().next().is_none() {
-            return Vec::new();
-        }
         let now = self.context.clock.now();
         let Routing { recipients, skipped, renewals } =
             lock(&self.summaries.peers).route(channel, view.peers(), now);
@@ -120,12 +122,15 @@ impl Publisher {
 
     /// Returns a future that waits until no peer skips this node for any of its current
     /// subscriptions; `None` if none does. Except just after this node has joined, the wait takes
-    /// at most the length of a lease.
+    /// at most the length of a lease. Call this after each subscription: it begins the watch.
     pub(crate) fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
         let skipped_until = *lock(&self.summaries.skipped_until);
-        let is_starting = self.context.clock.now() < skipped_until && self.may_have_had_peers();
+        let now = self.context.clock.now();
+        let is_starting = now < skipped_until && self.may_have_had_peers();
+        self.watch.begin(if is_starting { skipped_until } else { now });
+        let notifications = self.observers.channels.await_notifications();
         let announced = self.observers.channels.pending_announcement();
-        if !is_starting && announced.is_none() {
+        if !is_starting && announced.is_none() && notifications.is_none() {
             return None;
         }
         let clock = Arc::clone(&self.context.clock);
@@ -135,6 +140,9 @@ impl Publisher {
                 // `SUMMARY_LEASE_GRANTED`: by then, all leases on a summary without the new entries
                 // have ended.
                 within(SUMMARY_LEASE_GRANTED, announced).await;
+            }
+            if let Some(notifications) = notifications {
+                notifications.await;
             }
             if is_starting {
                 sleep_until(&*clock, skipped_until).await;

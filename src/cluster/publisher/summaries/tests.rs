@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chickadee_base::resp::Proto;
 use chickadee_base::types::channel::ChannelKind;
-use chickadee_base::types::{Generation, Phase};
+use chickadee_base::types::{Generation, MemberState, Phase};
 use chickadee_command::table::parse::resolve;
 use chickadee_peer::memory::MemoryNetwork;
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
@@ -272,6 +272,98 @@ async fn stopped_subscribers_share_one_wait_and_a_reading_one_misses_nothing() {
     };
     let burst = join_all((0..30).map(|_| cluster.publish_text("news", &text)));
     assert_eq!(tokio::join!(burst, reading).0, [":1\r\n"; 30]);
+}
+
+impl Cluster {
+    /// Starts three nodes, of which one has a subscriber and watches for gaps.
+    async fn watching() -> Self {
+        let cluster = Self::publishing().await;
+        let watch = cluster.nodes[SUBSCRIBER].clone().run_loss_watch(cluster.tasks.stop_signal());
+        cluster.tasks.spawn("watch", watch);
+        cluster.subscribe(ChannelKind::Plain, "news").await;
+        assert!(!cluster.is_disconnected_soon().await, "the cluster is healthy");
+        cluster
+    }
+
+    async fn is_disconnected_soon(&self) -> bool {
+        sleep(MESSAGE_TIMEOUT).await;
+        self.mailbox.must_disconnect()
+    }
+
+    /// Replaces the subscriber with a new one.
+    async fn reconnect(&mut self) {
+        let channels = &self.nodes[SUBSCRIBER].state.observers.channels;
+        channels.leave(ChannelKind::Plain, b"news", &self.mailbox);
+        self.mailbox = Arc::new(Mailbox::new(self.mailbox.client() + 1, usize::MAX));
+        self.subscribe(ChannelKind::Plain, "news").await;
+    }
+
+    /// Makes a node see another one in this state.
+    fn show(&self, at: usize, node: usize, state: MemberState) {
+        let mut table = table_of(NodeId(at as u128), &MEMBERS);
+        table.members[node].state = state;
+        self.nodes[at].state.publish(Arc::new(table));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_cut_disconnects_the_subscriber_only_if_it_loses_a_message() {
+    for publishes in [false, true] {
+        let cluster = Cluster::watching().await;
+        cluster.network.cut(NodeId(0), NodeId(1));
+        if publishes {
+            assert_eq!(cluster.publish("news").await, ":0\r\n");
+        } else {
+            sleep(SILENT_PEER_WAIT).await;
+        }
+        cluster.network.heal(NodeId(0), NodeId(1));
+        sleep(MESSAGE_TIMEOUT).await;
+        assert_eq!(cluster.is_disconnected_soon().await, publishes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_cut_disconnects_subscribers_at_its_start_and_at_its_end() {
+    let mut cluster = Cluster::watching().await;
+    cluster.network.cut(NodeId(0), NodeId(1));
+    assert!(cluster.is_disconnected_soon().await);
+    cluster.reconnect().await;
+    assert!(cluster.is_disconnected_soon().await, "gossip still shows the publisher as alive");
+
+    cluster.show(SUBSCRIBER, PUBLISHER, MemberState::Dead);
+    cluster.reconnect().await;
+    sleep(Duration::from_mins(5)).await;
+    assert!(!cluster.mailbox.must_disconnect(), "the publisher may be dead for good");
+    cluster.network.heal(NodeId(0), NodeId(1));
+    cluster.show(SUBSCRIBER, PUBLISHER, MemberState::Alive);
+    assert!(cluster.is_disconnected_soon().await);
+    cluster.reconnect().await;
+    assert!(!cluster.is_disconnected_soon().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_skips_a_node_believed_dead_disconnects_its_subscriber() {
+    let mut cluster = Cluster::watching().await;
+    cluster.show(PUBLISHER, SUBSCRIBER, MemberState::Dead);
+    assert_eq!(cluster.publish("news").await, ":0\r\n");
+    cluster.show(PUBLISHER, SUBSCRIBER, MemberState::Alive);
+    assert_eq!(cluster.publish("news").await, ":1\r\n");
+    assert!(cluster.is_disconnected_soon().await);
+    cluster.reconnect().await;
+    assert!(!cluster.is_disconnected_soon().await, "the loss precedes this subscriber");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_restart_of_the_publisher_disconnects_the_subscriber_unless_it_is_orderly() {
+    for is_orderly in [false, true] {
+        let mut cluster = Cluster::watching().await;
+        if is_orderly {
+            cluster.nodes[PUBLISHER].end_messages().await;
+        }
+        cluster.network.remove(NodeId(0));
+        cluster.nodes[PUBLISHER] = cluster.start(NodeId(0), Generation(2));
+        assert_eq!(cluster.is_disconnected_soon().await, !is_orderly);
+    }
 }
 
 /// Returns how long the first subscription waits on a node that has just joined `others` members.

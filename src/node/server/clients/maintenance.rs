@@ -6,6 +6,9 @@
 //! that is sent to an unreachable address does not return to its previous one, so another node's
 //! address is sent only if the operator has enabled `client.moving_address`. A client that gets no
 //! address reconnects to the address that it already uses.
+//!
+//! Only known libraries are notified. ioredis stays at the named node even after that has failed.
+//! node-redis does so too, and also loses its subscriptions and keeps its local cache.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,9 +21,12 @@ use chickadee_system::runtime::tasks::lock;
 
 use crate::server::clients::{Client, Clients};
 
-/// The time in `MOVING`, in seconds, for which clients should avoid this node. redis-py reconnects
-/// when that time is over.
-const SECONDS: i64 = 30;
+/// The time in `MOVING`, in seconds, for which clients should avoid this node. redis-py then
+/// returns to its own address, so this also bounds its outage if the named node fails.
+const SECONDS: i64 = 5;
+
+/// The libraries that survive `MOVING`, by their `LIB-NAME`. The second is `chickadee import`.
+const NOTIFIED_LIBRARIES: [&[u8]; 2] = [b"redis-py", b"chickadee"];
 
 /// A client's subscription to the `MOVING` notification.
 #[derive(Debug, Default)]
@@ -43,14 +49,13 @@ pub(in crate::server) struct MovingRequest {
     pub(in crate::server) mailbox: Arc<Mailbox>,
     pub(in crate::server) endpoint: Endpoint,
     /// Whether the client named a `moving-endpoint-type` other than `none`. If so, it gets an
-    /// address or no notification at all, because node-redis exits if it receives a null address
-    /// unexpectedly.
+    /// address or no notification at all.
     pub(in crate::server) needs_address: bool,
 }
 
 /// A node that clients may move to.
 pub(crate) struct MovingTarget {
-    pub(crate) client: SocketAddr,
+    pub(crate) client: Option<SocketAddr>,
     pub(crate) client_tls: Option<SocketAddr>,
     pub(crate) names: HostNames,
 }
@@ -86,7 +91,7 @@ impl Endpoint {
     /// host name, because a certificate rarely has an IP address.
     fn address_of(self, node: &MovingTarget, client: &Client) -> Option<String> {
         let tls = client.is_tls();
-        let address = if tls { node.client_tls? } else { node.client };
+        let address = if tls { node.client_tls } else { node.client }?;
         if matches!(self, Self::Name | Self::Any) && node.names.client.is_some() {
             return Some(node.names.for_client(address, tls).to_string());
         }
@@ -113,13 +118,7 @@ impl Endpoint {
 
 impl Clients {
     /// Sends `MOVING` to the subscribed clients, if there is a node to move to.
-    pub fn notify_moving(&self, to: &[SocketAddr]) {
-        let target = |&client| MovingTarget { client, client_tls: None, names: HostNames::NONE };
-        self.notify_moving_to(&to.iter().map(target).collect::<Vec<_>>());
-    }
-
-    /// Like [`Self::notify_moving`], for nodes that may have host names.
-    pub(crate) fn notify_moving_to(&self, to: &[MovingTarget]) {
+    pub(crate) fn notify_moving(&self, to: &[MovingTarget]) {
         if to.is_empty() {
             return;
         }
@@ -136,7 +135,8 @@ impl Clients {
 
 impl Client {
     fn notify_moving(&self, number: i64, nodes: &[MovingTarget]) {
-        let asked = lock(&self.moving().request).clone();
+        let is_known = NOTIFIED_LIBRARIES.contains(&self.info().library_name());
+        let asked = lock(&self.moving().request).clone().filter(|_| is_known);
         let Some(MovingRequest { mailbox, endpoint, needs_address }) = asked else { return };
         let allowed: Vec<_> = nodes.iter().filter_map(|it| endpoint.address_of(it, self)).collect();
         let node = allowed.get(usize::try_from(self.id()).unwrap_or(0) % allowed.len().max(1));

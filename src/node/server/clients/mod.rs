@@ -8,18 +8,20 @@
 //!
 //! `subscriptions` holds a client's pub/sub subscriptions, and `maintenance` its `MOVING`
 //! notification. `line` describes a client for `CLIENT LIST`. `remote_target` sends invalidations
-//! to a client of another node.
+//! to a client of another node, and `remote_monitor` fetches the commands of other nodes.
 //!
 //! Client ids count from a random 52-bit number.
 
 pub(super) mod line;
 pub(super) mod maintenance;
+pub(super) mod remote_monitor;
 pub(super) mod remote_target;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -42,6 +44,7 @@ use crate::server::client_socket::Endpoints;
 use crate::server::clients::line::{SessionSummary, SocketState};
 use crate::server::clients::maintenance::MovingNotice;
 use crate::server::listener_kind::ListenerKind;
+use crate::server::sentinel::stack_exchange::Handshake;
 
 /// The range of a node's first client id. Each run begins at a random point, so that ids differ
 /// across nodes and restarts without any agreement. They stay far below 2^53, the limit of
@@ -102,6 +105,8 @@ pub(crate) struct Client {
     moving: MovingNotice,
     /// Whether `CLIENT PAUSE` holds one of its commands.
     paused: AtomicBool,
+    /// The number of the batch of commands that it is running; 0 if there is none.
+    batch: AtomicU64,
     /// The sender that ends its blocking command, for `CLIENT UNBLOCK`.
     unblock: Mutex<Option<oneshot::Sender<UnblockMode>>>,
 }
@@ -160,9 +165,15 @@ pub(super) struct ClientInfo {
     /// Whether it has sent `CLIENT NO-TOUCH ON`.
     pub(super) no_touch: bool,
     pub(super) session: SessionSummary,
+    pub(super) handshake: Handshake,
 }
 
 impl ClientInfo {
+    /// Returns the name of its library, without the frameworks that follow it in parentheses.
+    pub(super) fn library_name(&self) -> &[u8] {
+        self.library.split(|byte| *byte == b'(').next().unwrap_or_default()
+    }
+
     /// Returns the user's name.
     pub(super) fn user_name(&self) -> &str {
         self.user.as_deref().unwrap_or(DEFAULT)
@@ -246,6 +257,7 @@ impl Clients {
             remote_target: Mutex::default(),
             moving: MovingNotice::default(),
             paused: AtomicBool::new(false),
+            batch: AtomicU64::new(0),
             unblock: Mutex::default(),
         });
         connected.by_id.insert(id, Arc::clone(&client));
@@ -407,6 +419,21 @@ impl Client {
         let (sender, unblocked) = oneshot::channel();
         *lock(&self.unblock) = Some(sender);
         unblocked
+    }
+
+    /// Records the batch of commands that the client runs, so that a pause can wait for its end.
+    /// A batch that the pause does not see here sees the pause.
+    #[inline]
+    pub(super) fn set_batch(&self, batch: Option<NonZeroU64>) {
+        match batch {
+            Some(batch) => self.batch.store(batch.get(), Ordering::SeqCst),
+            None => self.batch.store(0, Ordering::Release),
+        }
+    }
+
+    /// Returns the batch of commands that the client is running.
+    pub(super) fn batch(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.batch.load(Ordering::SeqCst))
     }
 
     /// Records whether `CLIENT PAUSE` holds one of the client's commands.

@@ -1,4 +1,4 @@
-//! Repeats at the other nodes a command that takes away access: `ACL LOAD` or `CLIENT KILL USER`.
+//! Repeats at the other nodes a command that takes away access: `ACL LOAD` or `CLIENT KILL`.
 //! Its reply is an error unless every node has confirmed it.
 
 use bytes::Bytes;

@@ -1,11 +1,9 @@
 //! Commands about the connection itself.
 
-use std::time::Duration;
-
 use chickadee_base::audit;
 use chickadee_base::log;
 use chickadee_base::resp::{Encoder, Proto, errors};
-use chickadee_base::types::{Db, Instant};
+use chickadee_base::types::Db;
 use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandError, CommandSpec, Id, REDIS_VERSION};
 
@@ -18,7 +16,7 @@ use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size, mode, on_or_off,
 };
 use crate::server::commands::help::help;
-use crate::server::commands::{maintenance, other_clients, subscribe, tracking};
+use crate::server::commands::{maintenance, other_clients, pause, subscribe, tracking};
 use crate::server::session::{ReplyMode, Session};
 
 const BAD_NAME: ErrorReply =
@@ -87,7 +85,7 @@ fn execute(
         }
         (Id::Asking, _) => reply.ok(),
         (Id::Monitor, _) => {
-            start_monitor(context);
+            other_clients::start_monitor(context);
             reply.ok();
         }
         (
@@ -260,13 +258,6 @@ fn write_hello(context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     reply.bulk(CHICKADEE_VERSION);
 }
 
-/// Registers the client as a monitor, unless it is one already.
-fn start_monitor(context: &mut CommandContext<'_>) {
-    let mailbox = subscribe::mailbox(context);
-    let monitors = &context.server.monitors;
-    context.session.monitor.get_or_insert_with(|| monitors.add(mailbox));
-}
-
 fn reset(context: &mut CommandContext<'_>) {
     *context.client.subscriptions() = Subscriptions::default();
     let mailbox = context.session.mailbox.take();
@@ -385,8 +376,8 @@ fn set_client(
             context.client.update_info(|shown| shown.no_touch = no_touch);
         }
         (Id::ClientPause, [span, mode @ ..]) => {
-            let (end, writes_only) = parse_pause(span, mode.first(), context.server.clock.now())?;
-            context.server.pause.begin(end, writes_only);
+            let spans = pause::parse(span, mode.first())?;
+            context.server.pause.begin(spans, context.server.clock.now(), false);
         }
         (Id::ClientUnpause, _) => context.server.pause.end(),
         (Id::ClientTracking, [switch, options @ ..]) => tracking::switch(switch, options, context)?,
@@ -397,23 +388,6 @@ fn set_client(
         _ => return Err(CommandError::WrongArity(spec.name).into()),
     }
     Ok(())
-}
-
-/// Parses `CLIENT PAUSE`. Returns the end of the pause, and whether it applies only to writes.
-fn parse_pause(
-    span: &[u8],
-    mode: Option<&&[u8]>,
-    now: Instant,
-) -> Result<(Instant, bool), ErrorReply> {
-    let is = |name: &str| mode.is_some_and(|mode| mode.eq_ignore_ascii_case(name.as_bytes()));
-    let writes_only = is("WRITE");
-    if mode.is_some() && !writes_only && !is("ALL") {
-        return Err(ErrorReply::Fixed("ERR CLIENT PAUSE mode must be WRITE or ALL"));
-    }
-    let span = parse_integer(span)
-        .map_err(|_| ErrorReply::Fixed("ERR timeout is not an integer or out of range"))?;
-    let span = u64::try_from(span).map_err(|_| ErrorReply::Fixed("ERR timeout is negative"))?;
-    Ok((now + Duration::from_millis(span), writes_only))
 }
 
 fn set_info(field: &[u8], value: &[u8], context: &CommandContext<'_>) -> Result<(), ErrorReply> {

@@ -3,7 +3,7 @@
 //! `context` has the types that all handlers use. There are three entry points:
 //!
 //! - `connection` runs commands about the connection. It delegates to `subscribe`, `tracking` and
-//!   `maintenance`, and to `other_clients`, which can also ask the other nodes.
+//!   `maintenance`, and to `other_clients` and `pause`, which can also ask the other nodes.
 //! - `node` runs commands about the node. It delegates to `info`, `topology`, `sentinel`,
 //!   `command_docs`, `config`, `diagnostics` and `acl`.
 //! - `cluster_wide` starts those commands about the node that have to wait for the other nodes.
@@ -25,6 +25,7 @@ mod info;
 mod maintenance;
 pub(super) mod node;
 pub(super) mod other_clients;
+mod pause;
 mod sentinel;
 mod stored_users;
 mod subscribe;

@@ -42,7 +42,11 @@ pub(in crate::server) fn run(
     out: &mut Vec<u8>,
 ) -> AfterCommand {
     let mut reply = Encoder::within(out, context.session.proto, context.reply_limit);
-    let done = if spec.name.starts_with("sentinel") {
+    let is_sentinel = spec.name.starts_with("sentinel");
+    if is_sentinel || spec.id == Id::Info {
+        context.client.update_info(|info| info.handshake.advance(spec.id, args));
+    }
+    let done = if is_sentinel {
         sentinel::run(spec, args, context, &mut reply)
     } else {
         execute(spec, args, context, &mut reply).map(|()| AfterCommand::Continue)
@@ -61,7 +65,6 @@ fn execute(
 ) -> Result<(), ErrorReply> {
     match (spec.id, args) {
         (Id::Info, [_, sections @ ..]) => {
-            sentinel::warn_of_reordering(spec.id, context);
             reply.verbatim(*b"txt", info::info(sections, context));
             Ok(())
         }
@@ -97,7 +100,6 @@ fn execute(
             Ok(())
         }
         (Id::Role, _) => {
-            sentinel::warn_of_reordering(spec.id, context);
             // Report a master with an empty list of replicas: no Redis replica is attached to a
             // node.
             reply.array(3);

@@ -1,7 +1,7 @@
-//! `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK`.
+//! The commands that act on other clients: `CLIENT LIST`, `KILL`, `UNBLOCK`, `PAUSE` and `UNPAUSE`,
+//! and `MONITOR`.
 //!
-//! On the client port the cluster appears as one server, so the list has the clients of all nodes,
-//! and an id or a user finds its clients at any node.
+//! On the client port the cluster appears as one server, so they cover the clients of all nodes.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -10,51 +10,112 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::Encoder;
 use chickadee_base::types::{Instant, Trailer};
-use chickadee_cluster::{ClientAnswer, ClientRequest};
+use chickadee_cluster::{ClientAnswer, ClientRequest, RemoteClients};
 use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandSpec, Id};
-use chickadee_pubsub::Channels;
+use chickadee_pubsub::{Channels, Mail, Mailbox};
 use chickadee_system::runtime::tasks::BoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 
 use crate::server::Server;
 use crate::server::auth::acl::Users;
+use crate::server::clients::remote_monitor::MonitorFeed;
 use crate::server::clients::{Client, UnblockMode};
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size,
 };
-use crate::server::commands::subscribe::mailbox_of;
-use crate::server::commands::{acl, all_nodes};
+use crate::server::commands::subscribe::{self, mailbox_of};
+use crate::server::commands::{acl, all_nodes, pause};
+
+const NO_SUCH_CLIENT: &str = "ERR No such client";
 
 /// Starts a command that concerns the clients of other nodes, and returns the future of its reply.
 /// Returns `None` if this node answers alone, which it also does for invalid arguments.
 pub(in crate::server) fn start_everywhere(
     spec: &CommandSpec,
     args: &[&[u8]],
-    context: &CommandContext<'_>,
+    context: &mut CommandContext<'_>,
 ) -> Option<(BoxFuture<'static, Bytes>, AfterCommand)> {
-    let CommandContext { server, reply_limit, .. } = *context;
     let remote = all_nodes::other_nodes(context)?;
-    let args = args.get(2..)?;
-    let owned = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-    let is_remote = |id| server.clients.get(id).is_none();
-    let (request, own_lines) = match spec.id {
-        Id::ClientList => (ClientRequest::List(owned), Some(list(args, server).ok()?.lines)),
-        Id::ClientKill => {
-            let filter = parse_kill_filter(args).ok()?;
-            let unknown_user = filter.unknown_user(&server.live().users);
-            if filter.is_by_user() {
-                let (killed, after) = filter.close(server, context.client.id());
-                let reply = all_nodes::kill_clients(remote, owned, killed, unknown_user);
-                return Some((Box::pin(reply), after));
-            }
-            filter.id.filter(|id| is_remote(*id) && unknown_user.is_none())?;
-            (ClientRequest::Kill(owned), None)
+    let reply: BoxFuture<'static, Bytes> = match (spec.id, args.get(2..).unwrap_or_default()) {
+        (Id::ClientKill, filter) => return kill_everywhere(filter, remote, context),
+        (Id::ClientList, filter) => {
+            let own = list(filter, context.server).ok()?.lines;
+            gather(ClientRequest::List(owned(filter)), Some(own), remote, context)
         }
-        Id::ClientUnblock if is_remote(parse_unblock(args).ok()?.0) => {
-            (ClientRequest::Unblock(owned), None)
+        (Id::ClientUnblock, args) => {
+            let (id, _) = parse_unblock(args).ok()?;
+            if context.server.clients.get(id).is_some() {
+                return None;
+            }
+            gather(ClientRequest::Unblock(owned(args)), None, remote, context)
+        }
+        (Id::ClientPause, [span, mode @ ..]) if mode.len() <= 1 => {
+            pause::begin_everywhere(pause::parse(span, mode.first()).ok()?, remote, context)
+        }
+        (Id::ClientUnpause, _) => {
+            context.server.pause.end();
+            Box::pin(pause::end_at_others(remote))
+        }
+        (Id::Monitor, _) if context.session.monitor.is_none() => {
+            let mailbox = start_monitor(context);
+            let monitors = Arc::clone(&context.server.monitors);
+            Box::pin(MonitorFeed { remote, monitors, mailbox }.start())
         }
         _ => return None,
     };
+    Some((reply, AfterCommand::Continue))
+}
+
+fn owned(args: &[&[u8]]) -> Vec<Bytes> {
+    args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()
+}
+
+/// Registers the client as a monitor of this node, unless it is one. Returns its mailbox.
+pub(super) fn start_monitor(context: &mut CommandContext<'_>) -> Arc<Mailbox> {
+    let mailbox = subscribe::mailbox(context);
+    let monitors = &context.server.monitors;
+    context.session.monitor.get_or_insert_with(|| monitors.add(Arc::clone(&mailbox)));
+    mailbox
+}
+
+/// Starts `CLIENT KILL`, unless it names one client of this node.
+fn kill_everywhere(
+    args: &[&[u8]],
+    remote: RemoteClients,
+    context: &CommandContext<'_>,
+) -> Option<(BoxFuture<'static, Bytes>, AfterCommand)> {
+    let CommandContext { server, client, .. } = *context;
+    let filter = parse_kill(args).ok()?;
+    let unknown_user = filter.unknown_user(&server.live().users);
+    if filter.id.is_none() && filter.from.is_none() {
+        let (killed, after) = filter.close(server, client.id());
+        let reply = all_nodes::kill_clients(remote, owned(args), killed, unknown_user);
+        return Some((Box::pin(reply), after));
+    }
+    if unknown_user.is_some() || !filter.find(server, client.id()).is_empty() {
+        return None;
+    }
+    let count = gather(ClientRequest::Kill(owned(args)), None, remote, context);
+    let is_short_form = args.len() == 1;
+    let reply = count.map(move |count| match &*count {
+        _ if !is_short_form => count,
+        b":0\r\n" => all_nodes::error_reply(NO_SUCH_CLIENT),
+        _ => Bytes::from_static(b"+OK\r\n"),
+    });
+    Some((Box::pin(reply), AfterCommand::Continue))
+}
+
+/// Sends a request to the nodes that answer. The reply has their lines after `own_lines`, if those
+/// are given, and else the number of clients that they found.
+fn gather(
+    request: ClientRequest,
+    own_lines: Option<String>,
+    remote: RemoteClients,
+    context: &CommandContext<'_>,
+) -> BoxFuture<'static, Bytes> {
+    let reply_limit = context.reply_limit;
     let proto = context.session.proto;
     let reply = async move {
         let answers = remote.ask_all(&request).await.into_iter();
@@ -62,14 +123,14 @@ pub(in crate::server) fn start_everywhere(
         let mut reply = Encoder::within(&mut out, proto, reply_limit);
         match own_lines {
             Some(own) => reply.verbatim(*b"txt", answers.fold(own, |all, (_, it)| all + &it.lines)),
-            None => reply.count(answers.filter(|(_, it)| it.count > 0).count()),
+            None => reply.count(answers.map(|(_, it)| it.count).sum()),
         }
         if let Err(error) = check_reply_size(&mut reply) {
             error.encode(&mut reply);
         }
         Bytes::from(out)
     };
-    Some((Box::pin(reply), AfterCommand::Continue))
+    Box::pin(reply)
 }
 
 impl Server {
@@ -87,9 +148,25 @@ impl Server {
             ClientRequest::List(args) => list(&borrowed(args), self),
             ClientRequest::Unblock(args) => unblock(&borrowed(args), self).map(counted),
             ClientRequest::Kill(args) => {
-                parse_kill_filter(&borrowed(args)).map(|filter| counted(filter.close(self, 0).0))
+                parse_kill(&borrowed(args)).map(|filter| counted(filter.close(self, 0).0))
             }
             ClientRequest::LoadUsers => return Box::pin(acl::load_for_peer(Arc::clone(self))),
+            ClientRequest::Pause(spans) => return self.begin_shared_pause(*spans),
+            ClientRequest::Unpause => {
+                self.pause.end();
+                Ok(counted(1))
+            }
+            ClientRequest::Monitor(client) => Ok(match self.monitors.fetch(*client) {
+                Mail::Messages(lines) => {
+                    let lines = String::from_utf8_lossy(&lines.concat()).into_owned();
+                    ClientAnswer { lines, ..counted(0) }
+                }
+                Mail::Lost => counted(1),
+            }),
+            ClientRequest::AwaitNotifications => {
+                let reading = OptionFuture::from(channels.await_notifications());
+                return Box::pin(reading.map(|_| ClientAnswer::default()));
+            }
             ClientRequest::SlowLog(count) => {
                 Ok(ClientAnswer { slow: Trailer(Some(self.slow_commands(*count))), ..counted(0) })
             }
@@ -97,6 +174,7 @@ impl Server {
                 let Some(client) = self.clients.get(*client) else {
                     return Box::pin(ready(counted(0)));
                 };
+                channels.add_redirect_target(mailbox_of(&client, self));
                 for keys in messages {
                     channels.receive_redirected(mailbox_of(&client, self), keys.as_deref());
                 }
@@ -194,11 +272,6 @@ struct KillFilter<'a> {
 }
 
 impl KillFilter<'_> {
-    /// Returns whether the filter selects a user's connections, which may be at any node.
-    const fn is_by_user(&self) -> bool {
-        self.user.is_some() && self.id.is_none()
-    }
-
     /// Returns the error for a user that is not among `users`.
     fn unknown_user(&self, users: &Users) -> Option<Vec<u8>> {
         let name = self.user?;
@@ -206,11 +279,17 @@ impl KillFilter<'_> {
         (!is_known).then(|| [&b"ERR No such user '"[..], name, b"'"].concat())
     }
 
-    /// Closes the matching clients but `me`. Returns the number of matches, and the action of `me`.
-    fn close(&self, server: &Server, me: u64) -> (usize, AfterCommand) {
+    /// Returns the matching clients of this node. `me` is the client that has sent the command.
+    fn find(&self, server: &Server, me: u64) -> Vec<Arc<Client>> {
         let now = server.clock.now();
         let mut clients = server.clients.staying();
         clients.retain(|client| self.matches(client, me, now));
+        clients
+    }
+
+    /// Closes the matching clients but `me`. Returns the number of matches, and the action of `me`.
+    fn close(&self, server: &Server, me: u64) -> (usize, AfterCommand) {
+        let clients = self.find(server, me);
         clients.iter().filter(|client| client.id() != me).for_each(|client| client.close());
         let is_killed = clients.iter().any(|client| client.id() == me);
         (clients.len(), if is_killed { AfterCommand::Close } else { AfterCommand::Continue })
@@ -236,7 +315,10 @@ fn parse_max_age(seconds: &[u8]) -> Result<Duration, ErrorReply> {
     }
 }
 
-fn parse_kill_filter<'a>(filter: &[&'a [u8]]) -> Result<KillFilter<'a>, ErrorReply> {
+fn parse_kill<'a>(filter: &[&'a [u8]]) -> Result<KillFilter<'a>, ErrorReply> {
+    if let [address] = filter {
+        return Ok(KillFilter { from: Some(address), ..KillFilter::default() });
+    }
     let mut victims = KillFilter { skip_me: true, ..KillFilter::default() };
     for pair in filter.chunks(2) {
         let [name, value] = pair else { return Err(SYNTAX) };
@@ -264,29 +346,20 @@ fn parse_kill_filter<'a>(filter: &[&'a [u8]]) -> Result<KillFilter<'a>, ErrorRep
     Ok(victims)
 }
 
-/// Runs `CLIENT KILL`, and counts the clients of this node. In a transaction, a user's clients at
-/// other nodes are closed after the reply.
+/// Runs `CLIENT KILL` at this node.
 pub(super) fn kill(
     filter: &[&[u8]],
     context: &CommandContext<'_>,
     reply: &mut Encoder<'_>,
 ) -> Result<AfterCommand, ErrorReply> {
     let one = matches!(filter, [_]);
-    let victims = match filter {
-        [address] => KillFilter { from: Some(address), ..KillFilter::default() },
-        _ => parse_kill_filter(filter)?,
-    };
+    let victims = parse_kill(filter)?;
     if let Some(error) = victims.unknown_user(&context.server.live().users) {
         return Err(ErrorReply::Text(error));
     }
     let (killed, after) = victims.close(context.server, context.client.id());
-    if let Some(remote) = all_nodes::other_nodes(context).filter(|_| victims.is_by_user()) {
-        let owned = filter.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let others = all_nodes::kill_clients(remote, owned, killed, None);
-        all_nodes::finish_in_background("client|kill", Box::pin(others));
-    }
     match (one, killed) {
-        (true, 0) => return Err(ErrorReply::Fixed("ERR No such client")),
+        (true, 0) => return Err(ErrorReply::Fixed(NO_SUCH_CLIENT)),
         (true, _) => reply.ok(),
         (false, count) => reply.count(count),
     }

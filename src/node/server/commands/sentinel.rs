@@ -17,6 +17,7 @@ use crate::server::clients::Client;
 use crate::server::commands::context::{AfterCommand, CommandContext, ErrorReply};
 use crate::server::commands::help::help;
 use crate::server::commands::topology::{is_stack_exchange, probes_server_kind};
+use crate::server::sentinel::stack_exchange::{Handshake, REFUSAL};
 use crate::server::sentinel::view::NodeAddress;
 use crate::server::{Backend, ClientBucket, Port, SentinelView};
 
@@ -69,37 +70,18 @@ fn view_and_master(context: &CommandContext<'_>) -> (SentinelView, Option<NodeRe
     (masters.view, master.map(|node| NodeRecord::of(node, context)))
 }
 
-/// Warns of StackExchange.Redis, which keeps its former masters and takes turns among them.
-///
-/// The library does not name itself to a sentinel. It does so to the master, which may be another
-/// node, and then verifies that master with `ROLE`. It does that only at its start, so the nodes
-/// share the finding, and later masters warn at the `INFO` of its handshake.
-///
-/// A former master cannot pose as a replica instead. The library's handshake is the same without
-/// Sentinel, and such a client would then refuse to write to its only server.
-pub(super) fn warn_of_reordering(command: Id, context: &CommandContext<'_>) {
-    let server = context.server;
-    let client = context.client;
-    if context.port != Port::Client || !is_stack_exchange(&client.info()) {
-        return;
+/// Refuses to name a master to StackExchange.Redis.
+fn check_library(context: &CommandContext<'_>) -> Result<(), ErrorReply> {
+    let CommandContext { server, client, .. } = *context;
+    let info = client.info();
+    if info.handshake != Handshake::Complete && !is_stack_exchange(&info) {
+        return Ok(());
     }
-    let masters = context.backend.sentinel_masters();
-    let bucket = ClientBucket::of(client.from().ip(), client.is_tls(), &masters.view);
-    if command == Id::Role && masters.is_in_use(bucket) {
-        context.backend.record_reordering(bucket);
-    } else if !context.backend.may_reorder(bucket) {
-        return;
-    }
-    server.metrics.sentinel_unordered.increment(1);
-    let may_log = lock(&server.unordered_clients).try_log(server.clock.now());
+    let may_log = lock(&server.refused_libraries).try_log(server.clock.now());
     if let Some(others) = may_log {
-        log::warn!(
-            from = %client.from(),
-            others,
-            "StackExchange.Redis in Sentinel mode may reorder commands once its master has \
-             restarted: give it the list of client ports, or use cluster mode"
-        );
+        log::warn!(from = %client.from(), others, error = REFUSAL, "Sentinel client refused");
     }
+    Err(ErrorReply::Fixed(REFUSAL))
 }
 
 /// Runs `SENTINEL`.
@@ -115,6 +97,9 @@ pub(in crate::server) fn run(
 ) -> Result<AfterCommand, ErrorReply> {
     if !is_enabled(context.client) {
         return Err(ErrorReply::Text(errors::unknown_command(args)));
+    }
+    if spec.id == Id::SentinelGetMasterAddr {
+        check_library(context)?;
     }
     let (view, master) = view_and_master(context);
     let sentinels = view.sentinels(context.client.entrance());

@@ -49,9 +49,8 @@ pub(super) fn probes_server_kind(client: &ClientInfo) -> bool {
 
 /// Returns whether a client's library switches to cluster mode if `CLUSTER` commands succeed.
 fn detects_clusters(client: &ClientInfo) -> bool {
-    // Frameworks append their own name in parentheses. valkey-go calls itself `valkey`.
-    let library = client.library.split(|byte| *byte == b'(').next().unwrap_or_default();
-    matches!(library, b"rueidis" | b"valkey") || probes_server_kind(client)
+    // valkey-go calls itself `valkey`.
+    matches!(client.library_name(), b"rueidis" | b"valkey") || probes_server_kind(client)
 }
 
 /// Returns whether `CLUSTER` commands are enabled on this connection.

@@ -181,20 +181,16 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Starts a command about other clients at all nodes. Returns `None` if this node answers it
-    /// alone.
+    /// Starts a command about other clients at all nodes, and returns the future of its reply.
+    /// Returns `None` if it is another command, or if this node answers it alone.
     pub(super) fn start_on_all_clients(
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        wanted: bool,
-    ) -> Option<AfterCommand> {
+    ) -> Option<(BoxFuture<'static, Bytes>, AfterCommand)> {
         self.show_own_state(spec);
         let limit = self.readings.reply_limit;
-        let (reply, after) =
-            other_clients::start_everywhere(spec, args, &self.command_context(limit))?;
-        self.replies.push_pending(reply, wanted);
-        Some(after)
+        other_clients::start_everywhere(spec, args, &mut self.command_context(limit))
     }
 
     /// Starts a command about the node that replies only after the other nodes have answered.

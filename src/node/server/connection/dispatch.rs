@@ -117,8 +117,9 @@ impl<B: Backend> RequestContext<'_, B> {
             }
             Runs::Connection | Runs::Node => {
                 if spec.waits_for_nodes()
-                    && let Some(after) = self.start_on_all_clients(spec, args, wanted)
+                    && let Some((reply, after)) = self.start_on_all_clients(spec, args)
                 {
+                    self.replies.push_pending(reply, wanted);
                     return (Route::Local, after);
                 }
                 let mut out = mem::take(&mut self.replies.ready);

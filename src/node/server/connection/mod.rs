@@ -47,6 +47,7 @@ mod wait;
 
 use std::future::poll_fn;
 use std::mem;
+use std::num::NonZeroU64;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -140,6 +141,8 @@ pub(super) struct Connection<'a, B, S> {
     shared: Arc<ConnectionState>,
     /// The start time of the current batch.
     batch_start: Instant,
+    /// The number of the current batch.
+    batch: NonZeroU64,
     /// Whether the current batch has waited for a reply or an acknowledgement.
     has_waited: bool,
     /// Whether any batch has waited since the lists of commands in flight were last shrunk.
@@ -185,6 +188,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             client,
             shared: Arc::default(),
             batch_start: server.clock.now(),
+            batch: NonZeroU64::MIN,
             has_waited: false,
             has_used_lists: false,
             barrier: Barrier::default(),
@@ -223,7 +227,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     self.server.wait_for_buffer_capacity().await;
                 }
                 self.replies.begin_batch(&mut self.io.outbox);
+                self.batch = self.batch.saturating_add(1);
+                client.set_batch(Some(self.batch));
                 next = self.run_batch().await;
+                client.set_batch(None);
                 self.end_batch(&next);
                 if next == NextStep::Run {
                     // Let peers and other clients run on this thread.

@@ -4,10 +4,11 @@
 //! the cluster together. Error texts and edge cases follow Redis 7.0.15.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chickadee_base::resp::{Args, Encoder, errors, is_null};
+use chickadee_base::resp::{Args, Encoder, Reply, errors, is_null};
 use chickadee_base::types::Db;
 use chickadee_command::table::parse;
 use chickadee_command::{CommandError, CommandSpec, Id, Runs};
@@ -103,6 +104,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let reply_limit = self.server.reply_limit(self.replies.ready.len());
         let mut commands = Vec::with_capacity(queue.commands.len());
         let mut contexts = BTreeMap::new();
+        let mut late_replies = Vec::new();
         let has_script = queue.commands.iter().any(|(spec, _)| spec.runs == Runs::Script);
         for (spec, args) in queue.commands {
             let borrowed: Args<'_> = args.iter().map(|arg| &**arg).collect();
@@ -126,7 +128,9 @@ impl<B: Backend> RequestContext<'_, B> {
                     Queued::Done(format!("-{}\r\n", errors::WRONGPASS).into())
                 }
                 None if is_local => {
-                    Queued::Done(self.run_now(spec, &borrowed, reply_limit, &mut after))
+                    let (reply, late) = self.start_queued(spec, &borrowed, reply_limit, &mut after);
+                    late_replies.extend(late.map(|late| (commands.len(), late)));
+                    Queued::Done(reply)
                 }
                 // `EXEC` has already cleared the watched keys.
                 None if spec.id == Id::Unwatch => Queued::Done(Bytes::from_static(b"+OK\r\n")),
@@ -144,6 +148,9 @@ impl<B: Backend> RequestContext<'_, B> {
         let order = Arc::clone(self.shared);
         let transaction = Transaction { commands, watched, proto, port, reply_limit, order };
         let mut reply = self.backend.transact_with(transaction, contexts);
+        if !late_replies.is_empty() {
+            reply = Box::pin(insert_late_replies(reply, late_replies));
+        }
         if after == AfterCommand::CloseSlowly {
             let delay = self.server.delay_reply(self.client, Vec::new());
             reply = Box::pin(join(reply, delay).map(|(reply, _)| reply));
@@ -152,12 +159,21 @@ impl<B: Backend> RequestContext<'_, B> {
         if self.session.db != db {
             reply = self.restore_db_on_abort(reply, db);
         }
+        self.push_exec_reply(reply, stopwatch, wanted);
+        (Route::Proxied, after)
+    }
+
+    fn push_exec_reply(
+        &mut self,
+        reply: BoxFuture<'static, OperationReply>,
+        stopwatch: Stopwatch,
+        wanted: bool,
+    ) {
         let is_cached = self.session.tracking.as_ref().is_some_and(Tracking::is_cached);
         let review = TransactionReview { is_cached, trace: None };
         self.replies.time(self.replies.deferred_count(), || stopwatch);
         self.replies.push_detailed(reply, Review::Transaction(Box::new(review)), wanted);
         self.hold_until_tracked();
-        (Route::Proxied, after)
     }
 
     /// Makes the connection return to `db` if the transaction with this reply is aborted. Its
@@ -186,6 +202,24 @@ impl<B: Backend> RequestContext<'_, B> {
         let mut out = Vec::new();
         refused.encode(&mut Encoder::new(&mut out, self.session.proto));
         out.into()
+    }
+
+    /// Starts a queued command about the connection or the node, and returns its reply. If it waits
+    /// for other nodes, that is a placeholder for the result of the returned future.
+    fn start_queued(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        reply_limit: usize,
+        after: &mut AfterCommand,
+    ) -> (Bytes, Option<BoxFuture<'static, Bytes>>) {
+        let Some((late, followed)) = self.start_on_all_clients(spec, args) else {
+            return (self.run_now(spec, args, reply_limit, after), None);
+        };
+        if *after == AfterCommand::Continue {
+            *after = followed;
+        }
+        (Bytes::from_static(b"+OK\r\n"), Some(late))
     }
 
     /// Runs a queued command about the connection or the node, and returns its reply.
@@ -220,4 +254,31 @@ impl<B: Backend> RequestContext<'_, B> {
         }
         out.into()
     }
+}
+
+/// Completes the queued commands that wait for other nodes, and puts their replies at their
+/// positions in the reply to `EXEC`.
+async fn insert_late_replies(
+    transaction: BoxFuture<'static, OperationReply>,
+    late_replies: Vec<(usize, BoxFuture<'static, Bytes>)>,
+) -> OperationReply {
+    let mut reply = transaction.await;
+    for (position, late) in late_replies {
+        let late = late.await;
+        if let Some(Range { start, end }) = element_range(&reply.bytes, position) {
+            reply.bytes = [&reply.bytes[..start], &*late, &reply.bytes[end..]].concat().into();
+        }
+    }
+    reply
+}
+
+/// Returns the bytes of an element of an encoded array. An aborted transaction has no elements.
+fn element_range(array: &[u8], position: usize) -> Option<Range<usize>> {
+    let header = array.strip_prefix(b"*")?.iter().position(|byte| *byte == b'\n')? + 2;
+    let mut range = header..header;
+    for _ in 0..=position {
+        let (_, length) = Reply::decode(array.get(range.end..)?).ok()??;
+        range = range.end..range.end + length;
+    }
+    Some(range)
 }

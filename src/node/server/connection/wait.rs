@@ -98,7 +98,8 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         is_paused: bool,
         prerequisite: Option<BoxFuture<'static, ()>>,
     ) -> Result<(), CloseReason> {
-        if is_paused {
+        // Another pause may have begun while the batch did not count as running.
+        while is_paused && self.is_paused(request) {
             self.wait_while_paused(request).await?;
         }
         if let Some(prerequisite) = prerequisite {
@@ -155,12 +156,14 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         let Some(spec) = request.spec else { return Ok(()) };
         let queue = self.session.queue.as_ref();
         self.client.set_paused(true);
+        self.client.set_batch(None);
         let waited = tokio::select! {
             biased;
             () = self.client.closed() => Err(CloseReason::ByNode),
             ended = self.io.wait_for_disconnect() => Err(ended),
             () = self.server.pause.wait(spec, queue, &*self.server.clock) => Ok(()),
         };
+        self.client.set_batch(Some(self.batch));
         self.client.set_paused(false);
         waited
     }

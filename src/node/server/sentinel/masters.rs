@@ -16,9 +16,7 @@
 //! no clients back.
 //!
 //! *Rejected:* each node naming itself; a hash alone, which moves clients at each join and return;
-//! one master for the cluster, which would coordinate every command; a former master posing as a
-//! replica to StackExchange.Redis, which would stop all writes of a client on the same host that
-//! uses no Sentinel.
+//! one master for the cluster, which would coordinate every command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -55,11 +53,6 @@ impl ClientBucket {
     /// Returns the key of the bucket's assignment.
     pub(crate) fn number(self) -> u16 {
         u16::from_le_bytes([self.hash, u8::from(self.tls)])
-    }
-
-    /// Returns the key of the record that a client of the bucket may reorder its commands.
-    pub(crate) fn reordering_number(self) -> u16 {
-        self.number() | 1 << 9
     }
 }
 

@@ -8,6 +8,7 @@
 //! - `masters` chooses the master of a client.
 //! - `events` tells subscribed clients when their master changes. Some clients ask for the master
 //!   only once, and then rely on these events.
+//! - `stack_exchange` recognizes the one library that is refused.
 //!
 //! `commands::sentinel` writes the replies to `SENTINEL`.
 //!
@@ -20,6 +21,7 @@
 
 pub(super) mod events;
 pub(super) mod masters;
+pub(super) mod stack_exchange;
 pub(super) mod view;
 
 use chickadee_command::{CommandSpec, Id};

@@ -1,6 +1,7 @@
 //! Pins the encoded bytes of requests and responses, and of the enums within them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use chickadee_base::golden::{Golden, SampleNames, assert_all_variants};
 use chickadee_base::types::channel::ChannelKind;
@@ -11,12 +12,13 @@ use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, WRITE, db, slot, slots};
 use crate::wire::abridged::{Reference, ValueSource, abridge};
-use crate::wire::clients::{ClientAnswer, ClientRequest, SlowCommand};
+use crate::wire::clients::{ClientAnswer, ClientRequest, PauseSpans, SlowCommand};
 use crate::wire::comparison::{
     CompareAnswer, CompareRequest, EntrySummary, RangeDigest, SlotListing, SlotRanges,
 };
 use crate::wire::compressed::{COMPRESSED_ITEMS, decompress};
 use crate::wire::forwarding::{ForwardAnswer, ForwardRequest, ProposedCommit};
+use crate::wire::losses::LossReport;
 use crate::wire::member::{MemberAnswer, MemberRequest};
 use crate::wire::message::*;
 use crate::wire::operation::{OperationContext, OperationReply};
@@ -274,6 +276,14 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         }),
         Request::Clients(ClientRequest::SlowLog(7)),
         Request::Clients(ClientRequest::LoadUsers),
+        Request::Clients(ClientRequest::Pause(PauseSpans {
+            writes: Duration::from_secs(5),
+            all: Duration::from_secs(6),
+        })),
+        Request::Clients(ClientRequest::Unpause),
+        Request::Clients(ClientRequest::Monitor(7)),
+        Request::Clients(ClientRequest::AwaitNotifications),
+        Request::Losses(Some(LOSS_REPORT)),
         Request::Execute {
             context: OperationContext { wants_lookup: true, ..OperationContext::default() },
             is_long: false,
@@ -428,6 +438,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Script(Some(Raw(b"return 1"))),
         Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned(), slow: Trailer(None) }),
         Response::Clients(slow_commands()),
+        Response::Losses { report: LOSS_REPORT, now: Duration::from_secs(9) },
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
@@ -443,11 +454,14 @@ fn responses_to_clients() -> Vec<Response<'static>> {
     ]
 }
 
+const LOSS_REPORT: LossReport =
+    LossReport { process: Generation(7), last_loss: Some(Duration::from_secs(8)), is_final: true };
+
 fn slow_commands() -> ClientAnswer {
     let command = SlowCommand {
         id: 2,
         at: WallMillis(3),
-        took: std::time::Duration::new(4, 5),
+        took: Duration::new(4, 5),
         args: vec![b"a".to_vec()],
         client: "c".to_owned(),
         client_name: b"n".to_vec(),
@@ -531,8 +545,8 @@ fn forward_answers() -> [ForwardAnswer; 4] {
 
 fn exclusion_notice() -> ExclusionNotice {
     ExclusionNotice {
-        age: std::time::Duration::new(3, 4),
-        duration: std::time::Duration::new(5, 6),
+        age: Duration::new(3, 4),
+        duration: Duration::new(5, 6),
         severity: Severity::Removed,
         by: [NODE].into(),
     }

@@ -9,7 +9,6 @@ import org.redisson.api.RedissonClient;
 import org.redisson.api.options.LocalCachedMapOptions;
 import org.redisson.api.options.LocalCachedMapOptions.ReconnectionStrategy;
 import org.redisson.config.Config;
-import org.redisson.config.ShardedSubscriptionMode;
 
 /** Keeps prices in Redisson's local caches. A second client changes them. */
 public class RedissonShop implements Shop {
@@ -33,9 +32,7 @@ public class RedissonShop implements Shop {
         if (MODE.equals("sentinel")) {
             config.useSentinelServers().setMasterName("mymaster").addSentinelAddress(nodes);
         } else if (MODE.equals("cluster")) {
-            config.useClusterServers()
-                    .setShardedSubscriptionMode(ShardedSubscriptionMode.OFF)
-                    .addNodeAddress(nodes);
+            config.useClusterServers().addNodeAddress(nodes);
         } else {
             config.useSingleServer().setAddress(nodes[0]);
         }

@@ -1,0 +1,56 @@
+//! Fetches the commands of other nodes' clients for a `MONITOR` on the client port.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chickadee_cluster::{ClientRequest, RemoteClients};
+use chickadee_pubsub::Mailbox;
+use chickadee_system::runtime::tasks;
+
+use crate::server::monitor::Monitors;
+
+/// The pause after a fetch that found no command.
+const IDLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The part of a monitor that covers the other nodes.
+pub(in crate::server) struct MonitorFeed {
+    pub(in crate::server) remote: RemoteClients,
+    pub(in crate::server) monitors: Arc<Monitors>,
+    pub(in crate::server) mailbox: Arc<Mailbox>,
+}
+
+impl MonitorFeed {
+    /// Makes the other nodes collect commands, and keeps fetching them while the client is a
+    /// monitor. Returns the reply to `MONITOR`.
+    pub(in crate::server) async fn start(self) -> Bytes {
+        self.fetch().await;
+        tasks::spawn("monitor other nodes", async move {
+            while self.monitors.contains(self.mailbox.client()) {
+                if !self.fetch().await {
+                    tokio::time::sleep(IDLE_PAUSE).await;
+                }
+            }
+        });
+        Bytes::from_static(b"+OK\r\n")
+    }
+
+    /// Passes the collected commands on to the client. Returns whether there were any.
+    async fn fetch(&self) -> bool {
+        let answers = self.remote.ask_all(&ClientRequest::Monitor(self.mailbox.client())).await;
+        if !self.monitors.contains(self.mailbox.client()) {
+            return false;
+        }
+        if answers.iter().any(|(_, answer)| answer.count > 0) {
+            self.mailbox.disconnect();
+        }
+        let mut lines: Vec<&str> =
+            answers.iter().flat_map(|(_, answer)| answer.lines.split_inclusive('\n')).collect();
+        // A line begins with its time, in digits of a fixed width.
+        lines.sort_by_key(|&line| line.split(' ').next());
+        for line in &lines {
+            self.mailbox.tell(Bytes::copy_from_slice(line.as_bytes()));
+        }
+        !lines.is_empty()
+    }
+}
