@@ -15,6 +15,8 @@ use chickadee_system::runtime::net::os_resolve;
 use chickadee_system::runtime::tasks;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
+use hyper::header::{AUTHORIZATION, HOST};
+use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
@@ -25,6 +27,7 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::cli::answer::Field;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
+use crate::cli::login::basic_authorization;
 use crate::cli::output::printable;
 use crate::cli::{renamed, sources};
 
@@ -246,15 +249,22 @@ impl AdminClient {
     ) -> Result<(StatusCode, Bytes), Failure> {
         let late =
             || Failure::TimedOut(format!("the node at {self} did not answer within {timeout:?}"));
-        within(timeout, self.send(method, path, body)).await.ok_or_else(late)?
+        let request = || Request::builder().method(method.clone()).uri(path);
+        let exchange = async {
+            let answer = self.send(request(), body.clone()).await?;
+            // The password travels unencrypted, so it is sent only to a node that asks for it.
+            if answer.0 == StatusCode::UNAUTHORIZED
+                && serde_json::from_slice::<Refusal>(&answer.1).is_ok()
+                && let Some(login) = basic_authorization()?
+            {
+                return self.send(request().header(AUTHORIZATION, login), body.clone()).await;
+            }
+            Ok(answer)
+        };
+        within(timeout, Box::pin(exchange)).await.ok_or_else(late)?
     }
 
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), Failure> {
+    async fn send(&self, request: Builder, body: Bytes) -> Result<(StatusCode, Bytes), Failure> {
         let unreachable =
             |error: io::Error| Failure::Unreachable(format!("no node answers at {self}: {error}"));
         match self {
@@ -264,11 +274,11 @@ impl AdminClient {
                 // Send the IP address as `Host`, because a node rejects host names that it does not
                 // know.
                 let host = stream.peer_addr().map_err(unreachable)?.to_string();
-                self.exchange(stream, &host, method, path, body).await
+                self.exchange(stream, request.header(HOST, host), body).await
             }
             Self::Unix(socket) => {
                 let stream = UnixStream::connect(socket).await.map_err(unreachable)?;
-                self.exchange(stream, "localhost", method, path, body).await
+                self.exchange(stream, request.header(HOST, "localhost"), body).await
             }
         }
     }
@@ -276,9 +286,7 @@ impl AdminClient {
     async fn exchange(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        host: &str,
-        method: Method,
-        path: &str,
+        request: Builder,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), Failure> {
         let lost = |error: hyper::Error| {
@@ -293,7 +301,6 @@ impl AdminClient {
         let _ends_with_the_sender = tasks::spawn("admin client", async {
             let _its_fault_shows_at_the_sender = connection.await;
         });
-        let request = Request::builder().method(method).uri(path).header("host", host);
         let request = request
             .body(Full::new(body))
             .map_err(|error| Failure::Usage(format!("not a request that can be made: {error}")))?;

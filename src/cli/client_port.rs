@@ -9,19 +9,13 @@
 //! password through a forwarded port. If the user may not run `INFO` there, the verb checks only
 //! that the server is a Chickadee node.
 
-use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use chickadee_base::resp::Reply;
-use chickadee_base::types::text_file;
-use chickadee_system::config::keys;
-use chickadee_system::config::load::{PASSWORD_VARIABLE, USER_VARIABLE};
-use chickadee_system::config::settings::find;
+use chickadee_system::config::load::USER_VARIABLE;
 use chickadee_system::runtime::clock::within;
-use chickadee_system::runtime::input_file::InputFile;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -30,11 +24,8 @@ use crate::cli::answer::Field;
 use crate::cli::connection::{Connection, Endpoint, error_text, is_chickadee};
 use crate::cli::failure::Failure;
 use crate::cli::limits::{CLIENT_PORT_OPEN_TIMEOUT, CLIENT_PORT_PROBE_TIMEOUT};
+use crate::cli::login::password;
 use crate::cli::resp_client::connect_failure;
-use crate::cli::sources::machine;
-
-/// The largest password file.
-const FILE_MAX: usize = 1 << 20;
 
 /// The number of hex digits at the end of `run_id` that are those of the node id.
 const SHARED_DIGITS: usize = 12;
@@ -205,28 +196,4 @@ fn is_foreign_loopback(client: SocketAddr, gossip: &Value) -> bool {
         UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
     client.ip().to_canonical().is_loopback() && !SocketAddr::deserialize(gossip).is_ok_and(is_taken)
-}
-
-/// Returns the password file that a node with the variables of this process would use.
-fn password_file() -> Option<PathBuf> {
-    let row = find(keys::PASSWORD_FILE)?;
-    match std::env::var_os(row.variable()) {
-        Some(path) => (!path.is_empty()).then(|| path.into()),
-        None => machine().credentials.remove(row.credential?),
-    }
-}
-
-/// Returns the given password. In a node's container, the default is the first of its own file.
-fn password() -> Result<Option<OsString>, Failure> {
-    let given = std::env::var_os(PASSWORD_VARIABLE);
-    if given.is_some() || std::env::var_os(USER_VARIABLE).is_some() {
-        return Ok(given);
-    }
-    let Some(path) = password_file() else { return Ok(None) };
-    let fault = |why: String| {
-        Failure::Usage(format!("cannot read the password file {}: {why}", path.display()))
-    };
-    let file = InputFile::read(&path, FILE_MAX).map_err(|it| fault(it.to_string()))?;
-    let text = file.text().map_err(|error| fault(format!("it {error}")))?;
-    Ok(text_file::entries(&text).next().map(|(_, line)| line.into()))
 }

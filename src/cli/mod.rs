@@ -45,6 +45,7 @@ mod keys;
 mod lenient;
 mod limits;
 mod logging;
+mod login;
 mod notify_socket;
 mod output;
 mod pages;

@@ -37,9 +37,16 @@ pub(crate) const STORED_USERS_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum tombstones of users. A user whose creation was acknowledged stays deleted without one.
 pub(crate) const USER_TOMBSTONES_MAX: usize = 1024;
 
-/// How long a change of users waits for a silent node, in each of its two round trips. Together
-/// they take [`CLIENT_SURVEY_TIMEOUT`].
+/// How long a change of users waits for a silent node: once for its turn, and once for the change.
+/// Together they take [`CLIENT_SURVEY_TIMEOUT`].
 pub(crate) const USER_COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a node keeps the turn for a command that does not end it. It exceeds the timeouts of
+/// all steps of a change.
+pub(crate) const TURN_LEASE: Duration = Duration::from_secs(7);
+
+/// How long a change of users or libraries waits for its turn. It outlasts one lease.
+pub(crate) const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The duration of a replica's read lease. It is shorter than the detection of a silent node, so it
 /// adds nothing to a failover. All nodes must agree on it.

@@ -266,6 +266,9 @@ impl PeerService {
                 services.registry_exchange.serve_registry(&entries, digest, timeout)
             }
             Request::Users(request) => self.cluster.user_exchange().serve_users(&request, timeout),
+            Request::Turn { topic, ticket, step } => respond_now(&Response::Present(
+                services.registry_exchange.serve_turn(topic, ticket, step),
+            )),
             Request::Snapshot { ticket } => {
                 services.snapshot_requester.serve_snapshot(ticket, timeout)
             }

@@ -98,6 +98,7 @@ mod stream;
 mod string;
 pub mod table;
 pub mod transaction;
+pub mod visibility;
 pub mod work;
 
 pub use call::Call;

@@ -18,6 +18,7 @@ use chickadee_base::types::Db;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::table::{self, parse};
+use crate::visibility::Visibility;
 use crate::{CommandSpec, Flags, Id, Runs, glob, pubsub};
 
 /// A set of commands and subcommands, with one bit for each command id (`Id::wire`).
@@ -88,7 +89,7 @@ impl KeyPattern {
     /// Returns whether this pattern certainly matches every key that `other` matches: both are
     /// equal, or this one has the form `prefix*`, where `prefix` has no wildcards and `other`
     /// begins with it.
-    fn covers(&self, other: &[u8]) -> bool {
+    pub(crate) fn covers(&self, other: &[u8]) -> bool {
         let prefix = self.pattern.strip_suffix('*');
         let prefix = prefix.filter(|prefix| !prefix.contains(['*', '?', '[', '\\']));
         self.pattern.as_bytes() == other
@@ -152,10 +153,10 @@ pub fn check<'s, 'a>(
     Err(closest.unwrap_or_else(|| Violation::first(AclDenial::Command, spec.name.as_bytes())))
 }
 
-/// The permissions of a running script.
+/// The permissions of a running script, or of a command that lists keys.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Rights {
-    selectors: Vec<Selector>,
+    selectors: Visibility,
     /// The database that the script has selected.
     db: Db,
 }
@@ -175,7 +176,13 @@ impl Rights {
 
     /// Checks a command of the script.
     pub fn check(&self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), AclDenial> {
-        check(&self.selectors, spec, args, self.db).map_err(|violation| violation.reason)
+        check(&self.selectors.0, spec, args, self.db).map_err(|violation| violation.reason)
+    }
+
+    /// Returns the encoded reply of a command without the names of keys that may not be read.
+    /// Returns `None` if the reply can stay as it is.
+    pub fn hide_names(&self, spec: &CommandSpec, reply: &[u8]) -> Option<Vec<u8>> {
+        self.selectors.hide_names(spec, self.db, reply)
     }
 
     /// Updates the selected database if the script's command was a successful `SELECT`, given that
@@ -192,7 +199,7 @@ impl Rights {
 
 /// Returns the database that an argument names. Accepts every form of the number that any command
 /// accepts.
-fn named_db(number: &[u8]) -> Option<Db> {
+pub(crate) fn named_db(number: &[u8]) -> Option<Db> {
     let number: i64 = str::from_utf8(number).ok()?.parse().ok()?;
     Db::from_number(u8::try_from(number).ok()?)
 }
@@ -260,6 +267,18 @@ impl Selector {
         self.all_channels || self.channels.iter().any(fits)
     }
 
+    pub(crate) fn allows_database(&self, db: Db) -> bool {
+        self.databases.as_ref().is_none_or(|allowed| allowed.contains(&u32::from(db.get())))
+    }
+
+    pub(crate) fn may_read(&self, key: &[u8]) -> bool {
+        self.all_keys || self.allows_key(key, &["access"])
+    }
+
+    pub(crate) fn reads_all_keys(&self) -> bool {
+        self.all_keys || self.keys.iter().any(|it| it.read && it.pattern == "*")
+    }
+
     fn check<'a>(
         &self,
         spec: &CommandSpec,
@@ -308,9 +327,9 @@ impl Selector {
         args: &[&'a [u8]],
         db: Db,
     ) -> Option<&'a [u8]> {
-        let allowed = self.databases.as_ref()?;
+        self.databases.as_ref()?;
         let command = args.first().copied().unwrap_or_default();
-        let is_forbidden = |db: Db| !allowed.contains(&u32::from(db.get()));
+        let is_forbidden = |db: Db| !self.allows_database(db);
         let uses_selected = matches!(spec.runs, Runs::Script | Runs::Keyspace)
             || spec.id == Id::Watch
             || spec.categories().any(|of| matches!(of, "keyspace" | "read" | "write"));
@@ -343,9 +362,11 @@ impl Selector {
         {
             return Err(Violation::first(AclDenial::Key, pattern));
         }
-        let reads_all = |pattern: &KeyPattern| pattern.read && pattern.pattern == "*";
-        let reads_any_key = spec.id == Id::DumpScan || parse::reads_other_keys(spec, args);
-        if reads_any_key && !self.keys.iter().any(reads_all) {
+        // Without the hidden names, these replies would claim that there are no more keys.
+        let reads_any_key =
+            matches!(spec.id, Id::DumpScan | Id::RandomKey | Id::ClusterGetKeysInSlot)
+                || parse::reads_other_keys(spec, args);
+        if reads_any_key && !self.reads_all_keys() {
             return Err(Violation::first(AclDenial::Key, b"*"));
         }
         Ok(())
@@ -414,7 +435,7 @@ mod tests {
     #[test]
     fn the_right_to_each_command_that_a_script_can_call_travels() {
         let bytes = Rights::encode(&[&Selector::unrestricted()], Db::default());
-        let commands = Rights::decode(&bytes).unwrap().selectors.remove(0).commands;
+        let commands = Rights::decode(&bytes).unwrap().selectors.0.remove(0).commands;
         for spec in
             table::ROWS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
         {
@@ -436,7 +457,10 @@ mod tests {
         let bytes = b"\x01\x07\x02\0\0\0\0\0\x80\x80\x04\x01\x69\x010\
                       \0\x01\x01\0\x02a*\0\x01\x01c\x01\x01\x02\x03";
         assert_eq!(Rights::encode(&[&selector], db), bytes);
-        assert_eq!(Rights::decode(bytes), Some(Rights { selectors: vec![selector], db }));
+        assert_eq!(
+            Rights::decode(bytes),
+            Some(Rights { selectors: Visibility(vec![selector]), db })
+        );
         for damaged in [&b""[..], b"eval", &bytes[..bytes.len() - 1], &[bytes, &b"\0"[..]].concat()]
         {
             assert_eq!(Rights::decode(damaged), None, "{damaged:?}");

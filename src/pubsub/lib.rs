@@ -322,12 +322,15 @@ impl Channels {
         name: &[u8],
         writer: Option<WriterTag>,
     ) {
-        self.tracked.invalidate(name, writer, &|other, names| self.send_redirected(other, names));
+        self.tracked
+            .invalidate(db, name, writer, &|other, names| self.send_redirected(other, names));
         if is_loader_key(name) {
             return;
         }
         for (channel, message) in self.notices().of(event, db, name) {
-            let wants = |mailbox: &Mailbox| is_own || !mailbox.skips_remote_events();
+            let wants = |mailbox: &Mailbox| {
+                (is_own || !mailbox.skips_remote_events()) && mailbox.shows_key(db, name)
+            };
             self.deliver_if(ChannelKind::Plain, &channel, &message, wants);
         }
         if let Some(db) = Db::from_number(db) {

@@ -1,13 +1,16 @@
 //! The queue of push messages for one client.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use chickadee_base::resp::Proto;
-use chickadee_base::types::Instant;
+use chickadee_base::types::{Db, Instant};
+use chickadee_command::CommandSpec;
+use chickadee_command::visibility::Visibility;
 use chickadee_system::runtime::tasks::lock;
 use tokio::sync::Notify;
 
@@ -23,6 +26,8 @@ pub struct Mailbox {
     limit: usize,
     resp3: AtomicBool,
     skips_remote_events: AtomicBool,
+    /// The keys that the client may learn of; `None` for all.
+    visibility: ArcSwapOption<Visibility>,
     is_closed: AtomicBool,
     must_disconnect: AtomicBool,
     queue: Mutex<MessageQueue>,
@@ -67,6 +72,7 @@ impl Mailbox {
             limit,
             resp3,
             skips_remote_events: AtomicBool::new(false),
+            visibility: ArcSwapOption::empty(),
             is_closed,
             must_disconnect: AtomicBool::new(false),
             queue: Mutex::default(),
@@ -98,6 +104,24 @@ impl Mailbox {
 
     pub(super) fn skips_remote_events(&self) -> bool {
         self.skips_remote_events.load(Ordering::Relaxed)
+    }
+
+    /// Limits the keys and commands that later messages may name. `None` allows all.
+    pub fn set_visibility(&self, visibility: Option<Arc<Visibility>>) {
+        self.visibility.store(visibility);
+    }
+
+    /// Returns whether the client may learn of a key in the database with this number.
+    pub(super) fn shows_key(&self, db: u8, name: &[u8]) -> bool {
+        let visibility = self.visibility.load();
+        visibility
+            .as_ref()
+            .is_none_or(|it| Db::from_number(db).is_some_and(|db| it.shows_key(db, name)))
+    }
+
+    /// Returns whether the client may see another client's command.
+    pub fn shows_command(&self, spec: &CommandSpec, args: &[&[u8]], db: Db) -> bool {
+        self.visibility.load().as_ref().is_none_or(|it| it.shows_command(spec, args, db))
     }
 
     /// Records that the client's connection takes no more messages.

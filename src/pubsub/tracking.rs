@@ -193,9 +193,10 @@ impl TrackingTable {
 
     /// Invalidates a key at all clients that track it, except its `writer`. Invalidations for
     /// clients in broadcast mode are queued until [`Self::send_broadcasts`] is called or
-    /// `BROADCAST_BATCH` of them are waiting.
+    /// `BROADCAST_BATCH` of them are waiting. Those clients get only keys that they may read.
     pub(super) fn invalidate(
         &self,
+        db: u8,
         name: &[u8],
         writer: Option<WriterTag>,
         redirect: &SendRedirected<'_>,
@@ -208,7 +209,11 @@ impl TrackingTable {
             of_lengths.filter_map(|(length, known)| known.get_key_value(name.get(..*length)?));
         let mut shared = None;
         for (prefix, of_prefix) in matching {
-            let is_told = |client: &u64| clients.get(client).is_some_and(|it| !it.is(writer));
+            let is_told = |client: &u64| {
+                clients
+                    .get(client)
+                    .is_some_and(|it| !it.is(writer) && it.to.own().shows_key(db, name))
+            };
             for client in of_prefix.iter().copied().filter(is_told) {
                 let name = shared.get_or_insert_with(|| Bytes::copy_from_slice(name)).clone();
                 broadcasts.insert(Broadcast { client, prefix: prefix.clone(), name });
@@ -386,10 +391,15 @@ impl TrackingClient {
 }
 
 impl InvalidationTarget {
+    /// Returns the mailbox of the tracking client.
+    fn own(&self) -> &Mailbox {
+        let (Self::Itself(own) | Self::Other { own, .. }) = self;
+        own
+    }
+
     /// Closes the connections of the tracking client and of the recipient.
     fn disconnect(&self) {
-        let (Self::Itself(own) | Self::Other { own, .. }) = self;
-        own.disconnect();
+        self.own().disconnect();
         if let Self::Other { mailbox, .. } = self
             && let Some(mailbox) = mailbox.upgrade()
         {
@@ -493,9 +503,9 @@ mod tests {
         let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &[]);
         tracked.record_read(1, b"a", NOBODY);
         tracked.record_read(1, b"b", NOBODY);
-        tracked.invalidate(b"a", None, NOBODY);
-        tracked.invalidate(b"a", None, NOBODY);
-        tracked.invalidate(b"c", None, NOBODY);
+        tracked.invalidate(0, b"a", None, NOBODY);
+        tracked.invalidate(0, b"a", None, NOBODY);
+        tracked.invalidate(0, b"c", None, NOBODY);
         assert_eq!(received(&mailbox), ">2 $10 invalidate *1 $1 a ");
         tracked.invalidate_all(NOBODY);
         assert_eq!(received(&mailbox), ">2 $10 invalidate _ ");
@@ -506,7 +516,7 @@ mod tests {
         assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (1, 0)));
         tracked.record_read(1, b"a", NOBODY);
         tracked.end(1);
-        tracked.invalidate(b"a", None, NOBODY);
+        tracked.invalidate(0, b"a", None, NOBODY);
         assert_eq!((received(&mailbox), tracked.counts()), (String::new(), (0, 0)));
     }
 
@@ -525,19 +535,19 @@ mod tests {
             assert_eq!(client, 2);
             send_invalidation(&other, name);
         };
-        tracked.invalidate(b"user:7", None, &redirect);
-        tracked.invalidate(b"users", None, &redirect);
+        tracked.invalidate(0, b"user:7", None, &redirect);
+        tracked.invalidate(0, b"users", None, &redirect);
         tracked.send_broadcasts(&redirect);
         tracked.invalidate_all(&redirect);
         let expected = "*3 $7 message $20 __redis__:invalidate *1 $6 user:7 \
                         *3 $7 message $20 __redis__:invalidate $-1 ";
         assert_eq!((received(&other).as_str(), received(&own).as_str()), (expected, ""));
         alive.close();
-        tracked.invalidate(b"user:7", None, NOBODY);
+        tracked.invalidate(0, b"user:7", None, NOBODY);
         tracked.send_broadcasts(&|_, _| panic!("it has gone"));
         assert_eq!(received(&own), ">2 $21 tracking-redir-broken :2 ");
         let own = tracking_client(&tracked, 3, Proto::Resp2, &[""]);
-        tracked.invalidate(b"user:7", None, NOBODY);
+        tracked.invalidate(0, b"user:7", None, NOBODY);
         tracked.send_broadcasts(NOBODY);
         assert_eq!(received(&own), "", "RESP2 has no push messages");
     }
@@ -547,7 +557,7 @@ mod tests {
         let tracked = TrackingTable::default();
         let mailbox = tracking_client(&tracked, 1, Proto::Resp3, &["a", "b"]);
         for name in ["a2", "b1", "a1", "c", "a2"] {
-            tracked.invalidate(name.as_bytes(), None, NOBODY);
+            tracked.invalidate(0, name.as_bytes(), None, NOBODY);
         }
         tracked.send_broadcasts(NOBODY);
         let expected = ">2 $10 invalidate *2 $2 a1 $2 a2 >2 $10 invalidate *1 $2 b1 ";
@@ -560,10 +570,10 @@ mod tests {
         let [writer, other] = [1, 2].map(|id| tracking_client(&tracked, id, Proto::Resp3, &[]));
         tracked.set_tag(1, WriterTag(7));
         assert!(tracked.record_read(1, b"a", NOBODY) && tracked.record_read(2, b"a", NOBODY));
-        tracked.invalidate(b"a", Some(WriterTag(7)), NOBODY);
+        tracked.invalidate(0, b"a", Some(WriterTag(7)), NOBODY);
         let told = ">2 $10 invalidate *1 $1 a ";
         assert_eq!([received(&writer), received(&other)], ["", told]);
-        tracked.invalidate(b"a", Some(WriterTag(8)), NOBODY);
+        tracked.invalidate(0, b"a", Some(WriterTag(8)), NOBODY);
         assert_eq!([received(&writer), received(&other)], [told, ""]);
         assert_eq!(lock(&tracked.state).bytes, 0);
     }

@@ -465,6 +465,9 @@ impl Host for Session<'_> {
                 }
                 if let Some(rights) = &mut self.rights {
                     rights.follow_select(words, out);
+                    if let Some(shown) = rights.hide_names(spec, out) {
+                        *out = shown;
+                    }
                 }
                 return Ok(());
             }

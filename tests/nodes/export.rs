@@ -412,6 +412,7 @@ fn an_export_fails_if_its_user_may_not_read_everything() {
     let users = format!(
         "user default on nopass ~* &* +@all
          user whole on >pw ~* {commands}
+         user by_name on >pw ~* {commands} -dumpscan
          user split on >pw ~a* {commands} (~b* +@read)
          user keys on >pw ~a* {commands}
          user databases on >pw ~* db=0 {commands}
@@ -426,11 +427,11 @@ fn an_export_fails_if_its_user_may_not_read_everything() {
         command.env("CHICKADEE_USER", user).env("CHICKADEE_PASSWORD", "pw");
         (finish(command.spawn().unwrap()), backup.files())
     };
-    for user in ["whole", "split"] {
+    for user in ["whole", "by_name"] {
         let (summary, files) = export_as(user);
         assert!(summary.counts["keys"] == 3 && files == 1, "{user}: {summary:?}");
     }
-    for user in ["keys", "databases", "libraries"] {
+    for user in ["keys", "split", "databases", "libraries"] {
         let (summary, files) = export_as(user);
         assert!(summary.code == Some(1) && summary.notes.contains("NOPERM"), "{user}: {summary:?}");
         assert_eq!(files, 0, "{user}");

@@ -135,3 +135,24 @@ fn a_library_reads_the_constants_of_valkey() {
     assert_eq!(client.run(&["FUNCTION", "LOAD", code]), bulk("l"));
     assert_eq!(client.run(&["FCALL", "about", "0"]), bulk("redis7.4.0/459776"));
 }
+
+#[test]
+fn of_concurrent_changes_at_different_nodes_each_sees_the_other() {
+    let cluster = Cluster::started(2, &[]);
+    let mut clients = [0, 1].map(|node| cluster.client(node));
+    let mut successes = |requests: [[&str; 3]; 2]| {
+        for (client, request) in clients.iter_mut().zip(requests) {
+            client.send(&request).expect("the request is sent");
+        }
+        clients.each_mut().map(|client| !client.receive().expect("a reply comes").is_error())
+    };
+    for round in 0..5 {
+        let name = format!("l{round}");
+        let [first, second] = [0, 1].map(|result| constant(&name, result));
+        let loaded = successes([["function", "load", &first], ["function", "load", &second]]);
+        assert_ne!(loaded[0], loaded[1]);
+        assert_eq!(cluster.client(0).run(&["fcall", &name, "0"]), Reply::Int(loaded[1].into()));
+        let deleted = successes([["function", "delete", &name]; 2]);
+        assert_ne!(deleted[0], deleted[1]);
+    }
+}

@@ -1,7 +1,9 @@
 //! Tests of real processes on loopback, and the comparison with Redis.
 
+mod admin_login;
 mod administration;
 mod backups;
+mod built_in_secret;
 mod channels;
 mod cli;
 mod client_tls;
@@ -16,6 +18,7 @@ mod eviction;
 mod failover;
 mod files;
 mod functions;
+mod revocation;
 mod scripts;
 mod sentinel;
 mod stored_users;

@@ -120,6 +120,9 @@ fn may_be_stricter(user: &str, request: &str) -> bool {
         "pfmerge" => user == "copier",
         // Valkey does not check the selected database.
         "copy" => user == "nowhere",
+        // The servers name keys that the user may not read.
+        "randomkey" => ["copier", "split"].contains(&user),
+        "cluster" if user == "copier" => request.contains("getkeysinslot"),
         "cluster" => user == "nowhere" && request.contains("keysinslot"),
         _ => false,
     }

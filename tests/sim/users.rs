@@ -154,6 +154,51 @@ fn a_deletion_on_either_side_of_a_split_stays() {
     });
 }
 
+/// Lets each node add rules of its own to one user, all at once. Returns the acknowledged rules.
+fn add_rules_at_once(
+    stage: &mut Stage,
+    round: &str,
+    fault: impl FnOnce(&mut Stage),
+) -> Vec<String> {
+    let rule = |node: usize, number: usize| format!("~{round}{node}{number}");
+    let pending = [0, 1, 2].map(|node| {
+        let commands = [0, 1, 2].map(|number| format!("ACL SETUSER kept {}", rule(node, number)));
+        stage.send(node, &commands)
+    });
+    fault(stage);
+    stage.run_until("all are answered", |_| pending.iter().all(|it| it.borrow().is_some()));
+    let mut acknowledged = Vec::new();
+    for (node, replies) in pending.iter().enumerate() {
+        let replies = replies.take().into_iter().flatten().enumerate();
+        acknowledged
+            .extend(replies.filter(|(_, it)| *it == Reply::ok()).map(|it| rule(node, it.0)));
+    }
+    acknowledged
+}
+
+#[test]
+fn concurrent_changes_of_one_user_all_take_effect_also_if_a_node_fails() {
+    check(|seed| {
+        let mut stage = with_two_users(seed);
+        expect(&mut stage, 0, "ACL SETUSER kept +get", "OK");
+        let mut rules = add_rules_at_once(&mut stage, "calm", |_| {});
+        assert_eq!(rules.len(), 9);
+        let despite_cut = add_rules_at_once(&mut stage, "cut", |stage| {
+            stage.run_for(Duration::from_millis(10 + seed % 50));
+            stage.cut_off(&[0]);
+        });
+        assert!(despite_cut.len() >= 6, "the majority is stuck: {despite_cut:?}");
+        rules.extend(despite_cut);
+        stage.heal();
+        stage.settle();
+        for node in 0..3 {
+            for rule in &rules {
+                expect(&mut stage, node, &format!("ACL DRYRUN kept GET {}", &rule[1..]), "OK");
+            }
+        }
+    });
+}
+
 #[test]
 fn an_outdated_node_that_boots_first_admits_no_deleted_user() {
     check(|seed| {

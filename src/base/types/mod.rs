@@ -3,7 +3,7 @@
 //! Everything that crosses a boundary between modules, the network or a file has a type here, so
 //! that a slot is never mistaken for a count, or a generation for a clock.
 //!
-//! - Data: `slot`, `key`, `version`, `record`, `blocks`.
+//! - Data: `slot`, `key`, `version`, `record`, `blocks`, `key_access`.
 //! - Cluster: `node`, `member`, `host_names`, `cluster_id`, `level`, `stats`, `trailer`.
 //! - Pub/sub: `channel`, `event`, `notices`.
 //! - Time and text: `time`, `units`, `text`, `text_file`.
@@ -19,6 +19,7 @@ pub mod eviction;
 mod host_names;
 pub mod intent_index;
 pub mod key;
+pub mod key_access;
 pub mod level;
 pub mod member;
 pub mod node;

@@ -22,7 +22,12 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
     let (Some(state), Some(path)) = (&facts.secret, path) else {
         // Without a secret, the settings load only if the gossip and peer addresses are loopback
         // addresses.
-        let none = || Finding::ok(CHECK, "none: nodes listen to each other on loopback only");
+        let found = if facts.allows_anonymous == Some(false) {
+            "none: a node with a login admits no other until all have one of `chickadee keygen`"
+        } else {
+            "none: nodes listen to each other on loopback only"
+        };
+        let none = || Finding::ok(CHECK, found);
         return vec![not_known(facts, CHECK).unwrap_or_else(none)];
     };
     if *state == SecretFileState::Good

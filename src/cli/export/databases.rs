@@ -94,7 +94,7 @@ impl Export {
         if self.scans_values {
             match self.source.call(&[b"DUMPSCAN", cursor]).await {
                 Err(ReadError::Unsupported(_)) => self.scans_values = false,
-                // Several patterns or selectors together may still allow every key.
+                // The user may lack only this command.
                 Err(ReadError::Failed(Failure::Failed(why))) if why.starts_with("NOPERM") => {
                     self.scans_values = false;
                 }
@@ -106,6 +106,8 @@ impl Export {
             }
         }
         let page = self.source.call(&[b"SCAN", cursor, b"COUNT", SCAN_COUNT]).await?;
+        // `SCAN` omits the keys that the user may not read. Only `*` allows the empty name.
+        self.source.call(&[b"PEXPIRETIME", b""]).await?;
         let [next, names] = source::tuple(page)?;
         let mut names = source::bulks(names)?;
         names.retain(|name| recent.insert(name));

@@ -48,7 +48,7 @@ pub struct ConnectionState {
     is_blocked: AtomicBool,
     /// Whether the blocked command has been asked to end.
     unblock_requested: AtomicBool,
-    /// Whether the caller of the blocking command has gone.
+    /// Whether the caller of the blocking command has gone, or has lost the right to it.
     is_withdrawn: AtomicBool,
     /// Whether waiting commands must not start, because the client has too many unread replies.
     is_throttled: AtomicBool,
@@ -192,6 +192,12 @@ impl ConnectionState {
     pub fn withdraw(&self) {
         self.is_withdrawn.store(true, Ordering::SeqCst);
         self.unblock();
+    }
+
+    /// Lets later commands block again, after a withdrawn one has ended.
+    #[doc(hidden)]
+    pub fn end_withdrawal(&self) {
+        self.is_withdrawn.store(false, Ordering::SeqCst);
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {

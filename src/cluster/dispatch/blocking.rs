@@ -234,7 +234,7 @@ impl BlockingCommand {
         };
         let mut of_streams = Vec::new();
         let mut room = self.owned.reply_limit;
-        for args in parts {
+        for args in parts.into_iter().take_while(|_| !self.owned.connection.is_withdrawn()) {
             if keys(spec, &args).any(|key| of_key(key).is_some_and(can_skip)) {
                 continue;
             }

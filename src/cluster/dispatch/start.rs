@@ -8,6 +8,7 @@ use bytes::Bytes;
 use chickadee_base::resp::errors;
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{Db, Slot};
+use chickadee_command::rights::Rights;
 use chickadee_command::table::parse::{has_one_key, keys};
 use chickadee_command::table::spec::Group;
 use chickadee_command::transaction::has_script;
@@ -82,6 +83,9 @@ impl Dispatcher {
         match call.row.runs {
             Runs::Slot => self.resolve_slot(call, context, out),
             Runs::FanOut(merge) => self.coordinator.start_fan_out(call, context, merge, out),
+            Runs::Keyspace | Runs::Nodes if let Some(rights) = context.rights_of(0) => {
+                self.start_restricted(call, rights, out)
+            }
             Runs::Keyspace if call.row.id == Id::DelMatch => {
                 self.coordinator.start_delete_match(call, out)
             }
@@ -103,6 +107,31 @@ impl Dispatcher {
             }
             Runs::Connection | Runs::Node | Runs::Transaction => {
                 call.refuse("ERR BUG: command does not run on keys", out)
+            }
+        }
+    }
+
+    /// Starts a command whose reply omits the names of keys that the encoded `rights` hide.
+    #[inline(never)]
+    fn start_restricted(
+        self: &Arc<Self>,
+        call: &CommandCall<'_>,
+        rights: &[u8],
+        out: &mut Vec<u8>,
+    ) -> StartResult {
+        let Some(rights) = Rights::decode(rights) else {
+            return call.refuse("NOPERM the rights of the user could not be read", out);
+        };
+        let spec = call.row;
+        let mut reply = Vec::new();
+        match self.start(call, &mut reply) {
+            StartResult::Waiting(reply) => StartResult::Waiting(Box::pin(async move {
+                let reply = reply.await;
+                rights.hide_names(spec, &reply).map_or(reply, Bytes::from)
+            })),
+            started => {
+                out.extend(rights.hide_names(spec, &reply).unwrap_or(reply));
+                started
             }
         }
     }

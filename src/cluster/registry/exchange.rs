@@ -18,7 +18,7 @@ use chickadee_base::types::{Generation, NodeId, Phase};
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::{Request, Response};
-use chickadee_peer::wire::registry::{RegistryAnswer, RegistryEntry};
+use chickadee_peer::wire::registry::{RegistryAnswer, RegistryEntry, TurnTopic};
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::{Stop, lock};
@@ -27,11 +27,14 @@ use futures_util::future::{join, join_all};
 use super::Registry;
 use super::libraries::Libraries;
 use super::table::Changes;
+use super::turns::TURN_LOST;
 use crate::context::NodeContext;
 use crate::limits::{RECONCILE_INTERVAL, REGISTRY_INTERVAL};
 use crate::ownership::Ownership;
 use crate::peer_calls::PeerCalls;
 use crate::roles::Roles;
+
+const NOT_SAVED: &str = "the change is in effect, but no node has written it to disk";
 
 /// The last successful exchange with a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,21 +67,24 @@ impl RegistryExchange {
         ))
     }
 
-    /// Makes the changes that `plan` derives from the current libraries, and waits until they are
-    /// in effect at each member that answers. The error is the text of the reply.
+    /// Makes the changes that `plan` derives from the cluster's libraries, in the command's turn.
+    /// Waits until they are in effect at each member that answers. The error is the text of the
+    /// reply.
     pub(crate) async fn change_libraries(
         self: &Arc<Self>,
         plan: impl FnOnce(&Libraries) -> Result<Changes, String>,
     ) -> Result<(), String> {
-        let entries = self.registry.change_libraries(
-            plan,
-            self.context.options.me,
-            self.context.clock.wall(),
-        )?;
-        if entries.is_empty() || self.broadcast(entries).await {
+        let turn = self.take_turn(TurnTopic::Libraries).await?;
+        let exchanges: Vec<_> = turn.grantors.iter().map(|node| self.exchange(*node)).collect();
+        join_all(exchanges).await;
+        let entries = self.registry.change_libraries(plan, self.context.options.me, turn.began)?;
+        if entries.is_empty() {
             return Ok(());
         }
-        Err(errors::outcome_unknown("the change is in effect, but no node has written it to disk"))
+        if !self.broadcast(entries).await {
+            return Err(errors::outcome_unknown(NOT_SAVED));
+        }
+        if turn.end().await { Ok(()) } else { Err(errors::outcome_unknown(TURN_LOST)) }
     }
 
     /// Waits until this node has *caught up*: since its start, it has completed an exchange with

@@ -79,8 +79,8 @@ pub(crate) enum InstallPolicy {
 pub(crate) struct Libraries {
     by_name: BTreeMap<String, Arc<FunctionLibrary>>,
     /// The library of each function, by the function's name in lower case. If libraries that were
-    /// loaded concurrently at different nodes register the same function name, the library whose
-    /// name sorts first wins.
+    /// loaded on two sides of a split register the same function name, the library whose name sorts
+    /// first wins.
     by_function: BTreeMap<Vec<u8>, (Arc<FunctionLibrary>, usize)>,
     deleted: BTreeSet<String>,
 }

@@ -7,7 +7,8 @@
 //! deletion. The last writer wins for each subject (see `table`), and the newest 4,096 deletions
 //! are kept. The node that makes a change sends it to all live members before it replies. A member
 //! that missed a change gets it later, when nodes compare their copies (see the module `exchange`).
-//! A starting node is not ready before its first comparison.
+//! A starting node is not ready before its first comparison. A change of the libraries depends on
+//! the existing ones, so such changes take `turns`.
 //!
 //! The registry only stores the values, and does not act on them. The `node` module watches the
 //! registry's [`Revisions`], applies the settings, writes the libraries to the file `functions`,
@@ -27,6 +28,7 @@
 pub(super) mod exchange;
 pub(super) mod libraries;
 pub(super) mod table;
+mod turns;
 pub(super) mod users;
 
 use std::collections::BTreeMap;
@@ -35,12 +37,13 @@ use std::sync::{Arc, Mutex};
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use chickadee_base::types::{NodeId, WallMillis};
-use chickadee_peer::wire::registry::{MasterAssignment, RegistryEntry, Subject};
+use chickadee_peer::wire::registry::{MasterAssignment, RegistryEntry, Subject, TurnTopic};
 use chickadee_system::runtime::tasks::{Latch, lock};
 use libraries::Libraries;
 pub(crate) use table::Changes;
 use table::RegistryTable;
 use tokio::sync::watch;
+use turns::Turns;
 use users::StoredUsers;
 
 /// For each kind of subject, a counter that grows whenever subjects of that kind change.
@@ -71,6 +74,8 @@ pub struct Registry {
     /// Opens once this node has the entries of the cluster that it has joined.
     caught_up: Latch,
     users: StoredUsers,
+    user_turns: Turns,
+    library_turns: Turns,
 }
 
 impl Registry {
@@ -78,6 +83,13 @@ impl Registry {
     #[doc(hidden)]
     pub const fn users(&self) -> &StoredUsers {
         &self.users
+    }
+
+    const fn turns(&self, topic: TurnTopic) -> &Turns {
+        match topic {
+            TurnTopic::Users => &self.user_turns,
+            TurnTopic::Libraries => &self.library_turns,
+        }
     }
 
     /// Adopts the entries that are newer than the known ones.

@@ -17,7 +17,10 @@ use chickadee_system::runtime::clock::{Clock, SystemClock, within};
 use chickadee_system::runtime::net::os_tcp_listener;
 use chickadee_system::runtime::tasks::{self, Executor, Stop, TaskGroup, lock};
 use chickadee_system::runtime::unix_socket::listen_at;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use thiserror::Error;
@@ -265,7 +268,7 @@ async fn accept_loop<L: Listener>(
                     tokio::select! {
                         biased;
                         () = connection.displaced.notified() => {}
-                        () = serve_connection(stream, router, L::LIFETIME, stop) => {}
+                        () = serve_connection(stream, from, router, L::LIFETIME, stop) => {}
                     }
                 });
             }
@@ -277,14 +280,24 @@ async fn accept_loop<L: Listener>(
     }
 }
 
-async fn serve_connection<S>(stream: S, router: Router, lifetime: Option<Duration>, mut stop: Stop)
-where
+async fn serve_connection<S>(
+    stream: S,
+    from: SocketAddr,
+    router: Router,
+    lifetime: Option<Duration>,
+    mut stop: Stop,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(routes::CallerAddress(from));
+        router.call(request)
+    });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(limits::ADMIN_HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+        .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
     let over = async {
         match lifetime {

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! It runs on its own thread, so its load never delays the rest of the node. It changes state only
-//! through [`Actions`], and never over TCP.
+//! through [`Actions`], and never over TCP. Routes about keys need the socket or a client's login.
 //!
 //! In reading order:
 //!
@@ -45,6 +45,7 @@ pub(crate) use actions::ActionFuture;
 pub use actions::Actions;
 use bytes::Bytes;
 use chickadee_base::types::Db;
+use chickadee_base::types::key_access::{AccessRefusal, KeyAccess};
 use chickadee_system::runtime::tasks::BoxFuture;
 pub(crate) use exposition::exposition;
 pub use hosts::AllowedHosts;
@@ -82,6 +83,13 @@ pub trait AdminSource: Actions {
 
     /// Returns the placement.
     fn ring(&self) -> Ring;
+
+    /// Checks whether a caller over TCP may learn of keys. The default implementation is for a
+    /// source whose clients need no login.
+    #[doc(hidden)]
+    fn check_key_access(&self, _access: KeyAccess<'_>) -> Result<(), AccessRefusal> {
+        Ok(())
+    }
 
     /// Returns the replica set of a key.
     fn locate(&self, key: &[u8]) -> Located;

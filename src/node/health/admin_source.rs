@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::hlc;
 use chickadee_base::ring::slot_of;
+use chickadee_base::types::key_access::{AccessRefusal, KeyAccess};
 use chickadee_base::types::{ClusterFacts, Db, MemberState, NodeId, Slot, WallMillis};
 use chickadee_cluster::{Agreement, MemberProblem};
 use chickadee_overview::differing_members;
@@ -303,6 +304,10 @@ impl AdminSource for NodeSource {
             replicas: view.table.facts.replicas,
             nodes,
         }
+    }
+
+    fn check_key_access(&self, access: KeyAccess<'_>) -> Result<(), AccessRefusal> {
+        self.0.server.check_key_access(access)
     }
 
     #[expect(deprecated, reason = "fills the aliases")]

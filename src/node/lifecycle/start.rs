@@ -45,6 +45,7 @@ use crate::persist::writers::disk::Disk;
 use crate::persist::writers::snapshots::Snapshots;
 use crate::persist::{Storage, StorageGuard};
 use crate::reload::Reloader;
+use crate::reload::peer_guard::peer_guard;
 use crate::reload::renewal::CertificateWatch;
 use crate::reload::secret_watch::{SecretFile, SecretWatch};
 use crate::server::{ClientSocket, ListenerKind, Server};
@@ -145,7 +146,7 @@ async fn start_parts(
     let handles = serve_peers(&shards, &transport, &cluster_state, &joined, &tasks).await?;
     let parts = members_parts(
         &bootstrap.seams,
-        ports.gossip,
+        ports.gossip.behind(transport.gate()),
         &control_peers,
         &vitals,
         &cluster_state,
@@ -153,12 +154,17 @@ async fn start_parts(
         &tasks,
     );
     let users_digest = bootstrap.users_digest();
+    let has_public_secret = bootstrap.secret.is_public();
     let last_stop = bootstrap.last_stop(disk.lag());
     cluster_state.restore_isolation(last_stop.isolated_since);
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server =
         Server::new(options, admission, Arc::clone(&clock), rng.clone(), metrics.server.clone());
+    if has_public_secret {
+        let guard = peer_guard(&transport, members.clone());
+        server.guard_restrictions(guard).map_err(Error::Settings)?;
+    }
     let minority = Arc::new(MinorityGuard::new(config.cluster.minority));
     let shutdown = ShutdownState::new(parts.stop_begun.clone());
     let snapshots = Arc::new(Snapshots {

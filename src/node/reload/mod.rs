@@ -4,9 +4,11 @@
 //! - `certificates`, `renewal`: read the certificates, and load those that have changed.
 //! - `secret_watch`: reports a changed secret file.
 //! - `overrides`: applies the values of `CONFIG SET`.
+//! - `peer_guard`: keeps a node without a secret alone while it restricts its clients.
 
 pub(crate) mod certificates;
 pub(crate) mod overrides;
+pub(crate) mod peer_guard;
 pub(crate) mod renewal;
 pub(crate) mod secret_watch;
 
@@ -137,7 +139,9 @@ impl NodeState {
         let _no_renewal = lock(&self.reloader.certificate_watch);
         let admission = bootstrap::admission(config, &self.clock, self.server.tls().as_ref())?;
         self.renew_peer_credentials()?;
-        self.server.reload(&self.descriptors.fit(&config.client), admission);
+        self.server
+            .reload(&self.descriptors.fit(&config.client), admission)
+            .map_err(Error::Settings)?;
         self.reloader.config.store(Arc::new(config.clone()));
         self.minority.set_policy(config.cluster.minority);
         self.cluster_state.set_minority_policy(config.cluster.minority);

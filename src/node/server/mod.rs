@@ -76,6 +76,7 @@ use chickadee_cluster::{SlowCommand, StoredUser};
 use chickadee_system::config::ClientConfig;
 use chickadee_system::metrics::{ServerMetrics, level};
 use chickadee_system::runtime::clock::SharedClock;
+use chickadee_system::runtime::tasks::lock;
 use chickadee_system::tls::ClientTls;
 pub use client_socket::ClientSocket;
 pub(crate) use clients::maintenance::MovingTarget;
@@ -112,6 +113,17 @@ struct LiveSettings {
     tls: Option<ClientTls>,
 }
 
+impl LiveSettings {
+    /// Returns whether a TLS port asks its clients for a certificate.
+    const fn needs_certificates(&self) -> bool {
+        self.tls.is_some() && self.config.tls_client_ca_file.is_some()
+    }
+}
+
+/// A check that precedes each change of the users or of TLS. It is told whether clients will be
+/// restricted, and its error cancels the change.
+pub(crate) type RestrictionGuard = Box<dyn Fn(bool) -> Result<(), String> + Send>;
+
 /// Converts a size to a gauge value.
 fn size(bytes: ByteSize) -> f64 {
     level(usize::try_from(bytes.0).unwrap_or(usize::MAX))
@@ -134,6 +146,8 @@ pub struct Admission {
 pub struct Server {
     live: ArcSwap<LiveSettings>,
     user_files: Arc<UserFiles>,
+    /// Locked throughout a change that it has allowed.
+    restriction_guard: Mutex<RestrictionGuard>,
     limits: live_limits::LiveLimits,
     /// The idle timeout in milliseconds. `CONFIG SET` may override the one in `live`.
     idle_millis: AtomicU64,
@@ -187,6 +201,7 @@ impl Server {
         let users = Arc::new(users);
         Arc::new(Self {
             user_files: Arc::new(UserFiles::new(Arc::clone(&users))),
+            restriction_guard: Mutex::new(Box::new(|_| Ok(()))),
             limits,
             idle_millis: AtomicU64::new(millis(config.idle_timeout)),
             live: ArcSwap::from_pointee(LiveSettings { config, users, users_version: 0, tls }),
@@ -217,11 +232,25 @@ impl Server {
         })
     }
 
-    /// Replaces the limits, the users and the certificate. A client is disconnected if its user was
-    /// removed or disabled, or if the user's new rights forbid one of the client's subscriptions.
-    /// Any other client stays logged in, and gets its user's new rights. Open TLS connections are
-    /// not affected by the new server certificate.
-    pub fn reload(&self, config: &ClientConfig, Admission { users, tls }: Admission) {
+    /// Asks `guard` about the current settings, and from now on about each change of them.
+    pub(crate) fn guard_restrictions(&self, guard: RestrictionGuard) -> Result<(), String> {
+        let live = self.live();
+        guard(live.needs_certificates() || live.users.restricts_anonymous())?;
+        *lock(&self.restriction_guard) = guard;
+        Ok(())
+    }
+
+    /// Replaces the limits, the users and the certificate, or changes nothing and returns why. A
+    /// client is disconnected if its user was removed or disabled, or may no longer receive what
+    /// the client has subscribed to. Any other client stays logged in, and gets its user's new
+    /// rights. Open TLS connections are not affected by the new server certificate.
+    pub fn reload(
+        &self,
+        config: &ClientConfig,
+        Admission { users, tls }: Admission,
+    ) -> Result<(), String> {
+        let guard = lock(&self.restriction_guard);
+        guard(tls.is_some() && config.tls_client_ca_file.is_some() || users.restricts_anonymous())?;
         self.metrics.clients_limit.set(level(config.max_clients));
         self.metrics.buffers_limit.set(size(config.buffers_limit));
         self.set_idle_timeout(config.idle_timeout);
@@ -235,6 +264,7 @@ impl Server {
         });
         self.limits.set(config);
         self.replace_users(|current| current.with_files(&users));
+        Ok(())
     }
 
     /// Returns the members' host names. The `Arc` stays the same as long as nothing changes.
@@ -275,7 +305,9 @@ impl Server {
 
     /// Applies the users that were last read from their files.
     fn load_users(&self) -> Result<(), String> {
+        let guard = lock(&self.restriction_guard);
         let users = self.user_files.latest_read()?;
+        guard(self.live().needs_certificates() || users.restricts_anonymous())?;
         self.replace_users(|current| current.with_files(&users));
         Ok(())
     }
@@ -293,8 +325,8 @@ impl Server {
             tls: live.tls.clone(),
         });
         self.limits.count_reload();
+        self.clients.apply_users(&before.users, self);
         let users = Arc::clone(&self.live().users);
-        self.clients.close_unauthorized(&before.users, &users);
         for user in users.all().map(|user| user.name()).filter(|name| users.is_stored(name)) {
             if !(before.users.is_configured(user) && before.users.is_stored(user)) {
                 log::warn!(user, "the ACL file hides a stored user: remove that with ACL DELUSER");

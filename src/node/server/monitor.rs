@@ -84,9 +84,9 @@ impl Monitors {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// Sends a command to all monitors. Admin commands are skipped, as in Redis. So are commands
-    /// that may contain passwords, which Redis shows redacted. A monitor that does not read its
-    /// output is disconnected, like a pub/sub subscriber.
+    /// Sends a command to the monitors that may see it. Admin commands are skipped, as in Redis. So
+    /// are commands that may contain passwords, which Redis shows redacted. A monitor that does not
+    /// read its output is disconnected, like a pub/sub subscriber.
     pub(super) fn show(
         &self,
         spec: &CommandSpec,
@@ -106,7 +106,9 @@ impl Monitors {
         }
         line.push_str("\r\n");
         let line = Bytes::from(line);
-        lock(&self.mailboxes).iter().for_each(|mailbox| mailbox.tell(line.clone()));
+        for mailbox in lock(&self.mailboxes).iter().filter(|it| it.shows_command(spec, args, db)) {
+            mailbox.tell(line.clone());
+        }
     }
 }
 

@@ -6,18 +6,26 @@ use std::net::SocketAddr;
 use chickadee_system::runtime::net::UdpSocket;
 use chickadee_system::runtime::tasks::BoxFuture;
 
+use crate::gate::PeerGate;
 use crate::membership::service::Datagrams;
 
 /// A bound UDP socket that implements [`Datagrams`].
 #[derive(Debug)]
 pub struct GossipSocket {
     socket: UdpSocket,
+    gate: PeerGate,
 }
 
 impl GossipSocket {
     /// Wraps a bound socket.
-    pub const fn new(socket: UdpSocket) -> Self {
-        Self { socket }
+    pub fn new(socket: UdpSocket) -> Self {
+        Self { socket, gate: PeerGate::default() }
+    }
+
+    /// Returns a socket that drops all datagrams while `gate` is closed.
+    #[must_use]
+    pub fn behind(self, gate: PeerGate) -> Self {
+        Self { gate, ..self }
     }
 
     /// Returns the bound address, with the actual port.
@@ -28,18 +36,26 @@ impl GossipSocket {
 
 impl Datagrams for GossipSocket {
     fn send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        self.socket.try_send_to(bytes, to)
+        if self.gate.is_closed() { Ok(()) } else { self.socket.try_send_to(bytes, to) }
     }
 
     fn receive<'a>(
         &'a self,
         buffer: &'a mut [u8],
     ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
-        Box::pin(self.socket.recv_from(buffer))
+        Box::pin(async move {
+            loop {
+                let received = self.socket.recv_from(buffer).await?;
+                if !self.gate.is_closed() {
+                    return Ok(received);
+                }
+            }
+        })
     }
 
     fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        self.socket.try_recv_from(buffer)
+        let received = self.socket.try_recv_from(buffer)?;
+        if self.gate.is_closed() { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(received) }
     }
 }
 

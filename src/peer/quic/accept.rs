@@ -236,6 +236,7 @@ async fn handshake(
     };
     let from = Caller { node: hello.node, generation: hello.generation };
     let registered = context.connections.register(from, Direction::In, connection);
+    context.pass_gate(&registered)?;
     let code =
         registered.connection().with_session(|it| context.possession.prove(it, Side::Listener));
     let Caller { node, generation } = context.own;

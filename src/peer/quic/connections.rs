@@ -155,6 +155,13 @@ impl Connections {
         }
     }
 
+    /// Closes all connections.
+    pub(super) fn close_all(&self, code: VarInt, reason: &[u8]) {
+        for entry in lock(&self.registry).open.values() {
+            entry.connection.close(code, reason);
+        }
+    }
+
     /// Closes the connections with the generations of `node` before `generation`.
     pub(super) fn close_older(&self, node: NodeId, generation: Generation, code: VarInt) {
         let registry = lock(&self.registry);

@@ -308,6 +308,9 @@ impl Dialer {
         purpose: Purpose,
         timeout: Duration,
     ) -> Result<OutgoingConnection, CallError> {
+        if self.context.gate.is_closed() {
+            return Err(CallError::Refused(hello::HelloRefusal::BuiltInSecret.to_string()));
+        }
         let metrics = &self.context.metrics;
         let timeout = timeout.min(self.context.stretch(DIAL_TIMEOUT));
         let began = self.context.clock.now();
@@ -396,11 +399,23 @@ impl Dialer {
         }
         let peer = Caller { node: ack.node, generation: ack.generation };
         let registered = self.context.connections.register(peer, Direction::Out, connection);
+        self.context.pass_gate(&registered).map_err(CallError::Refused)?;
         Ok(OutgoingConnection { registered, send, recv, peer })
     }
 }
 
 impl Context {
+    /// Closes a new connection if the gate is closed, and returns the reason. The connection is
+    /// registered first, so that a gate that closes at this moment finds it.
+    pub(super) fn pass_gate(&self, registered: &RegisteredConnection) -> Result<(), String> {
+        if !self.gate.is_closed() {
+            return Ok(());
+        }
+        let reason = hello::HelloRefusal::BuiltInSecret.to_string();
+        registered.connection().close(close::REFUSED, reason.as_bytes());
+        Err(reason)
+    }
+
     /// Returns a time limit for handshakes, lengthened while they are slow.
     pub(super) fn stretch(&self, limit: Duration) -> Duration {
         self.handshake_times.stretch(self.clock.now(), limit)

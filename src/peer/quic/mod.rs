@@ -53,8 +53,9 @@ use chickadee_system::tls::{
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
+use crate::gate::PeerGate;
 use crate::vitals::Vitals;
-use crate::wire::hello::Protocols;
+use crate::wire::hello::{HelloRefusal, Protocols};
 use crate::{CallError, Caller, Directory, Peers, Serve};
 
 mod accept;
@@ -205,6 +206,7 @@ struct Context {
     proof: Proof,
     /// Creates and verifies the proofs that a node knows the cluster secret.
     possession: Possession,
+    gate: PeerGate,
     connections: Connections,
     drivers: Drivers,
     /// The service that applies piggybacked batches. It owns the pools, hence the weak reference.
@@ -269,6 +271,7 @@ impl Transport {
             keep_alive_settings,
             proof: credentials.proof(),
             possession,
+            gate: PeerGate::default(),
             connections: Connections::default(),
             drivers: Drivers::default(),
             record_receiver: OnceLock::new(),
@@ -307,6 +310,20 @@ impl Transport {
         *self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner) = credentials.end();
         *lock(&self.authority_end) = credentials.authority_end();
         Ok(())
+    }
+
+    /// Returns the gate that [`Self::refuse_peers`] sets.
+    pub fn gate(&self) -> PeerGate {
+        self.context.gate.clone()
+    }
+
+    /// Closes the gate and all connections, or opens the gate again.
+    pub fn refuse_peers(&self, refuses: bool) {
+        self.context.gate.set_closed(refuses);
+        if refuses {
+            let reason = HelloRefusal::BuiltInSecret.to_string();
+            self.context.connections.close_all(close::REFUSED, reason.as_bytes());
+        }
     }
 
     /// Returns the expiry time of the node's certificate; `None` for a certificate derived from the

@@ -168,6 +168,12 @@ pub enum HelloRefusal {
     /// The peer's certificate is valid for the cluster, but its secret differs.
     #[error("peer uses another cluster secret")]
     Secret,
+    /// One of the nodes restricts its clients, and has only the built-in secret.
+    #[error(
+        "a node that restricts its clients has no peers without a secret: make one with `chickadee \
+         keygen --out FILE`, and name it by security.secret_file on every node"
+    )]
+    BuiltInSecret,
     /// The bytes are not a valid hello.
     #[error("the hello is damaged")]
     Malformed,

@@ -43,6 +43,7 @@
 //! | `Failover` | coordinator → replica | `Present` |
 //! | `Registry` | any → any | `Registry` |
 //! | `Users` | any → any | `Users` |
+//! | `Turn` | coordinator → every node | `Present` |
 //! | `RunningFunction` | coordinator → every node | `Reply`, `Present` |
 //! | `Snapshot` | coordinator → every node | `Snapshot` |
 //! | `Clients` | coordinator → any | `Clients` |
@@ -78,7 +79,7 @@ use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::reads::{LeaseRequest, ReadLease, ReportedRead};
-use super::registry::{RegistryAnswer, RegistryEntry};
+use super::registry::{RegistryAnswer, RegistryEntry, TurnStep, TurnTopic};
 use super::sizes::CopySizes;
 use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, QuorumReport, Severity};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
@@ -396,6 +397,15 @@ pub enum Request<'a> {
     },
     /// Waits briefly until the receiver's report of its losses differs from this one.
     Losses(Option<LossReport>),
+    /// Asks for the turn to change the users or the libraries, or ends it.
+    Turn {
+        /// The state to change.
+        topic: TurnTopic,
+        /// The command.
+        ticket: Ticket,
+        /// The request.
+        step: TurnStep,
+    },
 }
 
 /// The request for the receipts of a bundle.

@@ -33,7 +33,7 @@ pub struct OperationContext {
     pub wants_lookup: bool,
     /// The encoded rights for each script of the operation, in order; `None` for a script that is
     /// unrestricted. The list may be empty if all are. The scripts of one `MULTI` can differ,
-    /// because it can select another database or user.
+    /// because it can select another database or user. A command that lists keys has rights too.
     #[doc(hidden)]
     pub rights: Vec<Option<Bytes>>,
     /// Asks for the trace of a script, with up to this many bytes of its commands.

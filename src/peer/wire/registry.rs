@@ -71,3 +71,21 @@ pub struct RegistryAnswer {
     /// that write failed or has not finished yet.
     pub is_saved: bool,
 }
+
+/// The state that only one command in the cluster may change at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TurnTopic {
+    /// The stored users.
+    Users,
+    /// The function libraries.
+    Libraries,
+}
+
+/// A command's request about its turn. The answer says whether it has, or had, the turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TurnStep {
+    /// Asks for the turn.
+    Ask,
+    /// Ends the turn, or the wait for it.
+    End,
+}

@@ -365,8 +365,9 @@ pub const SETTINGS: &[Setting] = &[
         doc: "The file with the cluster's secret; `chickadee keygen` generates one.",
         more: "It must be the same on every node. The keys that encrypt gossip and authenticate \
                peers are derived from it, even if peers use your own certificates. If this is not \
-               set, the file `secret` in `$CREDENTIALS_DIRECTORY` is used if it exists. To change \
-               the secret of a running cluster, use `chickadee keygen --rotate`.",
+               set, the file `secret` in `$CREDENTIALS_DIRECTORY` is used if it exists. Without a \
+               secret, a node that restricts its clients has no peers. To change the secret of a \
+               running cluster, use `chickadee keygen --rotate`.",
         put: |c, v| c.security.secret_file = v.text().map(PathBuf::from),
         get: |c| path(c.security.secret_file.as_ref()),
         ..BLANK
@@ -909,9 +910,9 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Addresses,
         default: "127.0.0.1:9400",
         doc: "The addresses for metrics, status and the status page (HTTP, read-only).",
-        more: "An empty list turns it off. There is no authentication, so do not expose it to \
-               untrusted networks. If it listens on loopback in a cluster of several hosts, the \
-               other nodes omit it from `/v1/sd`.",
+        more: "An empty list turns it off. It is not encrypted. Routes about keys need the login \
+               of a client, and the others need none. If it listens on loopback in a cluster of \
+               several hosts, the other nodes omit it from `/v1/sd`.",
         put: |c, v| c.admin.listen = v.addresses(),
         get: |c| Value::Addresses(c.admin.listen.clone()),
         ..BLANK

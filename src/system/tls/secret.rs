@@ -144,6 +144,11 @@ impl Secret {
         Self::of(DEVELOPMENT)
     }
 
+    /// Returns whether a node with this secret accepts peers that have only the substitute.
+    pub fn is_public(&self) -> bool {
+        std::iter::once(self).chain(self.second()).any(|it| it.bytes.as_slice() == DEVELOPMENT)
+    }
+
     /// Returns a secret file with only the secret in use: hex digits and a newline.
     pub fn to_file_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(self.bytes.len() * 2 + 1));

@@ -95,7 +95,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "tls",
         &["types", "limits", "config", "runtime/clock", "metrics", "rng", "runtime/input_file"],
     ),
-    ("membership/socket", &[VOCABULARY, "membership/service"]),
+    ("membership/socket", &[VOCABULARY, "membership/service", "peer"]),
     (
         "peer/quic",
         &[VOCABULARY, "runtime/platform", "runtime/quic_socket", "peer/wire", "peer", "tls"],

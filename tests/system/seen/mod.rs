@@ -150,6 +150,34 @@ fn the_page_follows_a_node_failure_until_recovery() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
+fn the_page_asks_for_the_login_before_it_shows_keys() {
+    if let Err(error) = Command::new("chromium").arg("--version").output() {
+        skip(&format!("chromium does not run ({error})"));
+        return;
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "wörd\n").unwrap();
+    let cluster =
+        Cluster::started(1, &[&format!("client.password_file={}", file.path().display())]);
+    let mut browser = Browser::start();
+    browser.open(&format!("http://{}/", cluster.nodes[0].address("admin")));
+    let until = |browser: &mut Browser, selector: &str, what: &str| {
+        wait_for(what, || browser.text(selector).contains(what).then_some(()));
+    };
+    until(&mut browser, "#login-lead", "need the login");
+    for (password, selector, what) in
+        [("other", "#login-lead", "is wrong"), ("wörd", "#usage-said", "There are no keys.")]
+    {
+        browser.run(&format!("at('password').value = '{password}'; at('login').requestSubmit()"));
+        until(&mut browser, selector, what);
+    }
+    browser.run("at('key').value = 'user:7'; at('ask').requestSubmit()");
+    until(&mut browser, "#told", "Primary");
+    assert_eq!(browser.faults(&["Failed to load"]), [""; 0]);
+}
+
+#[test]
 fn top_shows_the_cluster_until_a_key_ends_it() {
     if Command::new("script").arg("--version").stdout(Stdio::null()).status().is_err() {
         skip("there is no `script`, which makes a terminal");

@@ -1,9 +1,9 @@
 //! Changes the stored users at all nodes, and keeps their tables equal.
 //!
-//! A command takes two round trips. The first compares the users that it names with all live
-//! members. So it builds on every acknowledged change, and finds out whether it has a majority
-//! before it changes anything. The second sends the change. Whole tables travel only between nodes
-//! that differ.
+//! A command takes two round trips within its turn. The first compares the users that it names with
+//! all live members. So it builds on every acknowledged change, and finds out whether it has a
+//! majority before it changes anything. The second sends the change. Whole tables travel only
+//! between nodes that differ.
 //!
 //! A starting node's table is current once the node has compared it with:
 //!
@@ -23,6 +23,7 @@ use chickadee_base::types::{Generation, MemberState, NodeId, Phase};
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::{Request, Response};
+use chickadee_peer::wire::registry::TurnTopic;
 use chickadee_peer::wire::users::{UserAnswer, UserChange, UserOutcome, UserRequest, UserTable};
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::clock::within;
@@ -36,17 +37,20 @@ use crate::limits::{
     CLIENT_SURVEY_TIMEOUT, RECONCILE_INTERVAL, REGISTRY_INTERVAL, USER_COMPARISON_TIMEOUT,
 };
 use crate::registry::exchange::RegistryExchange;
+use crate::registry::turns::{TURN_LOST, Turn};
 use crate::view::View;
 
 const NO_MAJORITY: &str =
     "CLUSTERDOWN adding or changing a user needs a majority, and too few nodes answer this one";
 const NOT_CURRENT: &str = "TRYAGAIN this node has not confirmed its stored users yet";
+const NOT_DURABLE: &str = "the change is in effect here, but no majority has written it to disk";
 
 /// For each member, its generation and this node's revision at their last comparison.
 type Comparisons = BTreeMap<NodeId, (Generation, u64)>;
 
 /// The result of a command's first round trip.
 pub struct UserSurvey {
+    turn: Turn,
     has_majority: bool,
     present: BTreeSet<NodeId>,
     silent: BTreeSet<NodeId>,
@@ -56,8 +60,8 @@ pub struct UserSurvey {
 pub struct UserConfirmation {
     /// The names of the members that may serve clients without the change, each with the reason.
     pub missed: Vec<(String, String)>,
-    /// Whether a majority has the change on disk.
-    pub is_durable: bool,
+    /// The reason why the change may not last, unless a majority has saved it within its turn.
+    pub doubt: Option<&'static str>,
 }
 
 /// One thread's access to the stored users of the cluster.
@@ -73,11 +77,13 @@ fn running_peers(view: &View) -> BTreeSet<NodeId> {
 
 /// Commands.
 impl UserExchange {
-    /// Compares the users with these names with all live members.
-    pub async fn survey_users(&self, names: &BTreeSet<String>) -> UserSurvey {
+    /// Waits for the command's turn, and compares the users with these names with all members that
+    /// have granted it. The error is the text of the reply.
+    pub async fn survey_users(&self, names: &BTreeSet<String>) -> Result<UserSurvey, String> {
+        let turn = self.0.take_turn(TurnTopic::Users).await?;
         let peers: BTreeSet<_> = self.0.context.view().peers().collect();
         let mut calls = Vec::new();
-        for &node in &peers {
+        for &node in &turn.grantors {
             calls.push(async move {
                 within(USER_COMPARISON_TIMEOUT, self.compare_users(node, Some(names))).await??;
                 Some(node)
@@ -89,7 +95,7 @@ impl UserExchange {
         let mut present: BTreeSet<_> = answered.into_iter().flatten().collect();
         present.insert(self.0.context.options.me);
         let has_majority = self.0.roles.is_majority(&present);
-        UserSurvey { has_majority, silent: &peers - &present, present }
+        Ok(UserSurvey { turn, has_majority, silent: &peers - &present, present })
     }
 
     /// Creates or changes a user at this node. `edit` turns its rules, which are empty for a new
@@ -111,7 +117,7 @@ impl UserExchange {
         let draw = || xxh3_64_with_seed(&generation, context.rng.next_u64());
         let creator = *self.stored().creator.get_or_init(draw);
         self.stored().update(|set| {
-            let change = set.plan_definition(creator, name, context.wall(), edit)?;
+            let change = set.plan_definition(creator, name, survey.turn.began, edit)?;
             set.apply(&change);
             Ok(change)
         })
@@ -124,28 +130,29 @@ impl UserExchange {
         names: &BTreeSet<String>,
     ) -> (UserChange, BTreeSet<String>) {
         self.stored().update(|set| {
-            let (change, found) =
-                set.plan_deletion(names, survey.has_majority, self.0.context.wall());
+            let (change, found) = set.plan_deletion(names, survey.has_majority, survey.turn.began);
             set.apply(&change);
             (change, found)
         })
     }
 
-    /// Sends a change to all live members, and waits for their disks and this node's.
-    pub async fn spread_change(&self, survey: &UserSurvey, change: UserChange) -> UserConfirmation {
+    /// Sends a change to all live members, and waits for their disks and this node's. Then ends
+    /// the turn.
+    pub async fn spread_change(&self, survey: UserSurvey, change: UserChange) -> UserConfirmation {
         let context = &self.0.context;
         let me = context.options.me;
         let request = UserRequest::Apply(change);
         let view = context.view();
         let peers: BTreeSet<_> = view.peers().collect();
         let own_save = within(CLIENT_SURVEY_TIMEOUT, self.stored().await_save());
-        let (own_save, mut answers) = join(own_save, self.apply_at(&peers, survey, &request)).await;
+        let (own_save, mut answers) =
+            join(own_save, self.apply_at(&peers, &survey, &request)).await;
 
         let has_left = |node| view.table.get(node).is_some_and(|it| it.state == MemberState::Left);
         let listed = answers.values().flat_map(|answer| &answer.running).copied();
         let mut expected: BTreeSet<_> =
             listed.filter(|it| *it != me && !peers.contains(it) && !has_left(*it)).collect();
-        answers.extend(self.apply_at(&expected, survey, &request).await);
+        answers.extend(self.apply_at(&expected, &survey, &request).await);
         // Without a majority, a deletion covers only the users that the survey has found. A member
         // that has returned since then applies it, but may have others of these names.
         answers.retain(|node, _| survey.has_majority || survey.present.contains(node));
@@ -162,7 +169,9 @@ impl UserExchange {
         missed.sort_unstable();
         answers.retain(|_, answer| answer.outcome == UserOutcome::Saved);
         let saved = answers.into_keys().chain((own_save == Some(true)).then_some(me)).collect();
-        UserConfirmation { missed, is_durable: self.0.roles.is_majority(&saved) }
+        let unsaved = (!self.0.roles.is_majority(&saved)).then_some(NOT_DURABLE);
+        let has_lasted = survey.turn.end().await;
+        UserConfirmation { missed, doubt: unsaved.or((!has_lasted).then_some(TURN_LOST)) }
     }
 
     /// Returns the answers of the nodes that have applied a change.

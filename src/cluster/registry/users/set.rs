@@ -2,8 +2,8 @@
 //!
 //! Each process numbers the users that it creates, and a table records how far it has seen each
 //! series. So a user that a table lacks is deleted if the table has seen its id, and otherwise new.
-//! A change keeps the id, so it loses against any concurrent deletion.
-//! Of two concurrent changes, the later one by the wall clock wins.
+//! A change keeps the id, so it loses against a deletion that it has not seen. Commands take turns,
+//! and of two changes the one whose turn began later wins.
 //!
 //! Two nodes may create the same name, as when a client repeats a command of unknown outcome. Both
 //! users stay, the greater definition applies, and later commands cover both. One of them may be

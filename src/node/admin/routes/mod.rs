@@ -15,12 +15,16 @@
 //!   `/v1/settings` · `/v1/hotkeys[?count=]`: all routes in this item work only on the admin Unix
 //!   socket
 //!
+//! `/v1/ring/locate`, `/v1/explain`, `/v1/slots` and `/v1/usage` tell of keys, so over TCP they
+//! need the clients' `login`. The count and the digest of a slot show whether a key in it exists.
+//!
 //! The routes under `/v1/keys` manage the key ring that encrypts gossip, not cache keys.
 //!
 //! An error response has a status code and the body `{"error": …}`. The names of cache keys in a
 //! query are percent-encoded bytes. In a response they are text, with invalid UTF-8 replaced.
 
 mod actions;
+mod login;
 mod page;
 mod usage;
 
@@ -28,17 +32,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, RawQuery, Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
+use chickadee_base::types::key_access::KeyScope;
 use chickadee_base::types::units::parse_span;
 use chickadee_base::types::{Db, SLOTS};
 use chickadee_system::config::keys;
 use chickadee_system::metrics::ProcessMetrics;
 use chickadee_system::runtime::clock::SystemClock;
+pub(super) use login::CallerAddress;
+use login::refuse_access;
 use tokio::sync::Semaphore;
 
 use crate::admin::overview_stream::events;
@@ -199,27 +207,36 @@ async fn converged(State(node): Node) -> Json<Convergence> {
     Json(node.source.converged().await)
 }
 
-async fn locate(State(node): Node, RawQuery(query): RawQuery) -> Response {
+async fn locate(State(node): Node, RawQuery(query): RawQuery, request: Parts) -> Response {
     match Query::of(query).key() {
-        Ok(key) => Json(node.source.locate(&key)).into_response(),
+        Ok(key) => refuse_access(&node, &request, KeyScope::Location(&key))
+            .await
+            .unwrap_or_else(|| Json(node.source.locate(&key)).into_response()),
         Err(why) => refusal(StatusCode::BAD_REQUEST, why),
     }
 }
 
-async fn explain(State(node): Node, RawQuery(query): RawQuery) -> Response {
+async fn explain(State(node): Node, RawQuery(query): RawQuery, request: Parts) -> Response {
     let query = Query::of(query);
     let asked = query.key().and_then(|key| Ok((query.db(node.source.database_count())?, key)));
-    match asked {
-        Ok((db, key)) => Json(node.source.explain(db, Bytes::from(key)).await).into_response(),
-        Err(why) => refusal(StatusCode::BAD_REQUEST, why),
+    let (db, key) = match asked {
+        Ok(asked) => asked,
+        Err(why) => return refusal(StatusCode::BAD_REQUEST, why),
+    };
+    if let Some(refused) = refuse_access(&node, &request, KeyScope::Key(db, &key)).await {
+        return refused;
     }
+    Json(node.source.explain(db, Bytes::from(key)).await).into_response()
 }
 
 /// A deprecated value of `role`. It selects the slots of which the node is the preferred primary,
 /// whichever role it has in them now.
 const OWNER: &[u8] = b"owner";
 
-async fn slots(State(node): Node, RawQuery(query): RawQuery) -> Response {
+async fn slots(State(node): Node, RawQuery(query): RawQuery, request: Parts) -> Response {
+    if let Some(refused) = refuse_access(&node, &request, KeyScope::All).await {
+        return refused;
+    }
     let query_text = query.clone().unwrap_or_default();
     let query = Query::of(query);
     match query.slots() {

@@ -249,7 +249,8 @@ impl Actions for FakeNode {
 
 async fn ask(node: FakeNode, actions: bool, method: Method, path: &str) -> (u16, String) {
     let service = TowerToHyperService::new(router(Arc::new(node), actions));
-    let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
+    let request = Request::builder().method(method).uri(path).extension(CallerAddress(address(1)));
+    let request = request.body(Body::empty()).unwrap();
     let response = service.call(request).await.unwrap();
     let code = response.status().as_u16();
     let body = response.into_body().collect().await.unwrap().to_bytes();

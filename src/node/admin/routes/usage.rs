@@ -3,9 +3,11 @@
 use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use chickadee_base::types::key_access::KeyScope;
 
-use super::{Node, Query, refusal};
+use super::{Node, Query, refusal, refuse_access};
 use crate::admin::usage::{COUNT_DEFAULT, COUNT_MAX, DEPTH_MAX};
 
 const NAMES_REFUSED: &str = "the names of keys are shown on the admin socket only";
@@ -17,7 +19,14 @@ fn bounded(query: Option<String>, name: &str, default: u8, max: u8) -> Result<u8
     number.filter(|it| (1..=max).contains(it)).ok_or_else(|| format!("{name} is 1 to {max}"))
 }
 
-pub(super) async fn usage(State(node): Node, RawQuery(query): RawQuery) -> Response {
+pub(super) async fn usage(
+    State(node): Node,
+    RawQuery(query): RawQuery,
+    request: Parts,
+) -> Response {
+    if let Some(refused) = refuse_access(&node, &request, KeyScope::All).await {
+        return refused;
+    }
     match bounded(query, "depth", 1, DEPTH_MAX) {
         Ok(depth) => {
             let survey = node.source.usage(depth, node.is_socket);

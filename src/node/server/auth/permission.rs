@@ -1,6 +1,8 @@
 //! Decides whether a connection may run a request. Almost nothing is allowed before a login;
 //! afterwards the user's rights apply.
 
+use std::sync::Arc;
+
 use chickadee_base::resp::{Encoder, errors};
 use chickadee_base::types::Db;
 use chickadee_command::rights::AclDenial;
@@ -8,11 +10,15 @@ use chickadee_command::table::parse;
 use chickadee_command::{CommandError, CommandSpec, Flags, Id, Runs};
 
 use crate::server::Server;
+use crate::server::auth::acl::User;
 use crate::server::auth::denial_log::{Denial, DenialReason, kept_part};
-use crate::server::clients::Client;
+use crate::server::clients::{Client, Subscriptions};
 use crate::server::sentinel::is_sentinel_port_command;
 use crate::server::session::Session;
 use crate::server::session::queue::TransactionQueue;
+
+/// The text that a log shows in place of a name that its reader may not learn.
+pub(in crate::server) const HIDDEN: &str = "(redacted)";
 
 /// The reason why a request was not started.
 pub(in crate::server) enum Rejection {
@@ -59,14 +65,48 @@ impl Rejection {
 }
 
 /// Updates the session to its user's current rights. Closes the connection if the user is removed
-/// or disabled, or is no longer allowed its subscriptions.
+/// or disabled, or may no longer receive its messages.
 pub(in crate::server) fn refresh_rights(session: &mut Session, server: &Server, client: &Client) {
     let live = server.live();
-    if session.is_outdated(&live)
-        && (!session.refresh_user(&live) || !client.subscriptions().is_allowed(&session.user))
-    {
-        client.close();
+    if !session.is_outdated(&live) {
+        return;
     }
+    let before = Arc::clone(&session.user);
+    if session.refresh_user(&live) {
+        review_deliveries(session, &before, client);
+    } else {
+        end_deliveries(session, client);
+    }
+}
+
+/// Closes a connection whose user, unlike the one `before`, may not have its subscriptions, its
+/// monitor or its tracking. A tracking client that loses the right to any key is closed too,
+/// because it would keep that key in its cache without hearing of changes.
+pub(in crate::server) fn review_deliveries(session: &mut Session, before: &User, client: &Client) {
+    let user = &*session.user;
+    let may_run = |id: Id| user.check(id.spec(), &[], session.db).is_ok();
+    let may_track =
+        || may_run(Id::ClientTracking) && user.visibility().includes(before.visibility());
+    let is_allowed = std::ptr::eq(user, before)
+        || client.subscriptions().is_allowed(user)
+            && (session.monitor.is_none() || may_run(Id::Monitor))
+            && (session.tracking.is_none() || may_track());
+    if !is_allowed {
+        end_deliveries(session, client);
+    }
+}
+
+/// Closes a connection, and discards the messages that it has not sent.
+fn end_deliveries(session: &mut Session, client: &Client) {
+    *client.subscriptions() = Subscriptions::default();
+    session.monitor = None;
+    if let Some(tracking) = session.tracking.take() {
+        tracking.disconnect();
+    }
+    if let Some(mailbox) = session.mailbox.take() {
+        mailbox.reset();
+    }
+    client.close();
 }
 
 /// Returns the request's spec if this connection may run the request. For an unrestricted user, the
@@ -173,7 +213,7 @@ impl Session {
         })
     }
 
-    /// Returns the encoded rights for a script, or `None` if the user is unrestricted.
+    /// Returns the encoded rights for a script or a listing, or `None` if the user is unrestricted.
     pub(in crate::server) fn script_rights(&self) -> Option<Vec<u8>> {
         (!self.is_unrestricted).then(|| self.user.encoded_rights(self.db))
     }

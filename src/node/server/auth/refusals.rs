@@ -2,6 +2,7 @@
 //! keep failing.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,10 @@ use crate::server::clients::Client;
 /// whether the counts of suppressed log lines are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The error for a login that comes before the node knows its stored users.
+pub(in crate::server) const USERS_UNCONFIRMED: &str =
+    "LOADING other members have not confirmed the stored users";
+
 /// The arguments of `AUTH`, or of the `AUTH` option of `HELLO`.
 pub(in crate::server) struct LoginAttempt<'a> {
     /// The command's name, as the client wrote it.
@@ -39,8 +44,20 @@ impl Server {
         client: &Client,
         attempt: &LoginAttempt<'_>,
     ) -> bool {
+        let line = client.line(self.clock.now());
+        self.refuse_login_from(client.from(), &client.endpoints().remote(), &line, attempt)
+    }
+
+    /// Like [`Self::refuse_login`], for a caller at `address`. The audit log shows it as `from`,
+    /// and `ACL LOG` as `line`.
+    pub(super) fn refuse_login_from(
+        &self,
+        address: SocketAddr,
+        from: &str,
+        line: &str,
+        attempt: &LoginAttempt<'_>,
+    ) -> bool {
         self.metrics.rejected_auth.increment(1);
-        let from = client.endpoints().remote();
         let now = self.clock.now();
         let is_logged = lock(&self.refused_logins).try_log(now).is_some();
         let live = self.live();
@@ -52,11 +69,11 @@ impl Server {
             object: kept_part(attempt.command),
             user: user.to_owned(),
         };
-        self.log_denial(denial, client);
+        lock(&self.denials).add(denial, line, self.clock.wall());
         if is_logged {
             log::warn!(target: audit::TARGET, %from, user, "login refused");
         }
-        lock(&self.login_throttle).record(RemoteHost::from(client.from()), now, is_logged)
+        lock(&self.login_throttle).record(RemoteHost::from(address), now, is_logged)
     }
 
     /// Adds a denial to `ACL LOG`.

@@ -38,13 +38,13 @@ pub(super) use subscriptions::Subscriptions;
 use tokio::sync::{Notify, oneshot};
 
 use crate::limits;
-use crate::server::Port;
 use crate::server::auth::acl::{DEFAULT, Users};
 use crate::server::client_socket::Endpoints;
 use crate::server::clients::line::{SessionSummary, SocketState};
 use crate::server::clients::maintenance::MovingNotice;
 use crate::server::listener_kind::ListenerKind;
 use crate::server::sentinel::stack_exchange::Handshake;
+use crate::server::{Port, Server};
 
 /// The range of a node's first client id. Each run begins at a random point, so that ids differ
 /// across nodes and restarts without any agreement. They stay far below 2^53, the limit of
@@ -323,17 +323,23 @@ impl Clients {
         self.connected().by_id.values().filter(|client| !client.is_closing()).cloned().collect()
     }
 
-    /// Asks each connection to close, once its current requests are answered, if its user is
-    /// removed, replaced, disabled, or no longer allowed its subscriptions.
-    pub(super) fn close_unauthorized(&self, before: &Users, users: &Users) {
-        let is_right = |client: &Client, name: &str| {
-            let user =
-                before.get(name).map_or_else(|| users.get(name), |it| users.successor_of(it));
-            let user = user.filter(|user| user.is_on());
-            user.is_some_and(|user| client.subscriptions().is_allowed(user))
-        };
+    /// Passes a change of the users on to the clients of those that have changed. A connection is
+    /// asked to close, once its current requests are answered, if its user is removed, replaced,
+    /// disabled, or no longer allowed its subscriptions. Any other is woken to check its rights.
+    pub(super) fn apply_users(&self, before: &Users, server: &Server) {
+        let users = Arc::clone(&server.live().users);
         for client in self.all() {
-            if client.info().user.is_some_and(|name| !is_right(&client, &name)) {
+            let info = client.info();
+            let old = before.get(info.user_name());
+            let new = old.map_or_else(|| users.get(info.user_name()), |it| users.successor_of(it));
+            if old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(old, new)) {
+                continue;
+            }
+            client.update_visibility(server);
+            let stays = new.is_some_and(|it| it.is_on() && client.subscriptions().is_allowed(it));
+            if stays || info.user.is_none() {
+                client.wake_task();
+            } else {
                 client.close();
             }
         }
@@ -390,6 +396,17 @@ impl Client {
     /// mailbox with a capacity of `limit` bytes.
     pub(super) fn mailbox(&self, limit: usize) -> &Arc<Mailbox> {
         self.mailbox.get_or_init(|| Arc::new(Mailbox::new(self.id, limit)))
+    }
+
+    /// Limits the client's mailbox to the keys that its user may read now.
+    pub(super) fn update_visibility(&self, server: &Server) {
+        let Some(mailbox) = self.mailbox.get() else { return };
+        // The users are read under the lock, so the last of several callers sets the latest rights.
+        let info = lock(&self.info);
+        let live = server.live();
+        let user = live.users.get(info.user_name());
+        mailbox
+            .set_visibility(Some(user.map(|it| Arc::clone(it.visibility())).unwrap_or_default()));
     }
 
     /// Marks the client's mailbox as closed: the connection accepts no more push messages.

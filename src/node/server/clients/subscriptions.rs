@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chickadee_base::types::Db;
 use chickadee_base::types::channel::{ByKind, ChannelKind};
+use chickadee_command::Id;
 use chickadee_command::limits::{COSTLY_PATTERNS_MAX, PATTERNS_MAX};
 use chickadee_pubsub::{Channels, Mailbox, is_costly_pattern};
 
@@ -51,11 +53,18 @@ impl Subscriptions {
         self.bytes
     }
 
-    /// Returns whether `user` is allowed all of these subscriptions.
+    /// Returns whether `user` could make each of these subscriptions now.
     pub(in crate::server) fn is_allowed(&self, user: &User) -> bool {
-        [ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard].into_iter().all(|kind| {
-            let is_pattern = kind == ChannelKind::Pattern;
-            self.names.of(kind).iter().all(|name| user.may_use_channel(name, is_pattern))
+        let commands = [
+            (ChannelKind::Plain, Id::Subscribe.spec()),
+            (ChannelKind::Pattern, Id::PSubscribe.spec()),
+            (ChannelKind::Shard, Id::SSubscribe.spec()),
+        ];
+        commands.into_iter().all(|(kind, spec)| {
+            let may_subscribe = |name: &Bytes| {
+                user.check(spec, &[spec.name.as_bytes(), &name[..]], Db::default()).is_ok()
+            };
+            self.names.of(kind).iter().all(may_subscribe)
         })
     }
 

@@ -14,9 +14,10 @@ use chickadee_system::runtime::tasks::lock;
 
 use crate::server::Server;
 use crate::server::auth::acl::{CATEGORIES, SelectorRules, User};
-use crate::server::auth::denial_log::{DenialEntry, kept_part};
+use crate::server::auth::denial_log::{DenialEntry, DenialReason, kept_part};
 use crate::server::auth::digest::needs_users;
 use crate::server::auth::password::PasswordHash;
+use crate::server::auth::permission::HIDDEN;
 use crate::server::commands::context::{CommandContext, ErrorReply};
 use crate::server::commands::help::help;
 
@@ -119,6 +120,7 @@ pub(super) async fn load_for_peer(server: Arc<Server>) -> ClientAnswer {
 fn write_log(count: usize, context: &CommandContext<'_>, reply: &mut Encoder<'_>) {
     let entries = lock(&context.server.denials).newest(count);
     let now = context.server.clock.wall();
+    let shows_keys = context.session.user.visibility().shows_all_keys();
     reply.array(entries.len());
     for DenialEntry { id, denial, count, client, created, updated } in entries {
         let integer = |name: &str, number: u64, reply: &mut Encoder<'_>| {
@@ -127,11 +129,12 @@ fn write_log(count: usize, context: &CommandContext<'_>, reply: &mut Encoder<'_>
         };
         reply.map(10);
         integer("count", count, reply);
+        let is_hidden = !shows_keys && denial.reason == DenialReason::Rights(AclDenial::Key);
         let place = if denial.is_in_transaction { "multi" } else { "toplevel" };
         for (name, text) in [
             ("reason", denial.reason.name().as_bytes()),
             ("context", place.as_bytes()),
-            ("object", denial.object.as_slice()),
+            ("object", if is_hidden { HIDDEN.as_bytes() } else { denial.object.as_slice() }),
             ("username", denial.user.as_bytes()),
         ] {
             reply.bulk(name);

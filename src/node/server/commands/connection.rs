@@ -1,5 +1,7 @@
 //! Commands about the connection itself.
 
+use std::sync::Arc;
+
 use chickadee_base::audit;
 use chickadee_base::log;
 use chickadee_base::resp::{Encoder, Proto, errors};
@@ -10,7 +12,8 @@ use chickadee_command::{CommandError, CommandSpec, Id, REDIS_VERSION};
 use crate::limits;
 use crate::server::CHICKADEE_VERSION;
 use crate::server::auth::acl::DEFAULT;
-use crate::server::auth::refusals::LoginAttempt;
+use crate::server::auth::permission::review_deliveries;
+use crate::server::auth::refusals::{LoginAttempt, USERS_UNCONFIRMED};
 use crate::server::clients::Subscriptions;
 use crate::server::commands::context::{
     AfterCommand, CommandContext, ErrorReply, SYNTAX, check_reply_size, mode, on_or_off,
@@ -149,7 +152,7 @@ fn auth(
 fn log_in(attempt: &LoginAttempt<'_>, context: &mut CommandContext<'_>) -> Result<(), ErrorReply> {
     let live = context.server.live();
     if live.users.is_undecided(attempt.user) {
-        return Err(ErrorReply::Fixed("LOADING other members have not confirmed the stored users"));
+        return Err(ErrorReply::Fixed(USERS_UNCONFIRMED));
     }
     let Some(user) = live.users.log_in(attempt.user, attempt.password) else {
         let is_guess = context.server.refuse_login(context.client, attempt);
@@ -162,8 +165,11 @@ fn log_in(attempt: &LoginAttempt<'_>, context: &mut CommandContext<'_>) -> Resul
     let from = context.client.endpoints().remote();
     let name = user.name();
     log::debug!(target: audit::TARGET, %from, user = name, "client logged in");
+    let before = Arc::clone(&context.session.user);
     context.session.become_user(user, &live);
     context.client.update_info(|shown| shown.user = Some(user.name().to_owned()));
+    context.client.update_visibility(context.server);
+    review_deliveries(context.session, &before, context.client);
     Ok(())
 }
 

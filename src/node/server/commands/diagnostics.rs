@@ -6,6 +6,7 @@ use chickadee_command::number::parse_integer;
 use chickadee_command::{CommandError, CommandSpec, Id};
 
 use crate::server::ServerFacts;
+use crate::server::auth::permission::HIDDEN;
 use crate::server::commands::context::{CommandContext, ErrorReply, SYNTAX};
 use crate::server::commands::info;
 use crate::server::stats::BUCKETS;
@@ -70,7 +71,13 @@ fn slow_log(
     let entries = context.server.slow.newest(count);
     reply.array(entries.len());
     let integer = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    for entry in entries {
+    // An entry has no database, and only a part of its arguments.
+    let shows_arguments = context.session.user.visibility().shows_all_keys();
+    for mut entry in entries {
+        if !shows_arguments && entry.args.len() > 1 {
+            entry.args.truncate(1);
+            entry.args.push(HIDDEN.into());
+        }
         reply.array(6);
         reply.integer(integer(entry.id));
         reply.integer(integer(entry.at.0 / 1_000));

@@ -16,8 +16,6 @@ use crate::server::auth::acl::{RuleEdit, storable_name};
 use crate::server::commands::all_nodes::{describe, error_reply};
 use crate::server::commands::context::{CommandContext, ErrorReply};
 
-const NOT_DURABLE: &str = "the change is in effect here, but no majority has written it to disk";
-
 /// A command whose arguments have been checked.
 struct UserCommand {
     exchange: UserExchange,
@@ -41,11 +39,7 @@ pub(super) fn start_user_command(
     let (sender, reply) = oneshot::channel();
     // The command must complete even if its client hangs up.
     tasks::spawn("change of users", async move {
-        let survey = command.exchange.survey_users(&command.names).await;
-        let _client_may_be_gone = sender.send(match command.apply_here(&survey) {
-            Ok((change, deleted)) => command.apply_everywhere(survey, change, deleted).await,
-            Err(error) => error_reply(error),
-        });
+        let _client_may_be_gone = sender.send(command.run().await.unwrap_or_else(error_reply));
     });
     Ok(Box::pin(async move {
         reply.await.unwrap_or_else(|_| error_reply(errors::outcome_unknown("the node is stopping")))
@@ -108,6 +102,13 @@ impl UserCommand {
         Ok(Self { exchange, names, edit, file_error, sender })
     }
 
+    /// Returns the reply. The error is the text of a refusal that has changed nothing.
+    async fn run(self) -> Result<Bytes, String> {
+        let survey = self.exchange.survey_users(&self.names).await?;
+        let (change, deleted) = self.apply_here(&survey)?;
+        Ok(self.apply_everywhere(survey, change, deleted).await)
+    }
+
     /// Makes the change at this node. For `DELUSER`, also counts the users that existed.
     fn apply_here(&self, survey: &UserSurvey) -> Result<(UserChange, Option<usize>), String> {
         let by = &self.sender;
@@ -131,8 +132,7 @@ impl UserCommand {
         change: UserChange,
         deleted: Option<usize>,
     ) -> Bytes {
-        let UserConfirmation { missed, is_durable } =
-            self.exchange.spread_change(&survey, change).await;
+        let UserConfirmation { missed, doubt } = self.exchange.spread_change(survey, change).await;
         if !missed.is_empty() {
             let nodes = describe(missed);
             if let Some(count) = deleted {
@@ -143,7 +143,7 @@ impl UserCommand {
             log::warn!(nodes, "change of a user not confirmed by all members; will retry");
         }
         match (self.file_error, deleted) {
-            _ if !is_durable => error_reply(errors::outcome_unknown(NOT_DURABLE)),
+            _ if let Some(doubt) = doubt => error_reply(errors::outcome_unknown(doubt)),
             (Some(error), _) => error_reply(error),
             (None, Some(count)) => format!(":{count}\r\n").into(),
             (None, None) => Bytes::from_static(b"+OK\r\n"),

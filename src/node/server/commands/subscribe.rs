@@ -93,6 +93,7 @@ pub(in crate::server) fn mailbox(context: &mut CommandContext<'_>) -> Arc<Mailbo
     let mailbox = session.mailbox.get_or_insert_with(|| {
         let mailbox = mailbox_of(client, server);
         mailbox.set_proto(session.proto);
+        client.update_visibility(server);
         Arc::clone(mailbox)
     });
     Arc::clone(mailbox)

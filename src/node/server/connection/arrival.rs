@@ -120,6 +120,11 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             });
             work.await?;
         }
+        // A client could otherwise keep admitted commands waiting, and read later values with them.
+        if self.has_lost_rights() {
+            self.replies.clear();
+            return Err(OutputLimitExceeded);
+        }
         self.shared.set_throttled(false);
         Ok(())
     }

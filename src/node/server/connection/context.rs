@@ -8,6 +8,7 @@ use chickadee_base::resp::Encoder;
 use chickadee_base::types::{Instant, WallMillis};
 use chickadee_command::lookups::is_counted;
 use chickadee_command::script_trace::TRACED_BYTES_MAX;
+use chickadee_command::visibility::lists_names;
 use chickadee_command::{CommandSpec, Id, Runs};
 use chickadee_system::runtime::tasks::BoxFuture;
 use futures_util::FutureExt;
@@ -20,6 +21,7 @@ use crate::server::commands::{
 };
 use crate::server::connection::held::HeldCommands;
 use crate::server::connection::replies::Replies;
+use crate::server::connection::rights::BlockedRights;
 use crate::server::connection::timing::Stopwatch;
 use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
@@ -38,6 +40,7 @@ pub(super) struct BlockedCommand {
     /// are invalidated in this client's own cache when the reply arrives, unless it is null.
     pub(super) written: Vec<Bytes>,
     pub(super) stopwatch: Stopwatch,
+    pub(super) rights: BlockedRights,
 }
 
 /// Clock values and settings, read once for all requests that run without an await between them.
@@ -133,6 +136,8 @@ impl<B: Backend> RequestContext<'_, B> {
         let is_script = spec.runs == Runs::Script;
         let context = if is_script {
             Some(self.script_context())
+        } else if lists_names(spec) {
+            Some(self.rights_context())
         } else {
             self.writer_context(spec).filter(|_| !has_script)
         };
@@ -142,16 +147,20 @@ impl<B: Backend> RequestContext<'_, B> {
         context
     }
 
+    /// Returns a context with the user's rights, if they are limited.
+    pub(super) fn rights_context(&self) -> OperationContext {
+        let rights = self.session.script_rights().map(|rights| Some(rights.into()));
+        OperationContext { rights: rights.into_iter().collect(), ..OperationContext::default() }
+    }
+
     /// Returns the context of a script: its user's rights if they are limited, the tag of its
     /// writes, and the request for a trace.
     pub(super) fn script_context(&self) -> OperationContext {
-        let rights = self.session.script_rights().map(|rights| Some(rights.into()));
         let needs_commands = self.session.tracking.is_some() || self.server.monitors.any();
         OperationContext {
-            rights: rights.into_iter().collect(),
             writer: self.session.tracking.as_ref().and_then(Tracking::tag_for_script),
             trace: Some(if needs_commands { TRACED_BYTES_MAX } else { 0 }),
-            ..OperationContext::default()
+            ..self.rights_context()
         }
     }
 

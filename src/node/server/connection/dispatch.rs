@@ -8,13 +8,15 @@ use chickadee_base::resp::is_null;
 use chickadee_command::lookups::is_counted;
 use chickadee_command::pubsub::subscribes;
 use chickadee_command::table::parse::written_keys;
-use chickadee_command::{CommandSpec, Flags, Id, Runs, blocking};
+use chickadee_command::visibility::lists_names;
+use chickadee_command::{CommandSpec, Flags, Id, OwnedCommand, Runs, blocking};
 
 use crate::server::backend::{OperationContext, ReadScope};
 use crate::server::commands::context::AfterCommand;
 use crate::server::connection::context::{BlockedCommand, RequestContext};
 use crate::server::connection::replies::Replies;
 use crate::server::connection::review::{Review, ScriptReview};
+use crate::server::connection::rights::BlockedRights;
 use crate::server::connection::timing::{ShownRequest, Stopwatch};
 use crate::server::monitor::has_secrets;
 use crate::server::slow_log::ShownArgs;
@@ -196,6 +198,9 @@ impl<B: Backend> RequestContext<'_, B> {
             None if wants_lookup => {
                 self.backend.start_with(&call, &READ_CONTEXT, &mut self.replies.ready)
             }
+            None if lists_names(spec) => {
+                self.backend.start_with(&call, &self.rights_context(), &mut self.replies.ready)
+            }
             None => self.backend.start(&call, &mut self.replies.ready),
         };
         if let Some(tracking) = &self.session.tracking
@@ -296,6 +301,7 @@ impl<B: Backend> RequestContext<'_, B> {
                     bytes,
                     written,
                     stopwatch,
+                    rights: BlockedRights::of(OwnedCommand::copy(spec, self.session.db, args)),
                 });
                 Route::Proxied
             }

@@ -22,7 +22,7 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
-//! - `arrival` waits for the replies in flight.
+//! - `arrival` waits for the replies in flight, and `rights` rechecks the requests that wait.
 //! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
@@ -40,6 +40,7 @@ mod redirects;
 mod replies;
 mod requests;
 mod review;
+mod rights;
 mod signals;
 mod timing;
 mod transaction;
@@ -83,7 +84,9 @@ use crate::server::connection::replies::{OutputLimitExceeded, Replies};
 use crate::server::connection::requests::{
     ParsedRequest, ReadAheadEnd, Requests, is_http, request_limits,
 };
-use crate::server::connection::signals::{messages_arrived, unblock_requested, until_messages};
+use crate::server::connection::signals::{
+    messages_arrived, reloaded, unblock_requested, until_messages,
+};
 use crate::server::connection::wait::Wait;
 use crate::server::lookups::Read;
 use crate::server::session::Session;
@@ -266,7 +269,10 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let work = poll_fn(|context| self.io.poll_work(waits, context));
             let exchanged = match mailbox {
                 None => work.await,
-                Some(_) => until_messages(work, mailbox, is_backlogged).await.unwrap_or(Ok(())),
+                Some(_) => {
+                    let reloaded = reloaded(self.server, self.reloads);
+                    until_messages(work, mailbox, is_backlogged, reloaded).await.unwrap_or(Ok(()))
+                }
             };
             if let Err(ended) = exchanged {
                 return ended;
@@ -312,11 +318,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     /// Waits for the reply of a blocking command. If its client has gone, the command may finish
     /// its first attempt, but the connection ends instead of waiting for data.
     async fn await_blocked_command(&mut self) -> Result<(), CloseReason> {
-        let Some(BlockedCommand { spec, mut reply, wanted, may_wait, bytes, written, stopwatch }) =
-            self.blocked.take()
-        else {
-            return Ok(());
-        };
+        let Some(mut blocked) = self.blocked.take() else { return Ok(()) };
+        let BlockedCommand { may_wait, bytes, .. } = blocked;
         let client = Arc::clone(&self.client);
         // Set once the command has found no data and starts to wait.
         let mut unblocked = None;
@@ -326,12 +329,15 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             if self.send_messages().is_err() {
                 return Err(CloseReason::Output);
             }
+            self.recheck_blocked(&mut blocked.rights);
             self.charge_buffers(bytes);
             let mailbox = self.session.mailbox.clone();
             let is_backlogged = self.io.is_backlogged();
             tokio::select! {
                 biased;
                 () = client.closed() => return Err(CloseReason::ByNode),
+                // Check the rights before the reply, whose poll may start an attempt.
+                () = reloaded(self.server, self.reloads) => {}
                 () = self.shared.until_blocked(), if unblocked.is_none() => {
                     let counted = GaugeGuard::new(&self.server.metrics.clients_blocked);
                     unblocked = Some((client.block(), counted));
@@ -351,10 +357,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     ended = Some(how);
                     self.shared.unblock();
                 }
-                reply = &mut reply => break reply,
+                reply = &mut blocked.reply => break reply,
                 () = messages_arrived(mailbox.as_deref(), is_backlogged) => {}
             }
         };
+        let BlockedCommand { spec, wanted, written, stopwatch, rights, .. } = blocked;
         stopwatch.stop(self.shared.take_resumed(), self.server, &client);
         if has_gone && may_wait && is_null(&reply) {
             return Err(CloseReason::ByClient);
@@ -366,6 +373,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 tracking.renew_tag();
             }
         }
+        let reply = self.permitted_reply(rights, reply);
         let reply = ended.map_or(reply, |how| how.reply(self.session.proto));
         if reply.starts_with(b"-") {
             self.server.stats.count_error(&reply);
@@ -412,7 +420,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             log::warn!(%from, "client closed: it does not read the messages of its channels");
             return Err(OutputLimitExceeded);
         };
-        self.io.outbox.push_all(messages);
+        // The rights are checked last, because a message may have followed their change.
+        self.follow_reloads();
+        if self.session.mailbox.is_some() {
+            self.io.outbox.push_all(messages);
+        }
         self.charge_buffers(0);
         Ok(())
     }
@@ -518,9 +530,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         last: &mut Option<&'static CommandSpec>,
     ) -> ReadAheadProgress {
         self.readings = Readings::of(self.server, now);
-        if self.reloads != self.server.limits.reloads() {
-            self.refresh_rights();
-        }
+        self.follow_reloads();
         let mut has_stalled = self.has_stalled(now);
         let mut ahead = mem::take(&mut self.requests.read_ahead);
         let authenticated = self.session.authenticated;

@@ -1,12 +1,14 @@
 //! Events that wake a connection, other than socket I/O and replies.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::task::Poll;
 
 use chickadee_pubsub::Mailbox;
 use chickadee_system::metrics::GaugeGuard;
 use tokio::sync::oneshot;
 
 use crate::limits;
+use crate::server::Server;
 use crate::server::clients::UnblockMode;
 
 /// Waits until `CLIENT UNBLOCK` ends the client's blocking command.
@@ -33,15 +35,23 @@ pub(super) async fn messages_arrived(mailbox: Option<&Mailbox>, is_backlogged: b
     }
 }
 
-/// Runs `work`. Returns `None` if [`messages_arrived`] first.
+/// Waits until the number of reloads is no longer `known`. The server wakes the connections of a
+/// user that has changed, so this needs no waker of its own.
+pub(super) fn reloaded(server: &Server, known: u64) -> impl Future<Output = ()> {
+    poll_fn(move |_| if server.limits.reloads() == known { Poll::Pending } else { Poll::Ready(()) })
+}
+
+/// Runs `work`. Returns `None` if [`messages_arrived`] first, or if `reloaded` ends.
 pub(super) async fn until_messages<T>(
     work: impl Future<Output = T>,
     mailbox: Option<&Mailbox>,
     is_backlogged: bool,
+    reloaded: impl Future<Output = ()>,
 ) -> Option<T> {
     tokio::select! {
         biased;
         result = work => Some(result),
         () = messages_arrived(mailbox, is_backlogged) => None,
+        () = reloaded => None,
     }
 }

@@ -111,7 +111,7 @@ impl<B: Backend> RequestContext<'_, B> {
             // Rights may have changed since the command was queued.
             let refused = self.session.check_rights(spec, &borrowed).err();
             self.show_to_monitors(spec, &borrowed);
-            if let Some(tracking) = &self.session.tracking {
+            if let Some(tracking) = self.session.tracking.as_ref().filter(|_| refused.is_none()) {
                 tracking.record(spec, &borrowed);
             }
             let is_local = matches!(spec.runs, Runs::Connection | Runs::Node);

@@ -109,6 +109,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             self.await_replies().await.map_err(|OutputLimitExceeded| CloseReason::Output)?;
         }
         self.readings = Readings::of(self.server, self.server.clock.now());
+        self.follow_reloads();
         Ok(())
     }
 

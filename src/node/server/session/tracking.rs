@@ -195,6 +195,11 @@ impl Tracking {
         }
     }
 
+    /// Closes the connections of the client and of the recipient of its invalidations.
+    pub(in crate::server) fn disconnect(&self) {
+        self.channels.disconnect_tracker(self.client);
+    }
+
     /// Returns whether the client caches what its next command reads.
     pub(in crate::server) const fn is_cached(&self) -> bool {
         match self.options.mode {

@@ -25,7 +25,7 @@ use crate::wire::operation::{OperationContext, OperationReply};
 use crate::wire::raw::{Args, Raw};
 use crate::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::wire::registry::{
-    EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject,
+    EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject, TurnStep, TurnTopic,
 };
 use crate::wire::sizes::{CopySize, CopySizes};
 use crate::wire::split::{
@@ -333,6 +333,7 @@ fn requests_keep_their_bytes() {
         requests_about_masters(),
         split_requests(),
         user_requests(),
+        turn_requests(),
         vec![abridged_request()],
         vec![Request::CountKeys(db(3)), Request::RandomKey(db(3))],
     ]
@@ -592,6 +593,14 @@ fn user_requests() -> Vec<Request<'static>> {
         UserRequest::Apply(UserChange { users, deleted, tombstones, epoch }),
     ];
     requests.map(|request| Request::Users(request.into())).to_vec()
+}
+
+fn turn_requests() -> Vec<Request<'static>> {
+    let ticket = Ticket { since: WallMillis(3), node: NodeId(4), number: 5 };
+    vec![
+        Request::Turn { topic: TurnTopic::Users, ticket, step: TurnStep::End },
+        Request::Turn { topic: TurnTopic::Libraries, ticket, step: TurnStep::Ask },
+    ]
 }
 
 fn user_responses() -> Vec<Response<'static>> {

@@ -121,6 +121,12 @@ impl Users {
         self.default.is_open()
     }
 
+    /// Returns whether a connection without a login lacks any right. Only `default` decides that:
+    /// while it is open to all, no other user's rules protect anything.
+    pub(in crate::server) fn restricts_anonymous(&self) -> bool {
+        !(self.default.is_open() && self.default.is_unrestricted())
+    }
+
     /// Returns the user with this name.
     pub(in crate::server) fn get(&self, name: &str) -> Option<&Arc<User>> {
         self.by_name.get(name).or_else(|| Some(self.find_stored(name)?.parsed()))

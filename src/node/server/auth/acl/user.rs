@@ -1,10 +1,11 @@
 //! One user, built by applying the rules of a Redis ACL file in order.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use chickadee_base::types::Db;
 use chickadee_command::CommandSpec;
 use chickadee_command::rights::{self, Rights, Selector, Violation};
+use chickadee_command::visibility::Visibility;
 
 use crate::limits::{PASSWORDS_MAX, SELECTORS_MAX};
 use crate::server::auth::acl::selector::SelectorRules;
@@ -27,6 +28,8 @@ pub(crate) struct User {
     root: SelectorRules,
     /// The rules of each pair of parentheses.
     selectors: Vec<SelectorRules>,
+    /// Derived from the rules at its first use, and shared by all connections.
+    visibility: OnceLock<Arc<Visibility>>,
 }
 
 impl User {
@@ -40,6 +43,7 @@ impl User {
             passwords: Vec::new(),
             root: SelectorRules::default(),
             selectors: Vec::new(),
+            visibility: OnceLock::new(),
         }
     }
 
@@ -99,11 +103,14 @@ impl User {
         rights::check(self.permissions(), spec, args, db)
     }
 
-    /// Returns whether the user may subscribe or publish to a channel. If `name` is a pattern
-    /// (`is_pattern`), it must equal one of the channel patterns in the user's rules, unless the
-    /// user may use all channels.
-    pub(in crate::server) fn may_use_channel(&self, name: &[u8], is_pattern: bool) -> bool {
-        self.permissions().any(|selector| selector.allows_channel(name, is_pattern))
+    /// Returns the keys and commands that the user may learn of.
+    pub(in crate::server) fn visibility(&self) -> &Arc<Visibility> {
+        self.visibility.get_or_init(|| Arc::new(Visibility::of(self.permissions())))
+    }
+
+    /// Returns whether the user certainly may do all that `other` may.
+    pub(in crate::server) fn has_rights_of(&self, other: &Self) -> bool {
+        self.is_unrestricted() || self.permissions().eq(other.permissions())
     }
 
     /// Returns the user's rights in the encoding that is sent with a script that starts in `db`.
