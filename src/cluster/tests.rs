@@ -85,7 +85,7 @@ pub(super) fn handle_beside(state: Arc<ClusterState>, network: &MemoryNetwork) -
 
 pub(super) fn put(state: &ClusterState, slot: Slot, key: &[u8], version: Version) {
     let body = BodyRef::String(b"value");
-    let record = RecordRef { key, version, expires_at: None, body };
+    let record = RecordRef { key, version, expires_at: None, body, is_plain: false };
     state.context.store.lock(slot).merge(slot, record);
 }
 
@@ -370,7 +370,13 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
     let mut hashes = Vec::new();
     for key in [&b"\0one"[..], b"\0two", b"\0three"] {
         let version = Version { term: 1, clock: 5, origin: 1 };
-        let record = RecordRef { key, version, expires_at: None, body: BodyRef::String(&value) };
+        let record = RecordRef {
+            key,
+            version,
+            expires_at: None,
+            body: BodyRef::String(&value),
+            is_plain: false,
+        };
         state.context.store.lock(slot).merge(slot, record);
         hashes.push(state.context.store.key_hash(key));
     }
@@ -751,7 +757,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
         .context
         .store
         .lock(slot)
-        .merge(slot, RecordRef { key: b"\0q", version, expires_at: None, body });
+        .merge(slot, RecordRef { key: b"\0q", version, expires_at: None, body, is_plain: false });
     network.join(other, Arc::new(MockPeer { state: Arc::clone(&replica), damaged: None }));
 
     let handle = handle_beside(Arc::clone(&state), &network);
@@ -793,8 +799,13 @@ async fn a_piggyback_applies_only_the_next_write_of_the_current_term() {
         SlotCopy::IN_SYNC.under(Term { counter: 2, node: 1 });
     let apply = |counter, number: u32| {
         let version = Version { clock: number.into(), ..Version::ZERO };
-        let record =
-            RecordRef { key: b"\0k", version, expires_at: None, body: BodyRef::String(b"v") };
+        let record = RecordRef {
+            key: b"\0k",
+            version,
+            expires_at: None,
+            body: BodyRef::String(b"v"),
+            is_plain: false,
+        };
         let mut write_batch = WriteBatch::of(&Item {
             slot,
             term: Term { counter, node: 1 },

@@ -51,8 +51,13 @@ pub trait Keyspace {
         None
     }
 
-    /// Tells the keyspace which command is about to run. Only keyspace notifications need this.
+    /// Tells the keyspace which command is about to run, as a part of the operation. Keyspace
+    /// notifications and eviction need this.
     fn begins(&mut self, _command: Id) {}
+
+    /// Tells the keyspace that the command's write or reply depends on the old value. It then
+    /// stores no plain string.
+    fn note_dependent(&mut self) {}
 
     /// Counts the hits and misses of a command that is about to run, if the client wants them.
     fn count_lookups(&mut self, _spec: &CommandSpec, _args: &[&[u8]]) {}

@@ -191,9 +191,10 @@ pub mod server {
 
 pub mod store {
     pub use chickadee_store::{
-        Access, DbTotals, Edit, EditOutcome, Edited, EntryRef, EvictionCounts, EvictionSink, Gone,
-        KeyPlace, MemoryKinds, MergeOutcome, Merged, Moment, Pins, Policy, Reads, Remains,
-        RemovedEntry, Shard, ShardGuard, SlotCopy, SlotHeader, Store, StoreOptions, Totals,
+        Access, Content, DbTotals, Edit, EditOutcome, Edited, EntryRef, EvictionCounts,
+        EvictionSink, Gone, KeyPlace, MemoryKinds, MergeOutcome, Merged, Moment, Pins, Policy,
+        Reads, Remains, RemovedEntry, Shard, ShardGuard, SlotCopy, SlotHeader, Store, StoreOptions,
+        Totals,
     };
 }
 

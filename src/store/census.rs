@@ -197,7 +197,7 @@ impl Shard {
     /// the store were full.
     #[doc(hidden)]
     pub fn primary_capacity(&self) -> u64 {
-        let queues = [Queue::Small, Queue::Main, Queue::Retained];
+        let queues = [Queue::Small, Queue::Main, Queue::Recent, Queue::Reused, Queue::Retained];
         let held: usize = queues.map(|queue| self.log.weight(queue)).iter().sum();
         let capacity = u128::from(self.budget.limit()) * held as u128 / self.used().max(1) as u128;
         u64::try_from(capacity).unwrap_or(u64::MAX)

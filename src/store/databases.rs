@@ -33,7 +33,7 @@ impl Shard {
         self.charge();
         if let Some((version, value)) = intent_table {
             let body = value.as_deref().map_or(BodyRef::Tombstone, BodyRef::String);
-            self.merge(slot, RecordRef { key, version, expires_at: None, body });
+            self.merge(slot, RecordRef { key, version, expires_at: None, body, is_plain: false });
         }
         true
     }

@@ -159,7 +159,8 @@ mod tests {
         let key = b"\x03user:1";
         let version = Version { term: 1, clock: 2, origin: 3 };
         let body = BodyRef::String(b"value");
-        let record = RecordRef { key, version, expires_at: Some(WallMillis(5)), body };
+        let record =
+            RecordRef { key, version, expires_at: Some(WallMillis(5)), body, is_plain: false };
         let hash = SEEDS.key_hash(key);
         assert_eq!(hash >> 60, 3);
         assert_eq!(
@@ -186,7 +187,13 @@ mod tests {
     fn a_digest_sees_every_field() {
         let key = b"\0k";
         let version = Version { term: 1, clock: 2, origin: 3 };
-        let record = RecordRef { key, version, expires_at: None, body: BodyRef::String(b"value") };
+        let record = RecordRef {
+            key,
+            version,
+            expires_at: None,
+            body: BodyRef::String(b"value"),
+            is_plain: false,
+        };
         let digest =
             |record: RecordRef<'_>| SEEDS.share(SEEDS.key_hash(record.key), &record).digest;
         let changed = [

@@ -50,6 +50,7 @@ pub enum EditOutcome {
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub(super) kind: Option<Kind>,
+    pub(super) is_plain: bool,
     pub(super) target: Target,
     pub(super) uses: u8,
     pub(super) version: Version,
@@ -61,6 +62,8 @@ pub(super) struct Head {
 struct ExistingEntry<'a> {
     place: &'a KeyPlace,
     handle: Handle,
+    /// Whether the value is a plain string after the edit.
+    stays_plain: bool,
 }
 
 impl Edit<'_> {
@@ -104,13 +107,14 @@ impl Shard {
             BodyRef::Collection(..) | BodyRef::Tombstone => return EditOutcome::Absent,
         };
         let length = edit.length(value.len());
+        let stays_plain = entry.is_plain() && edit.part.is_empty();
+        let existing = ExistingEntry { place, handle: old, stays_plain };
         if !self.log.is_outside(place.stored().len(), length) {
             let value = edit.copy(value);
             let body = BodyRef::String(&value);
-            let existing = ExistingEntry { place, handle: old };
             return self.rewrite(existing, body, expires_at, reserve, stamp);
         }
-        let (target, need) = self.plan_edit(place, old, edit, length);
+        let (target, need) = self.plan_edit(existing, edit, length);
         let uses = entry.uses() + 1;
         if need > 0 && !reserve(self, need) {
             return EditOutcome::Short(need);
@@ -121,7 +125,7 @@ impl Shard {
         self.insert_outside(
             place,
             OutsideValue::Whole(value),
-            Head { kind: None, target, uses, version, expires_at },
+            Head { kind: None, is_plain: stays_plain, target, uses, version, expires_at },
         );
         EditOutcome::Done(base, version)
     }
@@ -143,7 +147,7 @@ impl Shard {
         }
         let entry = self.log.entry(old);
         let Some(kind) = entry.kind() else { return EditOutcome::Absent };
-        let existing = ExistingEntry { place, handle: old };
+        let existing = ExistingEntry { place, handle: old, stays_plain: false };
         if !is_large {
             let base = entry.version();
             let mut scratch = std::mem::take(&mut self.scratch);
@@ -170,7 +174,7 @@ impl Shard {
         change: &mut dyn FnMut(&mut dyn BlocksMut) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> EditOutcome {
-        let ExistingEntry { place, handle: old } = existing;
+        let ExistingEntry { place, handle: old, .. } = existing;
         let (slot, hash) = place.spot();
         let entry = self.log.entry(old);
         let base = entry.version();
@@ -217,11 +221,13 @@ impl Shard {
         };
         let target = Target::End(queue);
         if collection.count() > 1 {
-            let head = Head { kind: Some(kind), target, uses, version, expires_at };
+            let head =
+                Head { kind: Some(kind), is_plain: false, target, uses, version, expires_at };
             self.insert_outside(place, OutsideValue::Blocks(collection), head);
         } else {
             let body = BodyRef::Collection(kind, BlocksRef::One(collection.block(0)));
-            let record = RecordRef { key: place.stored(), version, expires_at, body };
+            let record =
+                RecordRef { key: place.stored(), version, expires_at, body, is_plain: false };
             self.store(&self.plan(slot, hash, None, &record), &record);
             self.log.free_value(OutsideValue::Blocks(collection));
             self.charge();
@@ -238,12 +244,12 @@ impl Shard {
         mut reserve: impl FnMut(&mut Self, usize) -> bool,
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> EditOutcome {
-        let ExistingEntry { place, handle: old } = existing;
+        let ExistingEntry { place, handle: old, stays_plain: is_plain } = existing;
         let slot = place.slot();
         let hash = place.hash();
         let base = self.log.entry(old).version();
         let version = self.stamp_at(place, base, stamp);
-        let record = RecordRef { key: place.stored(), version, expires_at, body };
+        let record = RecordRef { key: place.stored(), version, expires_at, body, is_plain };
         let plan = self.plan(slot, hash, Some(old), &record);
         let need = self.bytes_needed(&plan);
         if need > 0 && !reserve(self, need) {
@@ -270,7 +276,7 @@ impl Shard {
 
     /// Stores an outside value under the key, version and expiry of `record`.
     pub(super) fn adopt(&mut self, slot: Slot, record: &RecordRef<'_>, kept: OutsideValue) {
-        let RecordRef { key, version, expires_at, body } = *record;
+        let RecordRef { key, version, expires_at, body, .. } = *record;
         let place = self.place(slot, db_of(key), key.get(1..).unwrap_or_default());
         let kind = body.kind();
         let shape = self.log.head_shape(kind, version, expires_at, kept.charged());
@@ -280,17 +286,19 @@ impl Shard {
             self.remove_entry(slot, place.hash(), old);
         }
         self.end_span(place.hash());
-        self.insert_outside(&place, kept, Head { kind, target, uses: 0, version, expires_at });
+        let head = Head { kind, is_plain: false, target, uses: 0, version, expires_at };
+        self.insert_outside(&place, kept, head);
     }
 
     /// Appends and indexes the entry of an outside value.
     pub(super) fn insert_outside(&mut self, place: &KeyPlace, kept: OutsideValue, fields: Head) {
         let slot = place.slot();
         let hash = place.hash();
-        let Head { kind, target, uses, version, expires_at } = fields;
+        let Head { kind, is_plain, target, uses, version, expires_at } = fields;
         let length = kept.view().value_len();
         let share = self.seeds.share_with(hash, version, expires_at, Some((kind, length)));
-        let shape = self.log.head_shape(kind, version, expires_at, kept.charged());
+        let shape =
+            self.log.head_shape(kind, version, expires_at, kept.charged()).plain_if(is_plain);
         self.sweep.note(expires_at);
         let db = db_of(place.stored());
         self.header_mut(slot).add(db, &share, shape.charged());
@@ -307,12 +315,12 @@ impl Shard {
     /// bytes that the edit adds.
     fn plan_edit(
         &self,
-        place: &KeyPlace,
-        old: Handle,
+        ExistingEntry { place, handle: old, stays_plain: is_plain }: ExistingEntry<'_>,
         edit: &Edit<'_>,
         length: usize,
     ) -> (Target, usize) {
-        let record = RecordRef { expires_at: edit.expires_at, ..self.log.entry(old).record() };
+        let record =
+            RecordRef { expires_at: edit.expires_at, is_plain, ..self.log.entry(old).record() };
         // Assume the longest entry header, because the version is not known yet.
         let head = Shape::of(&record, 0, false);
         let target = Target::End(self.queue_at(place, Some(old), head));

@@ -11,8 +11,10 @@
 //! The figures are sizes in bytes. A *dead* entry has been removed or replaced, but still takes its
 //! space in the page. The stamp is the version without its clock. It is stored as an index (its
 //! *number*) into the shard's table of [`super::stamps`], or in full if that table had no room for
-//! it. The value's type (0 for a string) is in the upper three bits of the two-byte field that
-//! holds the value's length. A page is walked from its start, so every entry stores its length,
+//! it. The value's type is in the upper three bits of the two-byte field that holds the value's
+//! length: 0 for a plain string, the number of a collection's kind, or 7 for anything else.
+//!
+//! A page is walked from its start, so every entry stores its length,
 //! even a dead one. A large value, or one with a key of more than 255 bytes, is stored *outside* in
 //! a separate allocation ([`super::large_values`]); its entry in the page holds the number of that
 //! allocation, and gives the value its position in the eviction order. Integers are little-endian
@@ -39,6 +41,11 @@ const VALUE_LENGTH_AT: usize = 2;
 const CLOCK_AT: usize = 4;
 /// Bits of the value's length; the bits above hold its type.
 const LENGTH_BITS: u32 = 13;
+/// The type of a plain string.
+const PLAIN_STRING: u8 = 0;
+/// The type of any other string, and of a tombstone.
+const OTHER_STRING: u8 = 7;
+const _: () = assert!(Kind::ALL.len() < OTHER_STRING as usize);
 const CLOCK_LEN: usize = 6;
 const STAMP_AT: usize = CLOCK_AT + CLOCK_LEN;
 /// Bytes of a stamp's number.
@@ -73,7 +80,7 @@ pub(super) const fn charged_for(bytes: usize) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     flags: u8,
-    /// The number of the value's type; 0 for a string.
+    /// The number of the value's type.
     kind: u8,
     key: usize,
     value: usize,
@@ -114,7 +121,8 @@ impl Shape {
             len = head + NUMBER_LEN;
             outside = large_values::charged_for(record);
         }
-        let kind = record.body.kind().map_or(0, Kind::number);
+        let string = if record.is_plain { PLAIN_STRING } else { OTHER_STRING };
+        let kind = record.body.kind().map_or(string, Kind::number);
         Self { flags, kind, key, value, len, outside }
     }
 
@@ -127,8 +135,17 @@ impl Shape {
         outside: usize,
     ) -> Self {
         let flags = OUTSIDE | expiry_flags(expires_at) | if numbered { 0 } else { INLINE_STAMP };
-        let kind = kind.map_or(0, Kind::number);
+        let kind = kind.map_or(OTHER_STRING, Kind::number);
         Self { flags, kind, key: 0, value: 0, len: head_len(flags) + NUMBER_LEN, outside }
+    }
+
+    /// Returns the shape of a plain string with the same layout, if `is_plain` is set.
+    pub(super) const fn plain_if(self, is_plain: bool) -> Self {
+        if is_plain { Self { kind: PLAIN_STRING, ..self } } else { self }
+    }
+
+    pub(super) const fn is_plain(self) -> bool {
+        self.kind == PLAIN_STRING
     }
 
     pub(super) const fn is_outside(self) -> bool {
@@ -206,7 +223,7 @@ pub(super) fn head(
 ) -> RecordRef<'static> {
     let none = BlocksRef::One(&[]);
     let body = kind.map_or(BodyRef::String(&[]), |kind| BodyRef::Collection(kind, none));
-    RecordRef { key: &[], version, expires_at, body }
+    RecordRef { key: &[], version, expires_at, body, is_plain: false }
 }
 
 fn expiry_flags(expires_at: Option<WallMillis>) -> u8 {
@@ -393,7 +410,18 @@ impl<'a> EntryRef<'a> {
     /// Returns the type of the value; `None` for a string or a tombstone.
     #[inline]
     pub fn kind(self) -> Option<Kind> {
-        Kind::numbered(self.bytes[VALUE_LENGTH_AT + 1] >> (LENGTH_BITS - u8::BITS))
+        Kind::numbered(self.type_number())
+    }
+
+    /// Returns whether the value is a plain string: see [`RecordRef::is_plain`].
+    #[inline]
+    pub const fn is_plain(self) -> bool {
+        self.type_number() == PLAIN_STRING
+    }
+
+    #[inline]
+    const fn type_number(self) -> u8 {
+        self.bytes[VALUE_LENGTH_AT + 1] >> (LENGTH_BITS - u8::BITS)
     }
 
     /// Returns the stored key: the database byte and the name.
@@ -412,7 +440,13 @@ impl<'a> EntryRef<'a> {
     pub fn record(self) -> RecordRef<'a> {
         let key = self.key();
         let body = self.body();
-        RecordRef { key, version: self.version(), expires_at: self.expires_at(), body }
+        RecordRef {
+            key,
+            version: self.version(),
+            expires_at: self.expires_at(),
+            body,
+            is_plain: self.is_plain(),
+        }
     }
 
     /// Returns the value or the tombstone. The value may have expired.
@@ -548,6 +582,7 @@ mod tests {
                     Some(kind) => BodyRef::Collection(kind, BlocksRef::One(value)),
                     None => BodyRef::String(value),
                 }),
+                is_plain: value.is_some() && kind == 0 && late,
             };
             let mut stamps = Stamps::default();
             let stamp = stamps.take(Stamp::of(record.version)).unwrap();
@@ -576,7 +611,13 @@ mod tests {
     fn large_values_and_long_keys_are_stored_outside() {
         let long = [1; 256];
         let short = [1; 255];
-        let record = |key, body| RecordRef { key, version: Version::ZERO, expires_at: None, body };
+        let record = |key, body| RecordRef {
+            key,
+            version: Version::ZERO,
+            expires_at: None,
+            body,
+            is_plain: false,
+        };
         for (record, outside) in [
             (record(&short[..], BodyRef::String(b"v")), false),
             (record(&long[..], BodyRef::String(b"v")), true),
@@ -599,6 +640,7 @@ mod tests {
             version: Version::ZERO,
             expires_at: Some(WallMillis(5)),
             body: BodyRef::String(b"v"),
+            is_plain: false,
         };
         let shape = Shape::of(&record, 1 << 10, false);
         let mut page = vec![0; shape.len];

@@ -1,14 +1,16 @@
 //! Eviction within one shard, in bounded steps, by the rules of S3-FIFO (Yang et al., "FIFO queues
 //! are all you need for cache eviction", SOSP 2023). [`super::order`] chooses the shard and queue.
 //!
-//! Entries are stored in fixed-size *pages*, which form FIFO queues: *small* for new entries,
-//! *main* for used ones, *replica* for those whose primary is another node, and *retained* for
-//! those that are exempt from eviction, for example by the policy or a protected key prefix. A
-//! removed entry leaves *dead* bytes in its page. *Garbage* is flushed or dropped data that is not
+//! Entries are stored in fixed-size *pages*, which form FIFO queues: *small* for new plain
+//! strings, *main* for used ones, two *ordered* queues for other values ([`super::seniority`]),
+//! *replica* for entries whose primary is another node, and *retained* for those that are exempt
+//! from eviction, for example by the policy or a protected key prefix.
+//!
+//! A removed entry leaves *dead* bytes in its page. *Garbage* is flushed or dropped data that is not
 //! freed yet.
 //!
 //! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
-//! the same age) at a time, a few entries per step. Entries that were used often enough move to the
+//! the same age) at a time, a few entries per step. Strings that were used often enough move to the
 //! end of the main queue: that takes two uses in a short small queue, and normally one otherwise.
 //! The others are dropped unless they are exempt, and the *ghost queue* remembers the hashes of
 //! their keys. A page is freed when its last entry is gone. If pages are sparse, the sparsest one
@@ -30,12 +32,14 @@ use chickadee_base::types::{BodyRef, RecordRef, Slot};
 
 use super::Policy;
 use super::digest::db_of;
+use super::entry::EntryRef;
 use super::exempt::{Candidate, Exemption, Pins};
 use super::handle::Handle;
-use super::order::{Holes, Scope, Summary, Tally, Task};
+use super::order::{Holes, Scope, Skipped, Summary, Tally, Task};
 use super::pages::Segment;
 use super::queue::{Queue, Target};
 use super::removal::{OnRemoval, Remains, RemovedEntry};
+use super::seniority::WriteTimes;
 use super::shard::Shard;
 use crate::limits::STORE_EVICT_STEP;
 
@@ -94,6 +98,7 @@ pub(super) struct Eviction {
     /// The number of entries in the small and main queues when eviction last chose a victim. It
     /// determines the size of the ghost queue.
     keys: usize,
+    write_times: WriteTimes,
     published: Revision,
     counts: EvictionCounts,
 }
@@ -116,6 +121,7 @@ impl Eviction {
             inherited_pages: 0,
             scattered: 0,
             keys: 0,
+            write_times: WriteTimes::default(),
             published: Revision::default(),
             counts: EvictionCounts::default(),
         }
@@ -374,6 +380,10 @@ impl Shard {
         match self.fate(victim, handle, candidate, step) {
             Fate::Move { target, uses } => {
                 let length = entry.len();
+                let is_plain = entry.is_plain();
+                if target.queue().is_ordered() && !victim.queue.is_ordered() {
+                    self.eviction.write_times.note(entry.version().clock);
+                }
                 if victim.nominates && target == Target::End(Queue::Replica) {
                     step.tally.evicted += entry.charged();
                     self.nominate(slot, hash, handle);
@@ -383,6 +393,9 @@ impl Shard {
                 if self.log.remaining(target) < length {
                     self.log.open(target, Some(victim.segment.position));
                 }
+                if victim.cleans && !is_plain && Queue::EVICTABLE.contains(&victim.queue) {
+                    self.log.postpone_compacted(victim.page);
+                }
                 self.note_queue(slot, target.queue());
                 let moved = self.log.relocate(handle, target, uses);
                 self.replace_handle(slot, hash, handle, moved);
@@ -390,7 +403,7 @@ impl Shard {
                 self.sweep.note(expires_at);
             }
             Fate::Drop { remembered } => {
-                let is_forced = victim.queue == Queue::Main
+                let is_forced = (victim.queue == Queue::Main || victim.queue.is_ordered())
                     && entry.uses() > 0
                     && !entry.is_expired(self.approximate_now());
                 step.tally.evicted += entry.charged();
@@ -489,20 +502,32 @@ impl Shard {
         // A step that evicts entries of replica slots must keep those of primary slots, because its
         // caller may be unable to notify other nodes of an eviction.
         if is_primary && step.scope == Scope::Replicas {
-            let queue = if victim.queue == Queue::Main { Queue::Main } else { Queue::Small };
+            let queue = match victim.queue {
+                _ if !entry.is_plain() => self.ordered_queue_for(entry),
+                Queue::Main => Queue::Main,
+                _ => Queue::Small,
+            };
             return move_to(queue, uses);
         }
-        let next = if is_primary { Queue::Main } else { Queue::Replica };
+        let next = match (is_primary, entry.is_plain()) {
+            (true, true) => Queue::Main,
+            (true, false) => Queue::Reused,
+            (false, _) => Queue::Replica,
+        };
         match self.exemption(candidate, Some(step.pins)) {
             Some(Exemption::Lasting) => return move_to(Queue::Retained, uses),
             Some(Exemption::Temporary) => {
-                step.tally.skipped += entry.charged();
+                let Skipped { ordered, other } = &mut step.tally.skipped;
+                *if victim.queue.is_ordered() { ordered } else { other } += entry.charged() as u64;
                 return move_to(next, uses);
             }
             None if entry.is_expired(self.approximate_now()) => {
                 return Fate::Drop { remembered: false };
             }
             None => {}
+        }
+        if next == Queue::Reused {
+            return self.fate_of_ordered(victim.queue, entry, &mut step.tally);
         }
         let order = self.budget.order();
         if victim.queue == Queue::Small && uses == 1 && order.promotes_early() {
@@ -520,6 +545,26 @@ impl Shard {
         step.tally.copied += entry.len();
         let is_overdue = is_primary && order.aging.is_overdue(victim.segment.position.ticket);
         move_to(next, if is_overdue { 0 } else { uses - 1 })
+    }
+
+    /// Decides about an entry of a primary slot that is neither a plain string nor exempt.
+    fn fate_of_ordered(&self, queue: Queue, entry: EntryRef<'_>, tally: &mut Tally) -> Fate {
+        let (next, uses) = if !queue.is_ordered() {
+            (self.ordered_queue_for(entry), entry.uses())
+        } else if u64::from(entry.uses()) > self.budget.order().disregarded_uses() {
+            // A further round for each use would let it outlast entries that are written later.
+            (Queue::Reused, 0)
+        } else {
+            return Fate::Drop { remembered: false };
+        };
+        tally.copied += entry.len();
+        Fate::Move { target: Target::End(next), uses }
+    }
+
+    /// Returns the ordered queue for an entry that was written while it belonged in another queue.
+    fn ordered_queue_for(&self, entry: EntryRef<'_>) -> Queue {
+        let is_recent = self.eviction.write_times.is_recent(entry.version().clock);
+        if is_recent { Queue::Recent } else { Queue::Reused }
     }
 
     /// Notes that an entry of a slot is appended to a queue.
@@ -634,7 +679,8 @@ impl Shard {
                 let key = key.to_vec();
                 self.remove_entry(slot, hash, handle);
                 let body = BodyRef::Tombstone;
-                let record = RecordRef { key: &key, version, expires_at: None, body };
+                let record =
+                    RecordRef { key: &key, version, expires_at: None, body, is_plain: false };
                 let shape = self.log.shape(&record);
                 let header = &mut self.slots[self.layout.local(slot)].header;
                 header.add(db_of(record.key), &self.seeds.share(hash, &record), shape.charged());

@@ -167,7 +167,10 @@ mod tests {
         let slot = slot_of(b"key");
         let version = Version { clock: 1, ..Version::ZERO };
         let body = BodyRef::String(b"value");
-        store.lock(slot).merge(slot, RecordRef { key: b"\0key", version, expires_at: None, body });
+        store.lock(slot).merge(
+            slot,
+            RecordRef { key: b"\0key", version, expires_at: None, body, is_plain: false },
+        );
         assert_eq!((stale(), store.served_keys()[0].keys, stale()), (1, 0, 0));
         store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         assert_eq!((stale(), store.served_keys()[0].keys, stale()), (1, 1, 0));

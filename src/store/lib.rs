@@ -37,7 +37,7 @@
 //! | databases and flushes | `slot_sums`, `databases` |
 //! | memory layout | `entry`, `handle`, `stamps`, `pages`, `queue`, `large_values`, `blocks`, `slabs` |
 //! | writes | `put`, `edit`, `rename`, `arrival`, `watches` |
-//! | eviction | `budget`, `resize`, `reclaim`, `order`, `aging`, `evict`, `exempt`, `ghost` |
+//! | eviction | `budget`, `resize`, `reclaim`, `order`, `aging`, `seniority`, `evict`, `exempt`, `ghost` |
 //! | eviction among copies | `balance`, `nominations`, `use_counts` |
 //! | other removals | `removal`, `expire`, `tombstones`, `garbage`, `shrink` |
 //! | statistics | `header_sums`, `tally`, `census` |
@@ -78,6 +78,7 @@ mod reclaim;
 mod removal;
 mod rename;
 mod resize;
+mod seniority;
 mod shard;
 mod shrink;
 mod slabs;
@@ -123,7 +124,7 @@ pub use removal::{EvictionSink, Remains, RemovedEntry};
 /// The name under which earlier releases exported [`MergeOutcome`].
 #[doc(hidden)]
 pub use shard::MergeOutcome as Merged;
-pub use shard::{MergeOutcome, Reads, Shard};
+pub use shard::{Content, MergeOutcome, Reads, Shard};
 pub use tally::KeyCount;
 use tally::Occupancy;
 

@@ -2,12 +2,15 @@
 //!
 //! A shard keeps its entries in fixed-size *pages*, which form FIFO queues. Each queue has one
 //! clock for the whole store, which counts the bytes appended to that queue. S3-FIFO puts new
-//! entries of this node's primary slots into a *small* queue, and those that are used again into a
-//! *main* queue. Entries of other slots are in the *replica* queue. A page records its queue's
+//! plain strings of this node's primary slots into a *small* queue, and those that are used again
+//! into a *main* queue. Their other values are in two *ordered* queues, and entries of other slots
+//! in the *replica* queue.
+//!
+//! A page records its queue's
 //! clock as its *ticket*, so older pages have lower tickets. For each queue, every shard publishes
 //! its oldest ticket and its *weight*, the bytes of its entries, so the next page to evict is found
-//! without a lock: [`QueueShare`] and [`Aging`] pick the queue, and the lowest ticket picks the
-//! shard.
+//! without a lock: [`Seniority`], [`QueueShare`] and [`Aging`] pick the queue, and the lowest
+//! ticket picks the shard.
 //!
 //! What a shard has published (its `Summary`) may be about a page out of date. That only guides the
 //! choice: the chosen shard checks under its lock whether it can still do the chosen task. So all
@@ -29,6 +32,7 @@ use chickadee_base::types::queue_share::{QueueShare, Tier};
 use super::aging::Aging;
 use super::nominations::Nominations;
 use super::queue::Queue;
+use super::seniority::{CHECKPOINTS_PER_TURNOVER, Seniority, Tickets, Weights};
 use crate::limits::STORE_SHARDS_MAX;
 
 /// The small queue shrinks to 1/N of the evictable bytes while the debt `Order::spared` exceeds
@@ -43,10 +47,13 @@ const DEBT_PAGES: u64 = 32;
 /// disregards one use of an entry. An entry's *use count* rises when the entry is used, and falls
 /// each time that eviction keeps it.
 const DEBT_PER_USE_MAX: u64 = 32 << 20;
-/// While the weight of the replica queue exceeds N times that of the small and main queues
-/// together, entries of those two queues are evicted only as a last resort. Otherwise the writes of
+/// While the weight of the replica queue exceeds N times that of the other evictable queues
+/// together, entries of those queues are evicted only as a last resort. Otherwise the writes of
 /// other primaries could displace all entries of primary slots.
 const REPLICA_RATIO_MAX: u64 = 8;
+/// The number of passes over a queue after which the use count of every unpinned entry is zero.
+const ROUNDS: u64 = 5;
+const QUEUES: usize = Queue::EVICTABLE.len();
 /// The ticket of an empty queue.
 const NO_TICKET: u64 = u64::MAX;
 
@@ -86,11 +93,20 @@ pub(super) struct Tally {
     pub(super) evicted: usize,
     /// The weight of the entries that are temporarily exempt from eviction (*pinned*), such as the
     /// keys of the operation that needs the memory.
-    pub(super) skipped: usize,
+    pub(super) skipped: Skipped,
     /// The weight of the entries that stay because they were used.
     pub(super) spared: usize,
     /// The bytes that the spared entries take in their pages.
     pub(super) copied: usize,
+}
+
+/// The weight of the pinned entries that a run of eviction has met since it last evicted one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Skipped {
+    /// In the ordered queues.
+    pub(super) ordered: u64,
+    /// In the other queues.
+    pub(super) other: u64,
 }
 
 /// The amount of memory that cleaning (see `Task::Clean`) would free in a shard.
@@ -106,8 +122,8 @@ pub(super) enum Holes {
 /// The eviction state that a shard publishes. The arrays follow [`Queue::EVICTABLE`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Summary {
-    pub(super) tickets: [Option<u64>; 3],
-    pub(super) weights: [usize; 3],
+    pub(super) tickets: [Option<u64>; QUEUES],
+    pub(super) weights: [usize; QUEUES],
     /// An estimate of the bytes that evicting and cleaning everything would free.
     pub(super) reclaimable: usize,
     pub(super) holes: Holes,
@@ -115,12 +131,12 @@ pub(super) struct Summary {
     pub(super) has_inherited: bool,
 }
 
-/// A [`Summary`] in a cache line of its own.
+/// A [`Summary`] in cache lines of its own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct PublishedSummary {
-    tickets: [AtomicU64; 3],
-    weights: [AtomicU64; 3],
+    tickets: [AtomicU64; QUEUES],
+    weights: [AtomicU64; QUEUES],
     reclaimable: AtomicU64,
     has_holes: AtomicBool,
     has_many_holes: AtomicBool,
@@ -151,9 +167,9 @@ impl Oldest {
 /// The summaries of all shards, combined.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
-    oldest: [Oldest; 3],
+    oldest: [Oldest; QUEUES],
     inherited: Oldest,
-    weights: [u64; 3],
+    weights: [u64; QUEUES],
     pub(super) reclaimable: u64,
     with_holes: Option<usize>,
     with_many_holes: Option<usize>,
@@ -164,8 +180,32 @@ impl Survey {
         self.weights[queue.index()]
     }
 
+    const fn ticket(&self, queue: Queue) -> u64 {
+        self.oldest[queue.index()].ticket
+    }
+
+    pub(super) const fn primary_weights(&self) -> Weights {
+        Weights {
+            plain: self.weight(Queue::Small) + self.weight(Queue::Main),
+            ordered: self.weight(Queue::Recent) + self.weight(Queue::Reused),
+        }
+    }
+
     pub(super) const fn primary_weight(&self) -> u64 {
-        self.weight(Queue::Small) + self.weight(Queue::Main)
+        let Weights { plain, ordered } = self.primary_weights();
+        plain + ordered
+    }
+
+    /// Returns the ordered queue that is examined next, unless both are empty or all pinned.
+    fn next_ordered(&self, skipped: u64) -> Option<Queue> {
+        let all = self.primary_weights().ordered;
+        let [recent, reused] = [Queue::Recent, Queue::Reused].map(|queue| self.ticket(queue));
+        // A short recent queue waits, but not for ever behind entries that stay in use.
+        let may_shrink = 2 * self.weight(Queue::Recent) >= all
+            || skipped > self.weight(Queue::Reused)
+            || reused.saturating_sub(recent) > ROUNDS * all;
+        let queue = if recent <= reused && may_shrink { Queue::Recent } else { Queue::Reused };
+        (self.ticket(queue) != NO_TICKET && skipped <= ROUNDS * all).then_some(queue)
     }
 
     /// Returns the bytes of all entries that may be evicted.
@@ -232,18 +272,15 @@ pub(super) struct Order {
     took_inherited: AtomicBool,
     pub(super) share: QueueShare,
     pub(super) aging: Aging,
+    seniority: Seniority,
     page_size: u64,
-    debt_per_use: AtomicU64,
-}
-
-fn debt_per_use(limit: u64) -> u64 {
-    (limit / 2).clamp(1, DEBT_PER_USE_MAX)
+    limit: AtomicU64,
 }
 
 impl Order {
     pub(super) fn new(limit: u64, shards: usize, page_size: usize) -> Self {
         let empty = |_| PublishedSummary {
-            tickets: [NO_TICKET; 3].map(AtomicU64::new),
+            tickets: [NO_TICKET; QUEUES].map(AtomicU64::new),
             ..PublishedSummary::default()
         };
         Self {
@@ -255,23 +292,43 @@ impl Order {
             took_inherited: AtomicBool::new(false),
             share: QueueShare::default(),
             aging: Aging::default(),
+            seniority: Seniority::default(),
             page_size: page_size as u64,
-            debt_per_use: AtomicU64::new(debt_per_use(limit)),
+            limit: AtomicU64::new(limit),
         }
     }
 
     pub(super) fn set_limit(&self, limit: u64) {
-        self.debt_per_use.store(debt_per_use(limit), Relaxed);
+        self.limit.store(limit, Relaxed);
+    }
+
+    fn debt_per_use(&self) -> u64 {
+        (self.limit.load(Relaxed) / 2).clamp(1, DEBT_PER_USE_MAX)
     }
 
     /// Returns the clock of a queue.
     pub(super) fn ticket(&self, queue: Queue) -> u64 {
-        self.clocks[queue.index()].load(Relaxed)
+        self.clocks[queue.clock_index()].load(Relaxed)
     }
 
     /// Advances the clock of a queue, and returns its previous reading.
     pub(super) fn advance(&self, queue: Queue, bytes: usize) -> u64 {
-        self.clocks[queue.index()].fetch_add(bytes as u64, Relaxed)
+        if queue == Queue::Small {
+            self.seniority.note_written(bytes as u64);
+        }
+        self.clocks[queue.clock_index()].fetch_add(bytes as u64, Relaxed)
+    }
+
+    /// Makes the later entries of a queue begin a new segment. Returns a ticket above those of all
+    /// present entries, and not above those of later ones.
+    fn cut(&self, queue: Queue) -> u64 {
+        self.clocks[queue.clock_index()].fetch_add(self.segment_span() + 1, Relaxed) + 1
+    }
+
+    fn cut_all(&self) -> Tickets {
+        let [small, main, ordered] =
+            [Queue::Small, Queue::Main, Queue::Recent].map(|it| self.cut(it));
+        Tickets { small, main, ordered }
     }
 
     /// Returns the range of a queue's clock that one segment covers: twice the bytes that fill one
@@ -290,6 +347,12 @@ impl Order {
         published.has_holes.store(summary.holes != Holes::None, Relaxed);
         published.has_many_holes.store(summary.holes == Holes::Many, Relaxed);
         published.has_inherited.store(summary.has_inherited, Relaxed);
+        if summary.weights[Queue::Recent.index()] + summary.weights[Queue::Reused.index()] > 0 {
+            // The cut of a checkpoint counts as progress too.
+            let interval =
+                self.limit.load(Relaxed) / CHECKPOINTS_PER_TURNOVER + self.segment_span();
+            self.seniority.advance(self.ticket(Queue::Recent), interval, || self.cut_all());
+        }
     }
 
     /// Returns one bit for each shard that has work for [`Task::Resume`].
@@ -309,7 +372,10 @@ impl Order {
     pub(super) fn settle(&self, queue: Queue, tally: Tally) {
         self.spared.settle(tally.spared, tally.evicted);
         self.copied.settle(tally.copied, tally.evicted);
-        if tally.evicted > 0 && queue != Queue::Replica {
+        if queue == Queue::Main {
+            self.seniority.note_spared(tally.spared as u64);
+        }
+        if tally.evicted > 0 && matches!(queue, Queue::Small | Queue::Main) {
             self.share.note_eviction(queue.tier(), tally.evicted as u64);
             self.aging.note_eviction(tally.evicted as u64);
         }
@@ -318,13 +384,13 @@ impl Order {
     /// Returns whether one use promotes an entry of the small queue. The debt keeps a write from
     /// waiting for the promotion of a whole cache that was read once.
     pub(super) fn promotes_early(&self) -> bool {
-        self.share.promotes_early() && self.copied.get() < self.debt_per_use.load(Relaxed) / 2
+        self.share.promotes_early() && self.copied.get() < self.debt_per_use() / 2
     }
 
     /// Returns the use count up to which an entry is not spared. This bounds the search for a
     /// victim when all entries are in use.
     pub(super) fn disregarded_uses(&self) -> u64 {
-        self.copied.get() / self.debt_per_use.load(Relaxed)
+        self.copied.get() / self.debt_per_use()
     }
 
     pub(super) fn survey(&self) -> Survey {
@@ -350,27 +416,21 @@ impl Order {
     }
 
     /// Chooses the next task and its shard; `None` if no shard has anything to clean, or to evict
-    /// within `scope`. `skipped` is the weight of the pinned entries that the caller has
-    /// encountered since its last eviction.
+    /// within `scope`.
     pub(super) fn choose(
         &self,
         scope: Scope,
-        skipped: u64,
+        skipped: Skipped,
         nominations: &Nominations,
     ) -> Option<(usize, Task)> {
-        /// The number of passes over a queue after which the use count of every unpinned entry is
-        /// zero.
-        const ROUNDS: u64 = 5;
         let survey = self.survey();
         let clean = |shard: Option<usize>| shard.map(|shard| (shard, Task::Clean));
         let evict = || match scope {
-            Scope::Replicas if skipped > ROUNDS * survey.weight(Queue::Replica) => None,
+            Scope::Replicas if skipped.other > ROUNDS * survey.weight(Queue::Replica) => None,
             Scope::Replicas => survey.evict(Queue::Replica),
             Scope::Primary | Scope::LastResort => {
                 let is_spared = scope == Scope::Primary && survey.is_displaced();
-                let is_exhausted = skipped > ROUNDS * survey.primary_weight();
-                let own = self.choose_queue(&survey, skipped);
-                let own = own.filter(|_| !is_spared && !is_exhausted);
+                let own = self.choose_queue(&survey, skipped).filter(|_| !is_spared);
                 survey.nominate(nominations).or_else(|| self.alternate(&survey, own))
             }
         };
@@ -384,23 +444,50 @@ impl Order {
         survey.with_many_holes.or(survey.with_holes).map(|shard| (shard, Task::Clean))
     }
 
+    /// Chooses among the queues of primary slots.
+    fn choose_queue(&self, survey: &Survey, skipped: Skipped) -> Option<(usize, Task)> {
+        let weights = survey.primary_weights();
+        let plain = self.choose_plain(survey, skipped.other);
+        let plain = plain.filter(|_| skipped.other <= ROUNDS * weights.plain);
+        let Some(queue) = survey.next_ordered(skipped.ordered) else { return plain };
+        let ordered = survey.evict(queue);
+        if survey.inherited.shard.is_some() {
+            // Inherited entries may be older. But if hardly any is a plain string, a write must
+            // not wait until all of them have changed their queue.
+            let is_urgent = self.disregarded_uses() > 0 && weights.ordered > weights.plain;
+            return plain.or(ordered.filter(|_| is_urgent));
+        }
+        self.seniority
+            .forget_before(survey.ticket(Queue::Recent).min(survey.ticket(Queue::Reused)));
+        let Some(older) = self.seniority.due(survey.ticket(queue), weights, || self.cut_all())
+        else {
+            return plain.or(ordered);
+        };
+        let senior = if survey.ticket(Queue::Small) < older.small {
+            survey.evict(Queue::Small)
+        } else if survey.ticket(Queue::Main) < older.main {
+            // Few ordered entries are no reason to let a scan flush the main queue.
+            survey.evict(Queue::Main).filter(|_| weights.are_ordered_abundant())
+        } else {
+            ordered
+        };
+        senior.or(plain).or(ordered)
+    }
+
     /// Chooses between the small and the main queue.
-    fn choose_queue(&self, survey: &Survey, skipped: u64) -> Option<(usize, Task)> {
+    fn choose_plain(&self, survey: &Survey, skipped: u64) -> Option<(usize, Task)> {
         let small = survey.weight(Queue::Small);
-        let all = survey.primary_weight();
+        let all = survey.primary_weights().plain;
         if survey.inherited.shard.is_some() {
             // The unused entries among the inherited ones must go before any of the main queue.
             return survey.evict(Queue::Small).filter(|_| small * SMALL_DIVISOR_IN_DEBT >= all);
         }
         let main = survey.weight(Queue::Main);
-        // The jump of the clock makes later entries begin a new segment.
-        self.aging.advance(all, || {
-            self.clocks[Queue::Main.index()].fetch_add(self.segment_span() + 1, Relaxed) + 1
-        });
+        self.aging.advance(all, || self.cut(Queue::Main));
         let tier = self.share.choose([small, main]);
         let debt = self.spared.get();
         // Overdue entries that are in use free nothing, so they are examined a few at a time.
-        let ages = debt == 0 && self.aging.is_overdue(survey.oldest[Queue::Main.index()].ticket);
+        let ages = debt == 0 && self.aging.is_overdue(survey.ticket(Queue::Main));
         let is_in_debt = debt > DEBT_PAGES * self.page_size;
         let small_first = tier == Tier::Small && !ages
             || is_in_debt && small * SMALL_DIVISOR_IN_DEBT >= all

@@ -139,8 +139,10 @@ impl Shard {
 
     /// Chooses the queue of a record. There is one queue for tombstones, one for entries with a
     /// lasting exemption from eviction (by the eviction policy, by a protected prefix, or as an
-    /// intent table), and one for entries of slots for which this node is not the primary. Any
-    /// other entry goes to one of S3-FIFO's two queues, small and main. It stays in the one that
+    /// intent table), and one for entries of slots for which this node is not the primary. Of
+    /// the rest, all but plain strings go to the recent queue.
+    ///
+    /// A plain string goes to one of S3-FIFO's two queues, small and main. It stays in the one that
     /// holds the key's old entry. Otherwise it goes to the main queue if the small queue has
     /// recently evicted its key, and to the small queue if not. Readmitting the victims of the main
     /// queue would let a loop over too many keys evict each of them just before its use.
@@ -159,6 +161,9 @@ impl Shard {
         }
         if !self.header(candidate.slot).copy.is_primary() {
             return Queue::Replica;
+        }
+        if !shape.is_plain() {
+            return Queue::Recent;
         }
         match old.map(|handle| self.log.queue_of(handle)) {
             Some(queue @ (Queue::Small | Queue::Main)) => queue,

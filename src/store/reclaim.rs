@@ -10,7 +10,7 @@ use std::sync::TryLockError;
 use super::evict::Step;
 use super::exempt::Pins;
 use super::nominations::NomineeBatch;
-use super::order::{Scope, Task};
+use super::order::{Scope, Skipped, Task};
 use super::queue::Queue;
 use super::removal::EvictionSink;
 use super::{ShardGuard, Store};
@@ -30,8 +30,7 @@ struct Pass<'a> {
     scope: Scope,
     pins: &'a Pins,
     sink: &'a mut dyn EvictionSink,
-    /// The bytes of the pinned entries encountered since the last eviction.
-    skipped: u64,
+    skipped: Skipped,
 }
 
 impl<'a> Pass<'a> {
@@ -41,7 +40,7 @@ impl<'a> Pass<'a> {
         pins: &'a Pins,
         sink: &'a mut dyn EvictionSink,
     ) -> Self {
-        Self { store, scope, pins, sink, skipped: 0 }
+        Self { store, scope, pins, sink, skipped: Skipped { ordered: 0, other: 0 } }
     }
 
     /// Takes steps until `is_done`. Returns `true` then, or `false` if the pass runs out of things
@@ -85,8 +84,11 @@ impl<'a> Pass<'a> {
         let mut step = Step::new(self.scope, self.pins);
         shard.step(task, &mut step, &mut |gone| sink.evicted(gone));
         sink.flush(&shard);
-        self.skipped =
-            if step.tally.evicted > 0 { 0 } else { self.skipped + step.tally.skipped as u64 };
+        self.skipped.ordered += step.tally.skipped.ordered;
+        self.skipped.other += step.tally.skipped.other;
+        if step.tally.evicted > 0 {
+            self.skipped = Skipped::default();
+        }
     }
 }
 

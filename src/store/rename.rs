@@ -34,7 +34,8 @@ impl Shard {
             let expires_at = entry.expires_at();
             let shape = self.log.head_shape(kind, version, expires_at, 0);
             let target = Target::End(self.queue_at(to, Some(source), shape));
-            let head = Head { kind, target, uses: entry.uses() + 1, version, expires_at };
+            let head =
+                Head { kind, is_plain: false, target, uses: entry.uses() + 1, version, expires_at };
             let Some(mut value) = self.take_value(slot, from.hash(), source) else {
                 return EditOutcome::Absent;
             };
@@ -47,10 +48,22 @@ impl Shard {
             self.insert_outside(to, value, head);
         } else {
             let Some(copy) = entry.record().to_record() else { return EditOutcome::Absent };
-            self.merge(slot, RecordRef { key: to.stored(), version, ..copy.as_ref() });
+            self.merge(
+                slot,
+                RecordRef { key: to.stored(), version, is_plain: false, ..copy.as_ref() },
+            );
         }
         let body = BodyRef::Tombstone;
-        self.merge(slot, RecordRef { key: from.stored(), version: base, expires_at: None, body });
+        self.merge(
+            slot,
+            RecordRef {
+                key: from.stored(),
+                version: base,
+                expires_at: None,
+                body,
+                is_plain: false,
+            },
+        );
         EditOutcome::Done(base, version)
     }
 

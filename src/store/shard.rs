@@ -54,6 +54,17 @@ pub enum MergeOutcome {
     Lacks,
 }
 
+/// What a write stores: a record without its key and version.
+#[derive(Clone, Copy, Debug)]
+pub struct Content<'a> {
+    /// The value or tombstone.
+    pub body: BodyRef<'a>,
+    /// The expiry; `None` if the key does not expire.
+    pub expires_at: Option<WallMillis>,
+    /// See [`RecordRef::is_plain`].
+    pub is_plain: bool,
+}
+
 /// Read counts by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reads {
@@ -282,7 +293,7 @@ impl Shard {
     pub fn write(
         &mut self,
         place: &KeyPlace,
-        (body, expires_at): (BodyRef<'_>, Option<WallMillis>),
+        Content { body, expires_at, is_plain }: Content<'_>,
         reserve: impl FnOnce(&mut Self, usize),
         stamp: impl FnOnce(&mut Self, Version) -> Version,
     ) -> Version {
@@ -293,8 +304,13 @@ impl Shard {
         let entry = old.map(|handle| self.log.entry(handle));
         let stored = entry.map_or(Version::ZERO, EntryRef::version);
         let old_expiry = entry.and_then(EntryRef::expires_at);
-        let record =
-            RecordRef { key, version: self.stamp_at(place, stored, stamp), expires_at, body };
+        let record = RecordRef {
+            key,
+            version: self.stamp_at(place, stored, stamp),
+            expires_at,
+            body,
+            is_plain,
+        };
         if old_expiry.is_some_and(|at| at < self.approximate_now()) {
             self.replaced_expired += 1;
         }
@@ -424,7 +440,7 @@ impl Shard {
 
     /// Returns an upper bound of the bytes that writing `bytes` bytes of records adds.
     pub fn room_for_bytes(&self, bytes: usize) -> usize {
-        let queues = [Queue::Tombstones, Queue::Main, Queue::Small];
+        let queues = [Queue::Tombstones, Queue::Main, Queue::Small, Queue::Recent];
         let retains = self.policy != Policy::Evict || !self.protected.is_empty();
         let fits = |queue: &Queue| self.log.remaining(Target::End(*queue)) >= bytes;
         if self.log.is_inside(bytes)

@@ -8,7 +8,7 @@ use chickadee_base::types::Slot;
 use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
 use chickadee_base::types::queue_share::PROMOTING_USES;
 
-use super::entry::EntryRef;
+use super::entry::{EntryRef, USES_MAX};
 use super::exempt::{Candidate, Pins};
 use super::handle::Handle;
 use super::queue::Queue;
@@ -32,13 +32,23 @@ impl Shard {
         {
             return false;
         }
-        let is_in_main = self.log.queue_of(handle) == Queue::Main;
+        let queue = self.log.queue_of(handle);
+        let is_in_main = queue == Queue::Main;
+        let is_plain = entry.is_plain();
         let uses = entry.uses();
-        let is_unused = !is_in_main && uses < PROMOTING_USES;
+        let is_unused = if is_plain {
+            !is_in_main && uses < PROMOTING_USES
+        } else {
+            queue == Queue::Reused && uses == 0
+        };
         if is_unused {
             self.count_keys();
-            self.evict_entry(slot, hash, handle, true, &mut |gone| sink.evicted(gone));
+            self.evict_entry(slot, hash, handle, is_plain, &mut |gone| sink.evicted(gone));
             sink.flush(self);
+        } else if !is_plain && queue == Queue::Reused {
+            self.log.set_uses(handle, self.ordered_uses().min(uses - 1));
+        } else if !is_plain {
+            self.move_entry(slot, hash, handle, Queue::Reused, self.ordered_uses());
         } else if !is_in_main {
             self.move_entry(slot, hash, handle, Queue::Main, uses - 1);
         } else if uses > 0 {
@@ -50,6 +60,14 @@ impl Shard {
         self.drop_empty_victim();
         self.charge();
         is_unused
+    }
+
+    /// Returns the use count of an ordered entry after its first nomination. A replica nominates in
+    /// the order of the writes, so the entry must survive as many nominations as any older one.
+    /// That is costly where most entries are ordered, and few strings are there to outlast.
+    fn ordered_uses(&self) -> u8 {
+        let weights = self.budget.order().survey().primary_weights();
+        if weights.ordered > 3 * weights.plain { 1 } else { USES_MAX }
     }
 
     /// Removes a nominee that its primary no longer has, unless it has changed or this node has
@@ -83,7 +101,8 @@ impl Shard {
             let uses = match self.log.queue_of(handle) {
                 // The next primary must promote the entry again.
                 Queue::Main => PROMOTING_USES + entry.uses().min(1),
-                Queue::Small | Queue::Replica => entry.uses(),
+                Queue::Reused => entry.uses().max(1),
+                Queue::Small | Queue::Replica | Queue::Recent => entry.uses(),
                 Queue::Retained | Queue::Tombstones => 0,
             };
             if uses > 0 {

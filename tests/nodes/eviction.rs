@@ -5,7 +5,7 @@
 use std::io::Write as _;
 use std::ops::Range;
 
-use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::resp::{Client, Reply, bulk, commands, ok};
 use crate::support::{Cluster, Node, wait_for};
 
 /// Sets keys of 5,000 bytes, with an expiry if `ttl` is given. Returns how many were accepted.
@@ -302,4 +302,40 @@ fn a_full_node_expires_fields_and_lets_a_script_catch_its_refusal() {
         assert_eq!(client.run(&["EXISTS", key]), Reply::Int(0));
     }
     assert_eq!(["LLEN", "TTL"].map(|it| client.run(&[it, "q"])), [496, -1].map(Reply::Int));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn jobs_and_locks_outlast_older_pages_after_a_restart_and_a_failover() {
+    let mut cluster = Cluster::started(2, &["memory.limit=8MiB"]);
+    let mut client = cluster.client(0);
+    assert_eq!(fill(&mut client, "old:", 0..2_000, None), 2_000);
+    let units = [
+        "hset|job:0:#|mail|ada",
+        "set|job:1:#|owner|nx|ex|600",
+        "incr|job:2:#",
+        "multi;set|job:3:#|mail;exec",
+    ];
+    for (unit, number) in units.iter().flat_map(|unit| (0..30).map(move |it| (unit, it))) {
+        let replies = client.pipeline(&commands(&unit.replace('#', &number.to_string())));
+        assert!(!replies.iter().any(Reply::is_error), "{unit}: {replies:?}");
+    }
+    let check = |client: &mut Client, stage: &str| {
+        assert_eq!(fill(client, stage, 0..2_000, None), 2_000);
+        let kept = [0, 1, 2, 3].map(|unit| count(client, &format!("job:{unit}:"), 0..30));
+        assert_eq!(kept, [30; 4], "{stage}");
+    };
+    check(&mut client, "running");
+    for node in &mut cluster.nodes {
+        assert_eq!(node.terminate(), Some(0));
+    }
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_settled(2);
+    check(&mut cluster.client(0), "restarted");
+    cluster.nodes[0].kill();
+    let mut client = cluster.client(1);
+    wait_for("the other node serves all slots", || {
+        (0..50).all(|it| client.run(&["SET", &it.to_string(), "v"]) == ok()).then_some(())
+    });
+    check(&mut client, "alone");
 }

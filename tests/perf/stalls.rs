@@ -18,7 +18,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use chickadee::ring::slot_of;
-use chickadee::store::{Moment, Pins, Policy, Remains, Shard, Store, StoreOptions};
+use chickadee::store::{Content, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions};
 use chickadee::types::{
     BLOCK, BlocksRef, BodyRef, ByteSize, Db, Kind, NodeId, Slot, Version, WallMillis,
 };
@@ -103,7 +103,12 @@ fn put(store: &Store, name: &str, clock: u64, body: BodyRef<'_>, expires_at: Opt
     let make_room = |shard: &mut Shard, need| {
         let _made = shard.reserve(need);
     };
-    shard.write(&place, (body, expires_at), make_room, |_, _| version);
+    shard.write(
+        &place,
+        Content { body, expires_at, is_plain: !body.is_tombstone() },
+        make_room,
+        |_, _| version,
+    );
 }
 
 /// Returns a pseudo-random number (`SplitMix64`).

@@ -11,7 +11,7 @@ use std::hint::black_box;
 
 use chickadee::ring::slot_of;
 use chickadee::store::{
-    Access, KeyPlace, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions,
+    Access, Content, KeyPlace, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions,
 };
 use chickadee::types::{BodyRef, ByteSize, Db, NodeId, Slot, Version, WallMillis};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
@@ -53,7 +53,8 @@ fn write(store: &Store, number: u64, clock: u64, expires_at: Option<WallMillis>)
         let fits = shard.reserve(need);
         assert!(fits, "a small entry finds room");
     };
-    shard.write(&place, (BodyRef::String(&VALUE), expires_at), make_room, |_, _| version);
+    let content = Content { body: BodyRef::String(&VALUE), expires_at, is_plain: true };
+    shard.write(&place, content, make_room, |_, _| version);
 }
 
 fn is_hit(store: &Store, place: &KeyPlace) -> bool {

@@ -90,6 +90,10 @@ pub struct RecordRef<'a> {
     pub expires_at: Option<WallMillis>,
     /// The value or tombstone.
     pub body: BodyRef<'a>,
+    /// Whether the value is a *plain string*: one that a command such as `SET` has stored
+    /// unconditionally, outside any script or transaction. Only such a value, which is probably a
+    /// cached copy, may be evicted before older ones.
+    pub is_plain: bool,
 }
 
 impl RecordRef<'_> {
@@ -104,6 +108,7 @@ impl RecordRef<'_> {
                 BodyRef::Collection(kind, blocks) => Body::Collection(kind, blocks.into()),
                 BodyRef::Tombstone => Body::Tombstone,
             },
+            is_plain: self.is_plain,
         })
     }
 }
@@ -125,7 +130,7 @@ impl<'a> PartRef<'a> {
     /// has this version accepts it.
     pub const fn naming(record: RecordRef<'a>) -> Self {
         Self {
-            record: RecordRef { body: BodyRef::Tombstone, ..record },
+            record: RecordRef { body: BodyRef::Tombstone, is_plain: false, ..record },
             first: u32::MAX,
             is_last: true,
         }
@@ -175,6 +180,8 @@ pub struct Record {
     pub expires_at: Option<WallMillis>,
     /// The value or tombstone.
     pub body: Body,
+    /// See [`RecordRef::is_plain`].
+    pub is_plain: bool,
 }
 
 impl Record {
@@ -185,6 +192,7 @@ impl Record {
             version: self.version,
             expires_at: self.expires_at,
             body: self.body.as_ref(),
+            is_plain: self.is_plain,
         }
     }
 }

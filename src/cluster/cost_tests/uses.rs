@@ -1,10 +1,12 @@
 //! Every command on keys counts as a use of a key that it finds, unless it only describes the key.
+//! Only some commands store plain strings, which eviction may take before older keys.
 
 use std::collections::BTreeSet;
 
 use chickadee_base::types::{Db, Key};
 use chickadee_command::Runs;
 use chickadee_command::table::ROWS;
+use chickadee_store::EntryRef;
 
 use super::table::lines;
 use super::*;
@@ -83,6 +85,13 @@ const DESCRIPTIONS: &str = "
 const REMOVALS: &str = "del $k; unlink $k; getdel $k; move $k 1";
 
 impl Cluster {
+    /// Examines the entry of the key `$name` at a node.
+    fn inspect<T>(&self, node: usize, name: &str, read: fn(&EntryRef<'_>) -> T) -> T {
+        let key = Key::new(Db::default(), format!("{}{name}", self.tags[0]).as_bytes());
+        let slot = slot_of(key.name());
+        read(&self.nodes[node].state.context.store.lock(slot).find(slot, key.stored()).expect(name))
+    }
+
     /// Returns the uses that a command adds to a new key at its primary.
     async fn added_uses(&self, create: &str, line: &str) -> u8 {
         let name = line.replace([' ', '$'], "");
@@ -131,5 +140,48 @@ async fn a_change_counts_once_and_a_description_never() {
         for line in lines(text) {
             assert_eq!(cluster.added_uses("set $k 1", line).await, expected, "{line}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_under_key_locks_counts_as_a_use() {
+    let cluster = Cluster::new();
+    let reads = "
+        eval_ro return(redis.call('get',KEYS[1])) 2 $k %k
+        eval_ro return(redis.call('strlen',KEYS[1])) 2 $k %k
+        eval return(redis.call('get',KEYS[1])) 2 $k %k; lcs $k %k; mget $k %k; copy $k %k";
+    for (number, line) in lines(reads).enumerate() {
+        let line = line.replace("$k", &format!("$k{number}"));
+        cluster.prepare(&format!("set $k{number} 1")).await;
+        let reply = cluster.call(0, &cluster.words(&line, Way::TwoSlots)).await;
+        assert!(!reply.starts_with(b"-"), "{line}: {reply:?}");
+        assert!(cluster.inspect(1, &format!("k{number}"), |it| it.uses()) > 0, "{line}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_unconditional_string_is_plain_at_both_copies() {
+    let cluster = Cluster::new();
+    let plain = "
+        set $k 1; set $k 1 ex 9; set $k 1 keepttl; setex $k 9 1; psetex $k 9000 1; mset $k 1
+        msetex 1 $k 1 ex 9; set $k #1 + expire $k 9; incr $k + set $k 1";
+    let others = "
+        set $k 1 nx; set $k 1 + set $k 1 xx; set $k 1 get; set $k 1 + set $k 2 ifeq 1; setnx $k 1
+        getset $k 1; msetnx $k 1; msetex 1 $k 1 nx; incr $k; set $k 1 + incr $k; incrbyfloat $k 1
+        append $k 1; set $k #1 + append $k 1; setrange $k 0 1; setbit $k 0 1; pfadd $k a
+        set $k #1 nx + expire $k 9; set $kk 1 + rename $kk $k; set $kk #1 + rename $kk $k
+        set $kk 1 + copy $kk $k; hset $k a 1; rpush $k a; sadd $k a; zadd $k 1 a; xadd $k * a b
+        eval return(redis.call('set',KEYS[1],1)) 1 $k
+        eval return(redis.call('mset',KEYS[1],1,KEYS[2],1)) 2 $k %k";
+    let cases = lines(plain).map(|it| (it, true)).chain(lines(others).map(|it| (it, false)));
+    for (number, (case, is_plain)) in cases.enumerate() {
+        for line in case.replace("$k", &format!("${number}k")).split(" + ") {
+            cluster.call(0, &cluster.words(line, Way::TwoSlots)).await;
+        }
+        // The reply of a transaction may precede its last writes.
+        cluster.run(&format!("persist ${number}k"), Way::Direct).await;
+        let found =
+            [1, 2].map(|node| cluster.inspect(node, &format!("{number}k"), |it| it.is_plain()));
+        assert_eq!(found, [is_plain; 2], "{case}");
     }
 }

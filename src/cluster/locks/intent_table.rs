@@ -58,7 +58,16 @@ pub(crate) fn raise_version(shard: &mut Shard, slot: Slot, now: WallMillis) {
     let version = Version { term: term.counter, clock, origin: term.node };
     let intent_table = value(shard, slot).map(<[u8]>::to_vec);
     let body = intent_table.as_deref().map_or(BodyRef::Tombstone, BodyRef::String);
-    shard.merge(slot, RecordRef { key: &intent_table_key(slot), version, expires_at: None, body });
+    shard.merge(
+        slot,
+        RecordRef {
+            key: &intent_table_key(slot),
+            version,
+            expires_at: None,
+            body,
+            is_plain: false,
+        },
+    );
 }
 
 /// Returns the value that a transaction has read and modifies, if it is still stored.
@@ -102,6 +111,7 @@ impl KeyLocks {
                 version: Version { clock, ..floor },
                 expires_at: None,
                 body: BodyRef::String(&intent_table),
+                is_plain: false,
             };
             shard.merge(slot, record);
             write_batch.put(&Item { slot, term, op: ReplicationOp::Record(record) });

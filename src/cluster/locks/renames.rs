@@ -188,5 +188,5 @@ fn inline_where(shard: &mut Shard, slot: Slot, is_at_risk: &dyn Fn([&[u8]; 2]) -
     }
     let body = BodyRef::String(&encode_intent_table(&records));
     shard.remove(slot, key, version);
-    shard.merge(slot, RecordRef { key, version, expires_at: None, body });
+    shard.merge(slot, RecordRef { key, version, expires_at: None, body, is_plain: false });
 }

@@ -243,7 +243,10 @@ mod tests {
         let slot = slot_of(b"h");
         let mut shard = state.context.store.lock(slot);
         shard.header_mut(slot).copy = SlotCopy::PRIMARY;
-        shard.merge(slot, RecordRef { key: b"\0h", version, expires_at: None, body });
+        shard.merge(
+            slot,
+            RecordRef { key: b"\0h", version, expires_at: None, body, is_plain: false },
+        );
         drop(shard);
 
         state.observers.ends.find_timed_hashes(

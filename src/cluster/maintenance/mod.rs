@@ -267,7 +267,7 @@ mod tests {
         let version = Version { clock: 1, ..Version::ZERO };
         let body = BodyRef::String(b"v");
         let expires_at = Some(WallMillis(state.wall().0 - 1));
-        let record = RecordRef { key: b"\0k", version, expires_at, body };
+        let record = RecordRef { key: b"\0k", version, expires_at, body, is_plain: false };
         state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         state.context.store.lock(slot).merge(slot, record);
         state.roles.reports().changed();
@@ -290,7 +290,13 @@ mod tests {
             let clock = hlc::reading_at(WallMillis(state.wall().0 - 11_000));
             for key in keys {
                 let version = Version { clock, ..Version::ZERO };
-                let record = RecordRef { key, version, expires_at: None, body: BodyRef::Tombstone };
+                let record = RecordRef {
+                    key,
+                    version,
+                    expires_at: None,
+                    body: BodyRef::Tombstone,
+                    is_plain: false,
+                };
                 state.context.store.lock(slot).merge(slot, record);
             }
             let handle = handle_beside(Arc::clone(&state), &MemoryNetwork::new());

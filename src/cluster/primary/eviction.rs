@@ -343,7 +343,7 @@ mod tests {
             let slot = chickadee_base::ring::slot_of(&key[1..]);
             let version = Version { clock, ..Version::ZERO };
             let body = BodyRef::String(&[7; 300]);
-            let record = RecordRef { key: &key, version, expires_at: None, body };
+            let record = RecordRef { key: &key, version, expires_at: None, body, is_plain: false };
             state.context.store.lock(slot).merge(slot, record);
         }
         assert!(!state.context.store.is_far_over());
@@ -376,7 +376,13 @@ mod tests {
         let [base, version] = [1, 2].map(|clock| Version { clock, ..Version::ZERO });
         let value = vec![7; 2 << 20];
         let expires_at = None;
-        let record = RecordRef { key, version: base, expires_at, body: BodyRef::String(&value) };
+        let record = RecordRef {
+            key,
+            version: base,
+            expires_at,
+            body: BodyRef::String(&value),
+            is_plain: false,
+        };
         let change = ChangeRef { key, base, version, expires_at, at: 0, part: b"x" };
         let mut write_batch = WriteBatch::default();
         for op in [ReplicationOp::Record(record), ReplicationOp::Changed(change)] {

@@ -30,11 +30,13 @@ pub(crate) fn declared_keys(whole: Step<'_, '_>) -> (WantedKeys, LockMode) {
             keys.insert(Key::new(step.db, name), false);
             continue;
         }
-        if step.spec.is_write() && !is_read_only(step.spec) {
+        let writes = step.spec.is_write() && !is_read_only(step.spec);
+        if writes {
             mode = LockMode::Exclusive;
         }
+        // Only a key whose value is wanted counts as used.
         let replaces = step.spec.id.has(Property::RemovesKeys)
-            || step.spec.is_write() && parse::is_repeatable(step.spec, step.args);
+            || writes && parse::is_repeatable(step.spec, step.args);
         for name in parse::keys(step.spec, step.args) {
             keys.insert(Key::new(step.db, name), !replaces);
         }

@@ -54,7 +54,13 @@ impl Loaded {
 /// retired could return from a copy that missed the deletion.
 const fn watermark_record(intent_table_key: &[u8], clock: u64) -> RecordRef<'_> {
     let version = Version { clock, ..Version::ZERO };
-    RecordRef { key: intent_table_key, version, expires_at: None, body: BodyRef::Tombstone }
+    RecordRef {
+        key: intent_table_key,
+        version,
+        expires_at: None,
+        body: BodyRef::Tombstone,
+        is_plain: false,
+    }
 }
 
 impl Recovery {

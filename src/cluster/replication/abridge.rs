@@ -219,7 +219,13 @@ mod tests {
 
         let version = Version { term: 1, clock: 5, origin: 0 };
         let body = BodyRef::String(VALUE);
-        let op = ReplicationOp::Record(RecordRef { key: b"\0a", version, expires_at: None, body });
+        let op = ReplicationOp::Record(RecordRef {
+            key: b"\0a",
+            version,
+            expires_at: None,
+            body,
+            is_plain: false,
+        });
         let mut write_batch =
             WriteBatch::of(&Item { slot, term: Term { counter: 1, node: 0 }, op });
         let view = primary.view();

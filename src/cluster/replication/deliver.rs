@@ -353,7 +353,13 @@ mod tests {
 
     fn record(key: &'static [u8], clock: u64, value: &'static [u8]) -> ReplicationOp<'static> {
         let body = BodyRef::String(value);
-        ReplicationOp::Record(RecordRef { key, version: version(clock), expires_at: None, body })
+        ReplicationOp::Record(RecordRef {
+            key,
+            version: version(clock),
+            expires_at: None,
+            body,
+            is_plain: false,
+        })
     }
 
     fn append(key: &'static [u8], clock: u64, at: usize) -> ReplicationOp<'static> {
@@ -439,7 +445,8 @@ mod tests {
         store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         let has_key_after = |body, number: u32| {
             let version = version(number.into());
-            let record = RecordRef { key: b"\0a", version, expires_at: None, body };
+            let record =
+                RecordRef { key: b"\0a", version, expires_at: None, body, is_plain: false };
             let mut batch = write_batch(slot, &[ReplicationOp::Record(record)]);
             put_number(&mut batch, 0, number);
             replica.replication.apply_batch(NodeId(1), &batch);

@@ -292,7 +292,8 @@ mod tests {
         for slot in [kept, begun, in_sync] {
             let version = Version { term: 1, clock: 5, origin: 1 };
             let body = BodyRef::String(b"value");
-            let record = RecordRef { key: b"\0key", version, expires_at: None, body };
+            let record =
+                RecordRef { key: b"\0key", version, expires_at: None, body, is_plain: false };
             store.lock(slot).merge(slot, record);
         }
         store.lock(kept).header_mut(kept).copy.keep_from_before(7);

@@ -154,6 +154,9 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
     if options.condition.is_some() {
         call.keyspace.begins(Id::SetNx);
     }
+    if options.answer_old {
+        call.keyspace.note_dependent();
+    }
     let refused = match options.condition {
         Some(Condition::Absent) => old.is_some(),
         Some(Condition::Present) => old.is_none(),
@@ -305,6 +308,9 @@ pub(super) fn mset_ex(call: &mut Call<'_, '_>) -> CommandResult {
         let must_exist = condition == Condition::Present;
         pairs.iter().all(|[key, _]| call.keyspace.peek_part(key, NO_BYTES).is_some() == must_exist)
     });
+    if options.condition.is_some() {
+        call.keyspace.note_dependent();
+    }
     if is_met {
         for [key, value] in pairs {
             let old = if options.keep_ttl { call.keyspace.peek_part(key, NO_BYTES) } else { None };

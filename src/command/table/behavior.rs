@@ -29,6 +29,9 @@ pub enum Property {
     // The effect on values.
     /// Replaces the whole value of its only key, so the old value counts as free memory.
     ReplacesValue,
+    /// Stores plain strings, which may be evicted before older keys, unless it has a condition or
+    /// is part of a script or a transaction.
+    StoresPlain,
     /// Removes its keys whatever their values, so a transaction does not fetch those.
     RemovesKeys,
     /// Removes as much as it adds, so it may briefly exceed the memory limit.

@@ -263,15 +263,15 @@ commands! {
         [Plain],
         String "1.0.0" "Reads a string; null if the key is missing" takes "key";
     2 Set "set" -3, Slot(string::set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [Plain, NeverSlow, ReplacesValue, CarriedOver, ReportsExpiry],
+        => Set [Plain, NeverSlow, ReplacesValue, StoresPlain, CarriedOver, ReportsExpiry],
         String "1.0.0" "Writes a string, optionally under a condition or with an expiry"
         takes "key value [NX|XX|IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest] [GET] [EX \
                seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]";
     3 SetEx "setex" 4, Slot(string::set_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [NeverSlow, ReplacesValue, CarriedOver, ReportsExpiry],
+        => Set [NeverSlow, ReplacesValue, StoresPlain, CarriedOver, ReportsExpiry],
         String "2.0.0" "Writes a string that lives for the given seconds" takes "key seconds value";
     4 PSetEx "psetex" 4, Slot(string::pset_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [NeverSlow, ReplacesValue, CarriedOver, ReportsExpiry],
+        => Set [NeverSlow, ReplacesValue, StoresPlain, CarriedOver, ReportsExpiry],
         String "2.6.0" "Writes a string that lives for the given milliseconds"
         takes "key milliseconds value";
     5 SetNx "setnx" 3, Slot(string::set_nx), one OW_INSERT, WRITE | DENYOOM | FAST | STRING
@@ -325,7 +325,7 @@ commands! {
         takes "key..."
         ["request_policy:multi_shard"];
     20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [NeverSlow, CarriedOver],
+        => Set [NeverSlow, StoresPlain, CarriedOver],
         String "1.0.1" "Writes several strings, atomically within each slot" takes "<key value>..."
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
     21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING
@@ -334,7 +334,7 @@ commands! {
         takes "<key value>..."
         ["request_policy:multi_shard", "response_policy:agg_min"];
     1040 MSetEx "msetex" -4, Slot(string::mset_ex), counted_pairs OW_UPDATE, WRITE | DENYOOM | MOVABLE_KEYS | STRING
-        => Set [NeverSlow, ReportsExpiry],
+        => Set [NeverSlow, StoresPlain, ReportsExpiry],
         String "8.4.0" "Writes several strings under one condition and with one expiry"
         takes "numkeys <key value>... [NX|XX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT \
                unix-milliseconds|KEEPTTL]"

@@ -150,7 +150,16 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         ReplicationOp::Changed(ChangeRef { key, base, version, expires_at, at, part }) => {
             out.put_slice(&base.to_bytes());
             out.put_u32_le(u32::try_from(at).unwrap_or(u32::MAX));
-            put_record(out, RecordRef { key, version, expires_at, body: BodyRef::String(part) });
+            put_record(
+                out,
+                RecordRef {
+                    key,
+                    version,
+                    expires_at,
+                    body: BodyRef::String(part),
+                    is_plain: false,
+                },
+            );
         }
         ReplicationOp::Part(PartRef { record, first, is_last }) => {
             out.put_u32_le(first);
@@ -311,7 +320,7 @@ fn read<'a, T>(
 fn read_change<'a>(reader: &mut Reader<'a>) -> Result<ChangeRef<'a>, DecodeError> {
     let base = reader.version()?;
     let at = reader.u32()?;
-    let RecordRef { key, version, expires_at, body } = reader.record()?;
+    let RecordRef { key, version, expires_at, body, .. } = reader.record()?;
     let BodyRef::String(part) = body else { return Err(DecodeError::Range) };
     // Bound the offset, because the replica pads the value up to it. A small message must not cause
     // an allocation that exceeds the size of the largest message.
@@ -399,6 +408,7 @@ mod tests {
                 version,
                 expires_at: None,
                 body: BodyRef::String(b"value"),
+                is_plain: false,
             }),
             ReplicationOp::Changed(ChangeRef {
                 key: b"\0key",
@@ -414,6 +424,7 @@ mod tests {
                 version,
                 expires_at: None,
                 body: BodyRef::Tombstone,
+                is_plain: false,
             })),
             ReplicationOp::Absent { hash: 12, version },
             ReplicationOp::Floor { db: None, version },

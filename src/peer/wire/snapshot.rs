@@ -6,9 +6,10 @@
 //! ```
 //! `version 12` is the record's `Version`, in 12 bytes. The expiry is present only if the kind says
 //! so, and a tombstone has no value length and no value. All integers are little-endian. The kinds
-//! are 1 for a string, 2 for a string with an expiry, and 3 for a tombstone. The kind of a
-//! collection is 16 times its type number, plus 1 if it has an expiry. A collection's value is a
-//! sequence of length-prefixed blocks.
+//! are 1 for a string, 2 for a string with an expiry, and 3 for a tombstone. A plain string
+//! ([`RecordRef::is_plain`]) has 4 instead, or 5 with an expiry. The kind of a collection is 16
+//! times its type number, plus 1 if it has an expiry. A collection's value is a sequence of
+//! length-prefixed blocks.
 //!
 //! If a later release adds a type, it must use an unused type number up to 15, and the same layout.
 //! The new type's value may be any bytes. A reader that does not know the type can then skip the
@@ -23,6 +24,8 @@ use thiserror::Error;
 const STRING: u8 = 1;
 const STRING_EXPIRING: u8 = 2;
 const TOMBSTONE: u8 = 3;
+const PLAIN: u8 = 4;
+const PLAIN_EXPIRING: u8 = 5;
 /// The bit offset of a collection's type number within the kind byte.
 const TYPE_SHIFT: u32 = 4;
 
@@ -45,6 +48,10 @@ pub enum DecodeError {
 pub fn put_record(out: &mut Vec<u8>, record: RecordRef<'_>) {
     let (kind, expires_at, value) = match (record.body, record.expires_at) {
         (BodyRef::Tombstone, _) => (TOMBSTONE, None, None),
+        (BodyRef::String(value), None) if record.is_plain => (PLAIN, None, Some(value)),
+        (BodyRef::String(value), expiry) if record.is_plain => {
+            (PLAIN_EXPIRING, expiry, Some(value))
+        }
         (BodyRef::String(value), None) => (STRING, None, Some(value)),
         (BodyRef::String(value), expiry) => (STRING_EXPIRING, expiry, Some(value)),
         (BodyRef::Collection(kind, _), expiry) => {
@@ -173,8 +180,8 @@ impl<'a> Reader<'a> {
         let other = Kind::numbered(kind >> TYPE_SHIFT);
         let expires = kind & !(u8::MAX << TYPE_SHIFT);
         let expires_at = match (kind, other) {
-            (STRING_EXPIRING, _) => Some(WallMillis(self.u64()?)),
-            (STRING | TOMBSTONE, _) => None,
+            (STRING_EXPIRING | PLAIN_EXPIRING, _) => Some(WallMillis(self.u64()?)),
+            (STRING | PLAIN | TOMBSTONE, _) => None,
             (_, Some(_)) if expires == 0 => None,
             (_, Some(_)) if expires == 1 => Some(WallMillis(self.u64()?)),
             (unknown, _) => return Err(DecodeError::Kind(unknown)),
@@ -195,7 +202,8 @@ impl<'a> Reader<'a> {
             }
             (_, None) => BodyRef::String(self.bytes()?),
         };
-        Ok(RecordRef { key, version, expires_at, body })
+        let is_plain = matches!(kind, PLAIN | PLAIN_EXPIRING);
+        Ok(RecordRef { key, version, expires_at, body, is_plain })
     }
 }
 
@@ -213,13 +221,15 @@ mod tests {
             value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..200)),
             expires in proptest::option::of(any::<u64>()),
             (term, clock, origin) in (any::<u16>(), 0u64..1 << 48, any::<u32>()),
+            is_plain: bool,
         ) {
             let mut stored = vec![3];
             stored.extend_from_slice(&key);
             let body = value.as_deref().map_or(BodyRef::Tombstone, BodyRef::String);
             let expires_at = value.as_ref().and(expires).map(WallMillis);
-            let record =
-                RecordRef { key: &stored, version: Version { term, clock, origin }, expires_at, body };
+            let version = Version { term, clock, origin };
+            let is_plain = is_plain && value.is_some();
+            let record = RecordRef { key: &stored, version, expires_at, body, is_plain };
             let mut bytes = Vec::new();
             put_record(&mut bytes, record);
             let mut reader = Reader::new(&bytes);
@@ -240,7 +250,13 @@ mod tests {
     #[test]
     fn a_record_of_a_later_type_is_skipped() {
         let body = BodyRef::String(b"value");
-        let known = RecordRef { key: b"\0key", version: Version::MAX, expires_at: None, body };
+        let known = RecordRef {
+            key: b"\0key",
+            version: Version::MAX,
+            expires_at: None,
+            body,
+            is_plain: false,
+        };
         for (kind, expires_at) in [(0x60, None), (0xf1, Some(WallMillis(9)))] {
             let mut bytes = Vec::new();
             put_record(&mut bytes, RecordRef { expires_at, ..known });
@@ -249,7 +265,7 @@ mod tests {
             let mut reader = Reader::new(&bytes);
             assert_eq!(reader.record_or_skip(), Ok(None));
             assert_eq!(reader.record_or_skip(), Ok(Some(known)));
-            for layout_unknown in [0, 4, 0x12, 0x62] {
+            for layout_unknown in [0, 6, 0x12, 0x62] {
                 bytes[0] = layout_unknown;
                 let read = Reader::new(&bytes).record_or_skip();
                 assert_eq!(read, Err(DecodeError::Kind(layout_unknown)));
@@ -267,6 +283,7 @@ mod tests {
                 version: Version { term: 2, clock: 0x0605_0403_0201, origin: 7 },
                 expires_at: Some(WallMillis(9)),
                 body: BodyRef::String(b"v"),
+                is_plain: false,
             },
         );
         assert_eq!(

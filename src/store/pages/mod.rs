@@ -2,8 +2,10 @@
 //! pages of one shard.
 //!
 //! ```text
-//!   small       ▢▢▢▢▣      new entries of primary slots        the last page of a queue is
-//!   main        ▢▢▢▢▢▢▢▣   used entries of primary slots       open: entries are appended to it
+//!   small       ▢▢▢▢▣      new plain strings of primary slots  the last page of a queue is
+//!   main        ▢▢▢▢▢▢▢▣   used plain strings                  open: entries are appended to it
+//!   recent      ▢▢▣        other values of primary slots
+//!   reused      ▢▣         such values that were used
 //!   replica     ▢▢▢▢▢▣     entries whose primary is another node
 //!   retained    ▢▢▣        entries that are exempt from eviction
 //!   tombstones  ▢▣         never evicted

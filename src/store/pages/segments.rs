@@ -71,8 +71,9 @@ impl Log {
     /// Records the age of an entry that was just appended. `weight` is the bytes charged for it,
     /// including a value that is stored outside the page.
     pub(super) fn record_age(&mut self, handle: Handle, target: Target, weight: usize) {
-        let Target::End(queue @ (Queue::Small | Queue::Main | Queue::Replica)) = target else {
-            return;
+        let queue = match target {
+            Target::Compacted(_) | Target::End(Queue::Retained | Queue::Tombstones) => return,
+            Target::End(queue) => queue,
         };
         let ticket = self.order.ticket(queue);
         let Segments { first, later } = &mut self.pages[handle.page() as usize].segments;
@@ -130,6 +131,23 @@ impl Log {
             position: Position { index, ticket: first.ticket },
             start: first.offset,
             end: later.first().map(|next| next.offset),
+        }
+    }
+
+    /// Moves the open compacted page of a queue back, so that the entries that it receives from the
+    /// page `cleaned` do not count as older than they are.
+    pub(crate) fn postpone_compacted(&mut self, cleaned: u32) {
+        let queue = self.queue_of_page(cleaned);
+        let Some(number) = self.open_page(Target::Compacted(queue)) else { return };
+        let Segments { first, later } = &self.pages[cleaned as usize].segments;
+        let ticket = later.last().unwrap_or(first).ticket;
+        let own = &mut self.pages[number as usize].segments.first.ticket;
+        if *own < ticket {
+            *own = ticket;
+            let order = &mut self.queues[queue.index()];
+            order.retain(|page| *page != number);
+            let is_older = |page: &u32| self.pages[*page as usize].segments.first.ticket <= ticket;
+            order.insert(order.partition_point(is_older), number);
         }
     }
 

@@ -21,7 +21,10 @@ fn put_value(store: &Store, name: &str, length: usize) {
     let version = Version { clock: 1, ..Version::ZERO };
     let body = BodyRef::String(&vec![7; length]);
     let slot = test_slot_of(name.as_bytes());
-    store.lock(slot).put(slot, RecordRef { key: key.stored(), version, expires_at: None, body });
+    store.lock(slot).put(
+        slot,
+        RecordRef { key: key.stored(), version, expires_at: None, body, is_plain: false },
+    );
 }
 
 #[test]

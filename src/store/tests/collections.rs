@@ -46,7 +46,7 @@ proptest! {
         let mut model = OwnBlocks::default();
         HashMut::new(&mut model, 0, WallMillis(0)).put(b"first", b"");
         let body = Body::Collection(Kind::Hash, model.clone());
-        let first = Record { key: key.clone(), version: version(1), expires_at: None, body };
+        let first = Record { key: key.clone(), version: version(1), expires_at: None, body, is_plain: false };
         for store in &stores {
             store.lock(of).put(of, first.as_ref());
         }
@@ -108,7 +108,7 @@ fn large(key: &Key, clock: u64, fields: u32) -> Record {
             .put(format!("field:{number}").as_bytes(), &[b'v'; 20]);
     }
     let body = Body::Collection(Kind::Hash, blocks);
-    Record { key: key.clone(), version: version(clock), expires_at: None, body }
+    Record { key: key.clone(), version: version(clock), expires_at: None, body, is_plain: false }
 }
 
 #[test]
@@ -181,7 +181,8 @@ fn damaged_changes_take_no_memory() {
 /// Merges one part of a hash that is transferred in parts. The part is the single block `block`.
 fn merge_part(shard: &mut Shard, clock: u64, first: u32, is_last: bool, block: &[u8]) -> bool {
     let body = BodyRef::Collection(Kind::Hash, BlocksRef::One(block));
-    let record = RecordRef { key: b"\0k", version: version(clock), expires_at: None, body };
+    let record =
+        RecordRef { key: b"\0k", version: version(clock), expires_at: None, body, is_plain: false };
     shard.merge_part(slot(77), &PartRef { record, first, is_last }, WallMillis(0))
 }
 

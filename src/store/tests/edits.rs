@@ -29,6 +29,7 @@ proptest! {
         for store in &stores {
             store.lock(of).put(of, whole.as_ref());
         }
+        let mut is_plain = true;
         for (clock, (place, length, expires_at, only_expiry)) in (2u64..).zip(edits) {
             let at = model.len() * place / 100;
             let part = vec![u8::try_from(clock).unwrap(); if only_expiry { 0 } else { length }];
@@ -55,6 +56,7 @@ proptest! {
             };
             prop_assert_eq!(edited, EditOutcome::Done(base, version));
             if !part.is_empty() {
+                is_plain = false;
                 model.resize(model.len().max(at + part.len()), 0);
                 model[at..at + part.len()].copy_from_slice(&part);
             }
@@ -67,6 +69,7 @@ proptest! {
                 let record = shard.find(of, key.stored()).unwrap().record();
                 prop_assert_eq!(record.body, BodyRef::String(&model));
                 prop_assert_eq!((record.version, record.expires_at), (version, expires_at));
+                prop_assert_eq!(record.is_plain, is_plain);
             }
         }
     }

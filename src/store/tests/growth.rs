@@ -43,7 +43,13 @@ fn grow(copies: &[Store; 2], kind: Kind, names: Range<u64>, items: u32) {
         let mut blocks = OwnBlocks::default();
         add_item(kind, &mut blocks, 0);
         let body = Body::Collection(kind, blocks);
-        let first = Record { key: key.clone(), version: version(1), expires_at: None, body };
+        let first = Record {
+            key: key.clone(),
+            version: version(1),
+            expires_at: None,
+            body,
+            is_plain: false,
+        };
         primary.put(of, first.as_ref());
         replica.put(of, first.as_ref());
     }

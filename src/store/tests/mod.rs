@@ -13,6 +13,7 @@ mod order;
 mod parts;
 mod policy;
 mod renames;
+mod seniority;
 mod shifts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,13 @@ impl Shard {
     /// caller has reserved the memory.
     fn put(&mut self, slot: Slot, record: RecordRef<'_>) {
         let place = self.place_of(slot, record.key);
-        self.write(&place, (record.body, record.expires_at), |_, _| {}, |_, _| record.version);
+        let RecordRef { body, expires_at, is_plain, .. } = record;
+        self.write(
+            &place,
+            Content { body, expires_at, is_plain },
+            |_, _| {},
+            |_, _| record.version,
+        );
     }
 
     fn read(&mut self, slot: Slot, key: &Key, now: WallMillis) -> Option<EntryRef<'_>> {
@@ -100,11 +107,12 @@ fn value(key: &Key, version: Version, expires_at: Option<u64>) -> Record {
         version,
         expires_at: expires_at.map(WallMillis),
         body: Body::String(vec![byte; length].into()),
+        is_plain: version.clock.is_multiple_of(2),
     }
 }
 
 fn tombstone(key: &Key, version: Version) -> Record {
-    Record { key: key.clone(), version, expires_at: None, body: Body::Tombstone }
+    Record { key: key.clone(), version, expires_at: None, body: Body::Tombstone, is_plain: false }
 }
 
 fn sized(key: &Key, clock: u64, length: usize) -> Record {
@@ -113,6 +121,7 @@ fn sized(key: &Key, clock: u64, length: usize) -> Record {
         version: version(clock),
         expires_at: None,
         body: Body::String(vec![7; length].into()),
+        is_plain: true,
     }
 }
 
@@ -524,7 +533,7 @@ fn a_merged_tombstone_shows_that_a_slot_has_had_an_intent_table() {
     assert!(!shard.header(of).has_had_intent_table());
     let key = &chickadee_base::types::intent_table_key(of);
     let body = BodyRef::Tombstone;
-    let record = RecordRef { key, version: version(2), expires_at: None, body };
+    let record = RecordRef { key, version: version(2), expires_at: None, body, is_plain: false };
     assert_eq!(shard.merge(of, record), MergeOutcome::Applied);
     assert!(shard.header(of).has_had_intent_table() && !shard.header(of).has_intent_table());
 }

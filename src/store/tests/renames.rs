@@ -51,7 +51,7 @@ fn rename(renamed: &mut Shard, copied: &mut Shard, of: Slot, keys: [&Key; 2], ve
     let outcomes = [(); 2].map(|()| renamed.merge_rename(of, &rename));
     let Some(source) = source else { return assert_eq!(outcomes, [MergeOutcome::Lacks; 2]) };
     assert_eq!(outcomes, [MergeOutcome::Applied, MergeOutcome::Equal]);
-    copied.merge(of, RecordRef { key: to.stored(), version, ..source.as_ref() });
+    copied.merge(of, RecordRef { key: to.stored(), version, is_plain: false, ..source.as_ref() });
     copied.merge(of, tombstone(from, base).as_ref());
 }
 
@@ -73,7 +73,9 @@ proptest! {
                 match step.clone() {
                     Step::Put(key, body, expiry) => {
                         let expires_at = expiry.map(WallMillis);
-                        shard.merge(of, Record { key, version, expires_at, body }.as_ref());
+                        let is_plain = matches!(body, Body::String(_));
+                        let record = Record { key, version, expires_at, body, is_plain };
+                        shard.merge(of, record.as_ref());
                     }
                     Step::Append(key) => {
                         let place = shard.place_of(of, key.stored());

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`setting`], [`value`] | one row of the table, and the types of values |
 //! | [`settings`] | the table, which defines every setting once |
+//! | [`spelling`] | splits lists, and refuses prefixes and paths that were probably meant otherwise |
 //! | [`load`](mod@load) | builds a [`Config`] from a file, the environment and flags |
 //! | `relations` | checks the rules between settings |
 //! | `embedded`, `validate` | load and check the settings of an embedded node |

@@ -37,7 +37,13 @@ fn version(clock: u64) -> Version {
 /// Returns a record whose `key` begins with its database.
 fn string<'a>(key: &'a str, value: &'a str, clock: u64) -> RecordRef<'a> {
     let body = BodyRef::String(value.as_bytes());
-    RecordRef { key: key.as_bytes(), version: version(clock), expires_at: None, body }
+    RecordRef {
+        key: key.as_bytes(),
+        version: version(clock),
+        expires_at: None,
+        body,
+        is_plain: false,
+    }
 }
 
 /// Returns a piece as a node saves it at the time `at`. A floor is a database and a clock.

@@ -38,7 +38,7 @@ use chickadee_command::{
 use chickadee_peer::quarantine::thread::{Stage, begin_stage};
 use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
-use chickadee_store::{Edit, EditOutcome, EntryRef, KeyPlace, Shard};
+use chickadee_store::{Content, Edit, EditOutcome, EntryRef, KeyPlace, Shard};
 use uses::PendingUse;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -81,6 +81,8 @@ pub(crate) struct SlotKeyspace<'a> {
     db: Db,
     /// The command that runs.
     command: Id,
+    /// Whether that command is the whole operation, and has no condition.
+    is_simple: bool,
     /// The tag of the client that sent the command, if that client uses client-side caching. The
     /// command's key events carry the tag.
     writer: Option<WriterTag>,
@@ -133,6 +135,7 @@ impl<'a> SlotKeyspace<'a> {
             wants_lookup: operation.context.wants_lookup,
             db,
             command,
+            is_simple: true,
             ..Self::of_slot(primary, shard, slot_op.slot, now)
         }
     }
@@ -158,6 +161,7 @@ impl<'a> SlotKeyspace<'a> {
             slot,
             db: Db::default(),
             command: Id::Exec,
+            is_simple: false,
             writer: None,
             wants_lookup: false,
             lookups: Lookups::default(),
@@ -353,8 +357,11 @@ impl<'a> SlotKeyspace<'a> {
         let make_room = |shard: &mut Shard, need| {
             let _reserved = shard.reserve(need);
         };
-        let version = self.shard.write(&place, (body, expires_at), make_room, stamp);
-        let record = RecordRef { key: place.stored(), version, expires_at, body };
+        let is_plain =
+            self.is_simple && self.command.has(Property::StoresPlain) && !body.is_tombstone();
+        let content = Content { body, expires_at, is_plain };
+        let version = self.shard.write(&place, content, make_room, stamp);
+        let record = RecordRef { key: place.stored(), version, expires_at, body, is_plain };
         self.record_write(ReplicationOp::Record(record), body.len());
     }
 
@@ -368,8 +375,10 @@ impl<'a> SlotKeyspace<'a> {
             let _may_pass_the_limit = shard.reserve(need);
         };
         let stamp = self.stamp();
-        let version = self.shard.write(&place, (body, None), reserve, stamp);
-        let record = RecordRef { key: place.stored(), version, expires_at: None, body };
+        let content = Content { body, expires_at: None, is_plain: false };
+        let version = self.shard.write(&place, content, reserve, stamp);
+        let record =
+            RecordRef { key: place.stored(), version, expires_at: None, body, is_plain: false };
         self.record_write(ReplicationOp::Record(record), body.len());
     }
 
@@ -556,6 +565,11 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn begins(&mut self, command: Id) {
         self.command = command;
+        self.is_simple = false;
+    }
+
+    fn note_dependent(&mut self) {
+        self.is_simple = false;
     }
 
     #[inline(never)]

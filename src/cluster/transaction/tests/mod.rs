@@ -560,6 +560,7 @@ async fn an_intent_outranks_an_unacknowledged_write_of_a_deposed_primary() {
             version: Version { clock: base.clock + 1, ..base },
             expires_at: None,
             body: BodyRef::String(b"unacknowledged"),
+            is_plain: false,
         };
         store(PARTICIPANT + TO_REPLICA).merge(slot, unacknowledged);
         cluster.set_primary(PARTICIPANT, PARTICIPANT, 2);
@@ -594,7 +595,10 @@ async fn an_intent_replaces_a_later_write_of_a_deposed_primary() {
         let mut shard = cluster.nodes[PARTICIPANT].state.context.store.lock(slot);
         let version = Version { term: 1, clock: shard.header(slot).newest_clock() + 1, origin: 9 };
         let body = BodyRef::String(b"unacknowledged");
-        shard.merge(slot, RecordRef { key: key.stored(), version, expires_at: None, body });
+        shard.merge(
+            slot,
+            RecordRef { key: key.stored(), version, expires_at: None, body, is_plain: false },
+        );
     }
     assert!(cluster.has_values(["1", "1"]).await);
 }

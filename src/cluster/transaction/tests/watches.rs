@@ -159,8 +159,13 @@ async fn a_value_that_a_repair_has_brought_is_a_change() {
     let slot = cluster.slot(PARTICIPANT);
     let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
     let version = Version { term: 2, ..watched[0].seen.version };
-    let record =
-        RecordRef { key: key.stored(), version, expires_at: None, body: BodyRef::String(b"v") };
+    let record = RecordRef {
+        key: key.stored(),
+        version,
+        expires_at: None,
+        body: BodyRef::String(b"v"),
+        is_plain: false,
+    };
     for node in [PARTICIPANT, PARTICIPANT + TO_REPLICA] {
         cluster.nodes[node].state.context.store.lock(slot).merge(slot, record);
     }

@@ -24,7 +24,7 @@ const EXPIRY: Option<WallMillis> = Some(WallMillis(0x4142_4344_4546));
 const BLOCKS: BlocksRef<'static> = BlocksRef::Encoded(b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three");
 
 fn record(body: BodyRef<'static>, expires_at: Option<WallMillis>) -> RecordRef<'static> {
-    RecordRef { key: b"\x03key", version: VERSION, expires_at, body }
+    RecordRef { key: b"\x03key", version: VERSION, expires_at, body, is_plain: false }
 }
 
 fn item(op: ReplicationOp<'static>) -> Item<'static> {
