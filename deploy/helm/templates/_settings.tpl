@@ -68,7 +68,15 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
     {{- else if not (has $key (regexFindAll "\\S+" ($.Files.Get "files/settings.txt") -1)) -}}
       {{- fail (printf "settings.%s is not a setting: see src/manual/settings.md" $key) -}}
     {{- else if kindIs "slice" $value -}}
-      {{- $value = join "," $value -}}
+      {{- $isSimple := true -}}
+      {{- range $item := $value -}}
+        {{- if not (kindIs "string" $item) -}}
+          {{- fail (printf "settings.%s has the item %s, which YAML has not read as a text: put it in quotes" $key (toJson $item)) -}}
+        {{- end -}}
+        {{- $isSimple = and $isSimple (regexMatch "^\\S+$" $item) -}}
+      {{- end -}}
+      {{- /* Only quotes show the node that an item is empty, or has a space on purpose. */ -}}
+      {{- $value = ternary (join "," $value) (toJson $value) $isSimple -}}
     {{- else if not (kindIs "string" $value) -}}
       {{- $value = toJson $value -}}
     {{- end -}}

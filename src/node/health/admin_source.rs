@@ -14,6 +14,7 @@ use chickadee_overview::differing_members;
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::quic::PeerStats;
 use chickadee_system::config::seed_address;
+use chickadee_system::config::spelling::exact_prefixes;
 use chickadee_system::runtime::tasks::{BoxFuture, Executor};
 use chickadee_usage::Audience;
 use tokio::sync::watch;
@@ -48,7 +49,8 @@ impl NodeState {
             hosts: AllowedHosts::new(self.own_names()),
             connections: self.descriptors.admin,
         };
-        self.cluster_state.configure_usage(executor.clone(), &self.config.metric_prefixes);
+        self.cluster_state
+            .configure_usage(executor.clone(), &exact_prefixes(&self.config.metric_prefixes));
         self.spawn_overview(executor);
         if let Some(bound) = bound {
             bound.serve(served, &self.listeners.admin, executor);

@@ -24,6 +24,7 @@ use chickadee_peer::wire::message::{Request, Response};
 use chickadee_peer::{Caller, Directory};
 use chickadee_store::limits::STORE_SHARDS_MAX;
 use chickadee_store::{Store, StoreOptions};
+use chickadee_system::config::spelling::exact_prefixes;
 use chickadee_system::config::{Config, MinorityPolicy, seed_address};
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::clock::{SharedClock, SteadyClock};
@@ -421,7 +422,9 @@ impl Bootstrap {
             hash_seed: seed.rotate_left(32),
             slot_of: chickadee_base::ring::slot_of,
         })
-        .protecting(self.config.protected_prefixes.iter().map(|prefix| prefix.as_bytes().to_vec()));
+        .protecting(
+            exact_prefixes(&self.config.protected_prefixes).into_iter().map(String::into_bytes),
+        );
         // Start above every timestamp of earlier runs, even if the wall clock was set back since.
         for index in 0..store.shards() {
             *store.lock_shard(index).clock_mut() = Hlc::starting_above(self.file.clock_high);

@@ -13,6 +13,7 @@ use chickadee_base::resp::errors;
 use chickadee_cluster::{ClientRequest, ClusterHandle, Port};
 use chickadee_peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
 use chickadee_store::Policy;
+use chickadee_system::config::spelling::exact_prefixes;
 use chickadee_system::config::tunables::{self, Tunables};
 use chickadee_system::config::{Config, MemoryPolicy};
 use chickadee_system::runtime::tasks::{BoxFuture, lock};
@@ -77,7 +78,7 @@ impl Sources {
 }
 
 fn protected_prefixes(config: &Config) -> Arc<[Vec<u8>]> {
-    config.protected_prefixes.iter().map(|prefix| prefix.as_bytes().to_vec()).collect()
+    exact_prefixes(&config.protected_prefixes).into_iter().map(String::into_bytes).collect()
 }
 
 pub(crate) const fn store_policy(policy: MemoryPolicy) -> Policy {

@@ -61,6 +61,8 @@ variables override the file, and the file overrides the defaults. An unknown nam
 Numbers and booleans may be bare or quoted, and quoted words are case-insensitive. Durations are written
 `250ms`, `5s`, `10m`, `1h30m`, and sizes `512MiB`, `4Gi`, `4gb`, all in powers of 1024. A path may
 begin with `~/` for `HOME`, unless the working folder has a folder named `~`, which is then used.
+A list is written `a,b` or `[\"a\", \"b\"]` in any source. A prefix or path that looks like a mistake, such as one with
+quotes, a comment or a wildcard, is refused. To use it anyway, write it as in `literal(odd; prefix)`.
 All settings take effect when the node starts. Those marked *reloads* also
 take effect on `chickadee reload` or SIGHUP (`systemctl reload`). Those marked *cluster fact* apply only when a
 cluster is formed; afterwards the cluster's own value applies.
@@ -199,15 +201,14 @@ impl Shown<'_> {
     fn line(&self, f: &mut fmt::Formatter<'_>, row: &Setting) -> fmt::Result {
         let (_, name) = row.parts();
         let value = row.show(&self.loaded.config);
+        let texts = row.spell(&self.loaded.config).unwrap_or_default();
+        let parts = texts.iter().map(|text| quoted(text)).collect::<Vec<_>>().join(", ");
         match row.kind {
             _ if value.is_empty() && !row.default.is_empty() => write!(f, "{name} = []")?,
             _ if value.is_empty() => write!(f, "# {name} is not set")?,
             Kind::Count { .. } | Kind::Switch => write!(f, "{name} = {value}")?,
-            Kind::Addresses | Kind::Seeds | Kind::Hosts | Kind::Prefixes => {
-                let parts: Vec<String> = value.split(',').map(quoted).collect();
-                write!(f, "{name} = [{}]", parts.join(", "))?;
-            }
-            _ => write!(f, "{name} = {}", quoted(&value))?,
+            kind if kind.is_list() => write!(f, "{name} = [{parts}]")?,
+            _ => write!(f, "{name} = {parts}")?,
         }
         if self.origins {
             write!(f, "  # {}", self.loaded.origin(row.key))?;

@@ -36,6 +36,10 @@ pub fn parse(text: &str) -> Result<Targets, String> {
     // Of two directives for the same target, the later one wins.
     let mut directives = vec![LevelFilter::INFO.to_string()];
     for directive in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let target = directive.split('=').next().unwrap_or_default().trim();
+        if target.contains(|it: char| it.is_whitespace() || matches!(it, ';' | '#' | '"' | '\'')) {
+            return Err(wrong(&"separate its parts with commas"));
+        }
         directives.push(match (directive.rsplit_once('='), level(directive)) {
             (Some((target, word)), _) => {
                 let level = level(word.trim()).ok_or_else(|| unknown(word))?;

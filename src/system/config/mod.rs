@@ -52,6 +52,7 @@ pub mod network;
 mod relations;
 pub mod setting;
 pub mod settings;
+pub mod spelling;
 pub mod tunables;
 mod validate;
 pub mod value;

@@ -3,7 +3,7 @@
 use chickadee_base::types::{ByteSize, HostPort};
 
 use crate::config::value::{Kind, Raw, Value};
-use crate::config::{Config, keys};
+use crate::config::{Config, keys, spelling};
 
 /// When a changed setting takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,30 @@ impl Setting {
             }
             (parsed, _) => parsed,
         }
+    }
+
+    /// Adds the probable cause to the reason `why` a value is invalid.
+    pub(super) fn explain(&self, raw: &Raw, why: String) -> String {
+        let mut items = raw.0.iter().flat_map(|text| spelling::items(text));
+        match items.find_map(|item| spelling::remnant(&item.text)) {
+            Some(cause) if !matches!(self.kind, Kind::Path | Kind::Prefixes) => {
+                format!("{why}; {cause}")
+            }
+            _ => why,
+        }
+    }
+
+    /// Returns the texts that set its value in `config`; `None` if it is not set.
+    pub(super) fn spell(&self, config: &Config) -> Option<Vec<String>> {
+        Some(match (self.get)(config) {
+            Value::Nothing => return None,
+            Value::Texts(paths) if matches!(self.kind, Kind::Path) => {
+                paths.iter().map(|path| spelling::spell_path(path)).collect()
+            }
+            Value::Texts(texts) => texts,
+            Value::Addresses(list) => list.iter().map(ToString::to_string).collect(),
+            value => vec![value.to_string()],
+        })
     }
 
     /// Returns the environment variable that sets it.

@@ -1003,8 +1003,7 @@ pub const SETTINGS: &[Setting] = &[
         compared_as: Some(10),
         doc: "Prefixes of the keys that are never evicted, under any policy and in all databases.",
         more: "Such keys still expire. Writes are answered OOM when nothing else is left to \
-               evict. A prefix is not a pattern, and cannot contain a comma or begin or end with \
-               a space. Give all nodes the same list.",
+               evict. A prefix is not a pattern. Give all nodes the same list.",
         put: |c, v| c.protected_prefixes = v.texts(),
         get: |c| match c.protected_prefixes.as_slice() {
             [] => Value::Nothing,

@@ -76,11 +76,7 @@ impl Config {
 
     fn range_faults(&self) -> impl Iterator<Item = (&'static str, String)> {
         SETTINGS.iter().filter_map(|row| {
-            let texts = match (row.get)(self) {
-                Value::Nothing => return None,
-                Value::Texts(texts) => texts,
-                value => vec![value.to_string()],
-            };
+            let texts = row.spell(self)?;
             let checked = row.parse(&Raw(texts), ByteSize(0)).and_then(|value| (row.check)(&value));
             Some((row.key, checked.err()?))
         })
@@ -95,7 +91,7 @@ impl Config {
             keys::MEMORY_LIMIT => self.memory.limit.0 == 0,
             "client.op_timeout" => self.client.op_timeout.is_zero(),
             "peer.call_timeout" => self.peer.call_timeout.is_zero(),
-            "peer.max_mtu" => true,
+            "peer.max_mtu" | "memory.protect" => true,
             _ => false,
         }
     }

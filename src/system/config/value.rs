@@ -11,6 +11,7 @@ use chickadee_base::types::units::{format_span, parse_span};
 use chickadee_base::types::{ByteSize, HostPort, NodeName, Notices};
 
 use crate::config::log_filter;
+use crate::config::spelling::{self, Item};
 
 /// The default port of a seed.
 const SEED_PORT: u16 = 7401;
@@ -77,6 +78,8 @@ pub enum Kind {
 const EMPTY_SEED: &str = "a seed is empty: write host or host:port; \
                           to form a cluster of its own, leave the setting out";
 
+const EMPTY_PREFIX: &str = "a prefix is empty, and would match every key: leave it out";
+
 /// The most elements in a list.
 const LIST_MAX: usize = 64;
 
@@ -99,7 +102,7 @@ pub enum Value {
     Texts(Vec<String>),
 }
 
-/// The text of a setting: one string, or several from a TOML list or a repeated flag.
+/// The text of a setting: one string, or several from a repeated flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raw(pub Vec<String>);
 
@@ -200,12 +203,21 @@ impl Kind {
     }
 
     fn parse_list(self, raw: &Raw) -> Result<Value, String> {
-        let parts = raw.0.iter().flat_map(|text| text.split(',')).map(str::trim);
-        let (parts, empty): (Vec<&str>, Vec<&str>) = parts.partition(|part| !part.is_empty());
+        let mut items: Vec<Item> = raw.0.iter().flat_map(|text| spelling::items(text)).collect();
+        if matches!(self, Self::Prefixes) {
+            // A comma may end the list.
+            items.pop_if(|last| last.text.is_empty() && !last.is_quoted);
+        }
+        let has_empty = items.iter().any(|item| item.text.is_empty());
+        items.retain(|item| !item.text.is_empty());
+        let parts: Vec<&str> = items.iter().map(|item| item.text.as_str()).collect();
         // Refuse an empty seed, such as one from an environment variable that is empty by accident.
         // If it were ignored, the node could form a one-node cluster beside the real one.
-        if matches!(self, Self::Seeds) && !empty.is_empty() {
+        if matches!(self, Self::Seeds) && has_empty {
             return Err(EMPTY_SEED.to_owned());
+        }
+        if matches!(self, Self::Prefixes) && has_empty {
+            return Err(EMPTY_PREFIX.to_owned());
         }
         if parts.len() > LIST_MAX {
             return Err(format!("a list of {} is too long: at most {LIST_MAX}", parts.len()));
@@ -220,7 +232,7 @@ impl Kind {
                 parts.into_iter().map(parse_host).collect::<Result<_, _>>().map(Value::Texts)
             }
             Self::Prefixes => {
-                parts.into_iter().map(parse_prefix).collect::<Result<_, _>>().map(Value::Texts)
+                items.iter().map(spelling::parse_prefix).collect::<Result<_, _>>().map(Value::Texts)
             }
             _ => parts.into_iter().map(parse_seed).collect::<Result<_, _>>().map(Value::Texts),
         }
@@ -230,22 +242,14 @@ impl Kind {
 /// Parses a path. Refuses a secret that was given in place of its file's name, because errors and
 /// logs show file names and would reveal it.
 fn parse_path(text: &str) -> Result<Value, String> {
-    let is_cluster_secret = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_secret = |word: &str| word.len() == 64 && word.bytes().all(|it| it.is_ascii_hexdigit());
+    let is_cluster_secret = text.split([' ', '\t', '"', '\'']).any(is_secret);
     // `LS0tLS1CRUdJT` is the start of `-----BEGIN` in base64, as Kubernetes stores a PEM file.
-    let is_pem = text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJT");
+    let is_pem = text.contains("-----BEGIN") || text.contains("LS0tLS1CRUdJT");
     if is_cluster_secret || is_pem || text.contains('\n') {
         return Err("takes the name of a file, and this looks like its content".to_owned());
     }
-    Ok(Value::Texts(vec![text.to_owned()]))
-}
-
-/// Refuses a glob pattern. Prefixes are matched literally, so a pattern in `memory.protect`, for
-/// example, would protect no key from eviction.
-fn parse_prefix(text: &str) -> Result<String, String> {
-    if text.ends_with('*') {
-        return Err(format!("{text:?} is a pattern: write the prefix without `*`"));
-    }
-    Ok(text.to_owned())
+    Ok(Value::Texts(vec![spelling::parse_path(text)?.to_owned()]))
 }
 
 fn parse_size(text: &str) -> Result<ByteSize, String> {
@@ -492,7 +496,10 @@ mod tests {
     #[test]
     fn a_secret_in_place_of_its_file_is_refused_and_not_quoted() {
         let hex = "5e".repeat(32);
-        for content in ["-----BEGIN PRIVATE KEY----- MIG", "LS0tLS1CRUdJTiBQ", "one\ntwo", &hex] {
+        let quoted = format!("'{hex}' # ours");
+        for content in
+            ["-----BEGIN PRIVATE KEY----- MIG", "LS0tLS1CRUdJTiBQ", "one\ntwo", &hex, &quoted]
+        {
             let error = parse(Kind::Path, content).unwrap_err();
             assert_eq!(error, "takes the name of a file, and this looks like its content");
         }

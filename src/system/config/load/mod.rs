@@ -19,7 +19,7 @@ use crate::config::{
     Acks, AcksShortfall, AdminConfig, ClientConfig, ClusterCommands, ClusterConfig, ClusterEvents,
     Compression, Config, GossipConfig, GossipProfile, LogConfig, LogFormat, MemoryConfig,
     MemoryPolicy, MinorityPolicy, NodeConfig, PeerConfig, ReadPolicy, ScriptConfig, SecurityConfig,
-    SentinelConfig, SnapshotConfig, StopPolicy, relations,
+    SentinelConfig, SnapshotConfig, StopPolicy, relations, spelling,
 };
 
 /// The source of a value.
@@ -228,7 +228,7 @@ pub(super) fn assemble(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
     for row in SETTINGS {
         let found = row.credential.and_then(|name| machine.credentials.get_key_value(name));
         if let Some((name, path)) = found {
-            let raw = Raw(vec![path.display().to_string()]);
+            let raw = Raw(vec![spelling::spell_path(&path.display().to_string())]);
             put(&mut loaded, row, &raw, sources, Origin::Credential((*name).to_owned()))?;
         }
     }
@@ -243,7 +243,14 @@ pub(super) fn assemble(sources: &Sources<'_>) -> Result<Loaded, ConfigError> {
     for flag in sources.flags {
         let origin = Origin::Flag(flag.written.clone());
         let row = find(&flag.key).ok_or_else(|| unknown(&flag.key, &origin))?;
-        put(&mut loaded, row, &Raw(flag.values.clone()), sources, origin)?;
+        let mut values = flag.values.clone();
+        // A second flag adds to such a list. One for a port replaces the first.
+        if matches!(row.kind, Kind::Prefixes | Kind::Hosts)
+            && matches!(loaded.origin(row.key), Origin::Flag(_))
+        {
+            values.splice(..0, row.spell(&loaded.config).unwrap_or_default());
+        }
+        put(&mut loaded, row, &Raw(values), sources, origin)?;
     }
     if loaded.config.admin.socket.as_os_str().is_empty() {
         let folder = sources.machine.runtime_dir.as_ref();
@@ -364,7 +371,8 @@ fn put(
     origin: Origin,
 ) -> Result<(), ConfigError> {
     let wrong = |message| ConfigError::Value { origin: origin.clone(), key: row.key, message };
-    let value = match row.parse(raw, sources.machine.total_memory).map_err(wrong)? {
+    let parsed = row.parse(raw, sources.machine.total_memory);
+    let value = match parsed.map_err(|why| wrong(row.explain(raw, why)))? {
         Value::Texts(paths) if matches!(row.kind, Kind::Path) => {
             let paths = paths.into_iter().map(|path| expand_home(path, sources.environment));
             Value::Texts(paths.collect::<Result<_, _>>().map_err(wrong)?)
@@ -439,33 +447,20 @@ fn read_file(file: FileText<'_>) -> Result<Vec<Assignment>, ConfigError> {
             let key = format!("{}.{}", section.get_ref(), name.get_ref());
             let row = find(&key).ok_or_else(|| unknown(&key, &origin))?;
             let origin = at(value.span().start);
-            let raw = texts(value.get_ref()).ok_or_else(|| ConfigError::Value {
-                origin: origin.clone(),
-                key: row.key,
-                message: "takes a text, a number, a boolean or a list of them".to_owned(),
-            })?;
-            assignments.push((row, raw, origin));
+            let texts =
+                spelling::strings_of(value.get_ref()).ok_or_else(|| ConfigError::Value {
+                    origin: origin.clone(),
+                    key: row.key,
+                    message: "takes a text, a number, a boolean or a list of them".to_owned(),
+                })?;
+            // A list keeps its quotes, which tell where each item ends.
+            let is_list = row.kind.is_list() && matches!(value.get_ref(), DeValue::Array(_));
+            let list = file.text.get(value.span()).filter(|_| is_list);
+            assignments.push((row, Raw(list.map_or(texts, |it| vec![it.to_owned()])), origin));
         }
     }
     assignments.sort_by(|(_, _, a), (_, _, b)| a.cmp(b));
     Ok(assignments)
-}
-
-/// Returns the strings of a TOML value, or `None` for a type that no setting takes.
-fn texts(value: &DeValue<'_>) -> Option<Raw> {
-    let one = |value: &DeValue<'_>| match value {
-        DeValue::String(text) => Some(text.to_string()),
-        DeValue::Integer(number) => Some(number.to_string()),
-        DeValue::Float(number) => Some(number.to_string()),
-        DeValue::Boolean(on) => Some(on.to_string()),
-        DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
-    };
-    match value {
-        DeValue::Array(list) => {
-            list.iter().map(|value| one(value.get_ref())).collect::<Option<_>>().map(Raw)
-        }
-        single => one(single).map(|text| Raw(vec![text])),
-    }
 }
 
 fn origin_at(file: FileText<'_>, offset: usize) -> Origin {

@@ -283,7 +283,8 @@ fn a_tilde_is_the_home_folder() {
         let loaded = load_all(&format!("node.data_dir = {path:?}"), variables, &[])?;
         Ok::<_, String>(loaded.config.node.data_dir.display().to_string())
     };
-    for (typed, meant) in [("~/a", "/home/ada/a"), ("~", "/home/ada"), ("~a", "~a"), ("a/~", "a/~")]
+    for (typed, meant) in
+        [("~/a", "/home/ada/a"), ("~", "/home/ada"), ("./~a", "./~a"), ("a/~", "a/~")]
     {
         assert_eq!(folder(typed, &[("HOME", "/home/ada")]).unwrap(), meant);
     }
@@ -300,4 +301,116 @@ fn a_file_of_redis_is_recognized() {
     for file in ["[memory]\nlimit 2GiB", "port = 1\n["] {
         assert!(!error(file).contains("redis.conf"), "{file}");
     }
+}
+
+/// Loads a value from a variable, a flag and a string of the file.
+fn from_each_source(key: &str, text: &str) -> [Result<Loaded, String>; 3] {
+    [
+        load_all("", &[(&find(key).unwrap().variable(), text)], &[]),
+        load_all("", &[], &[flag(key, text)]),
+        file(&format!("{key} = {}", toml::Value::from(text))),
+    ]
+}
+
+fn protected(loaded: &Loaded) -> Vec<String> {
+    spelling::exact_prefixes(&loaded.config.protected_prefixes)
+}
+
+#[test]
+fn a_list_is_understood_in_both_forms_from_every_source() {
+    for text in
+        ["a:,b:", " a: , b:,\r", r#"["a:", "b:"]"#, "['a:',\n'b:',] # ours\r", r#"["a:,b:"]"#]
+    {
+        for loaded in from_each_source("memory.protect", text) {
+            assert_eq!(protected(&loaded.unwrap()), ["a:", "b:"], "{text}");
+        }
+    }
+    for (key, text, shown) in [
+        ("memory.protect", "[]", ""),
+        ("memory.protect", r"{user:,{jobs}:,App\Models\,a#b", r"{user:,{jobs}:,App\Models\,a#b"),
+        ("cluster.join", r#"["a", "[::1]:5"]"#, "a:7401,[::1]:5"),
+        ("admin.listen", r#"["127.0.0.1:1", "[::1]:2"]"#, "127.0.0.1:1,[::1]:2"),
+        ("admin.hosts", "['a.example']", "a.example"),
+    ] {
+        for loaded in from_each_source(key, text) {
+            assert_eq!(find(key).unwrap().show(&loaded.unwrap().config), shown);
+        }
+    }
+    let flags = ["a:", "b:"].map(|text| flag("memory.protect", text));
+    assert_eq!(protected(&load_all("memory.protect = 'c:'", &[], &flags).unwrap()), ["a:", "b:"]);
+}
+
+#[test]
+fn a_value_that_was_probably_meant_otherwise_is_refused_with_its_cause() {
+    let prefixes = [
+        ("a: b:", "commas"),
+        ("a b", "commas"),
+        ("a:;b:", "commas"),
+        ("a:\tb:", "commas"),
+        (r#"["a: b:"]"#, "commas"),
+        ("a:\nb:", "several lines"),
+        ("a:,b:  # never evict", "comment"),
+        (r#""a:,b:""#, "quotes"),
+        ("'a:','b:'", "quotes"),
+        ("“a:”", "quotes"),
+        ("[a:, b:]", "list"),
+        ("{a:,b:}", "list"),
+        ("a:*", "pattern"),
+        ("a:*:b", "pattern"),
+        ("^a:", "pattern"),
+        ("a:,,b:", "empty"),
+        (r#"[""]"#, "empty"),
+        ("${APP}:", "variable"),
+        ("\u{feff}a:", "invisible"),
+        ("true", "switch"),
+        ("literal(a", "not closed"),
+    ];
+    let paths = [
+        (r#""/data""#, "quotes"),
+        ("/data # ours", "comment"),
+        ("$HOME/data", "variable"),
+        ("%S/data", "specifier"),
+        ("~ada/data", "home folder"),
+        (r#"["/data"]"#, "list"),
+        ("unix:///run/a.sock", "URL"),
+        ("/data/*", "pattern"),
+        ("/da\rta", "carriage return"),
+    ];
+    let lists = [("'a'", "quotes"), ("a # ours", "comment"), ("${SEEDS}", "variable")];
+    for row in SETTINGS {
+        let cases: &[_] = match row.kind {
+            Kind::Prefixes => &prefixes,
+            Kind::Path => &paths,
+            Kind::Filter => &[("info chickadee=debug", "commas")],
+            kind if kind.is_list() => &lists,
+            _ => &[],
+        };
+        for (text, cause) in cases {
+            for error in from_each_source(row.key, text).map(|it| it.expect_err(text)) {
+                assert!(error.contains(row.key) && error.contains(cause), "{error}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_unusual_prefix_or_path_can_be_written_and_is_shown_so_that_it_loads_again() {
+    let text = "literal(a, b*), literal( c),literal(d:),literal(literal(e))";
+    let listed = file("memory.protect = ['my app:']\nnode.data_dir = 'literal(/a #1)'").unwrap();
+    assert_eq!(protected(&listed), ["my app:"]);
+    assert_eq!(listed.config.node.data_dir, PathBuf::from("/a #1"));
+    let mut all = from_each_source("memory.protect", text).map(Result::unwrap).to_vec();
+    assert!(all.iter().all(|it| protected(it) == ["a, b*", " c", "d:", "literal(e)"]));
+    all.push(listed);
+    for loaded in all {
+        assert_eq!(loaded.config.warnings().next(), None);
+        assert_eq!(shown_of(&file(&shown_of(&loaded)).unwrap()), shown_of(&loaded));
+    }
+}
+
+#[test]
+fn a_program_cannot_protect_a_pattern_either() {
+    let mut config = file("").unwrap().config;
+    config.protected_prefixes = vec!["session:*".to_owned()];
+    assert!(config.validate().is_err_and(|it| it.to_string().starts_with("memory.protect")));
 }
