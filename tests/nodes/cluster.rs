@@ -267,7 +267,7 @@ fn growth_past_the_memory_limit_is_refused() {
 }
 
 /// Returns the peak resident memory of a node's process, in MiB.
-fn peak_memory(node: &Node) -> u64 {
+pub(crate) fn peak_memory(node: &Node) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024

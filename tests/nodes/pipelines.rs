@@ -1,5 +1,6 @@
 //! Pipelines over several nodes: their order, and clients that do not wait for the replies.
 
+use crate::cluster::peak_memory;
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, wait_for};
 
@@ -184,6 +185,47 @@ fn many_clients_get_large_replies_at_once() {
             }
         });
     }
+}
+
+/// Together the first replies exceed the budget, and all replies exceed it 25 times.
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn many_clients_get_replies_of_many_values_within_the_memory_bound() {
+    let keys = repeated(" page#", 8);
+    for (nodes, unit) in [
+        (3, format!("mget{keys};")),
+        (1, format!("mget{keys};")),
+        (3, format!("eval \"return redis.call('mget', unpack(KEYS))\" 8{keys};")),
+    ] {
+        let (cluster, page) = cluster_with_pages(nodes);
+        let pages = Reply::Array(Some(vec![page; 8]));
+        let before = peak_memory(&cluster.nodes[0]);
+        std::thread::scope(|scope| {
+            for mut client in (0..20).map(|_| cluster.client(0)) {
+                let (unit, pages) = (&unit, &pages);
+                scope.spawn(move || download(&mut client, unit, 10, |_| vec![pages.clone()]));
+            }
+        });
+        let taken = peak_memory(&cluster.nodes[0]) - before;
+        assert!(taken < 150, "{unit}: the peak memory grew by {taken} MiB");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
+fn clients_that_do_not_read_delay_a_long_reply_only_for_a_while() {
+    let (cluster, page) = cluster_with_pages(1);
+    let [mut hog, mut short, mut long] = [0; 3].map(|node| cluster.client(node));
+    let missing = Reply::Array(Some(vec![Reply::Bulk(None); 2]));
+    assert_eq!(short.run(&["mget", "a", "b"]), missing);
+    hog.send_raw(format!("mget{}\r\n", " page0".repeat(56)).as_bytes()).unwrap();
+    wait_for("half of the budget is used", || {
+        let held = cluster.nodes[0].metric("chickadee_client_buffer_bytes", "");
+        (held > f64::from(8 << 20)).then_some(())
+    });
+    long.send(&["mget", "page0", "page1"]).unwrap();
+    assert_eq!(short.run(&["mget", "a", "b"]), missing);
+    assert!(long.receive().unwrap() == Reply::Array(Some(vec![page; 2])));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! The library exports the type as `CommandOrder`, and has it in fields named `order`.
 
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,6 +33,11 @@ pub enum ReadScope {
 /// expected to continue like that.
 const UNCHAINED_READS_MIN: u8 = 64;
 
+/// The unit in which partial replies are counted. Small ones thus cost no atomic operation.
+const PARTIAL_REPLY_STEP: usize = 8 * 1024;
+/// The size of a connection's partial replies from which its waiting commands do not start.
+const PARTIAL_REPLIES_MAX: usize = 256 * 1024;
+
 /// The state that a connection shares with its commands in flight.
 #[derive(Debug, Default)]
 pub struct ConnectionState {
@@ -52,6 +57,8 @@ pub struct ConnectionState {
     is_withdrawn: AtomicBool,
     /// Whether waiting commands must not start, because the client has too many unread replies.
     is_throttled: AtomicBool,
+    /// The sum of the [`PartialReply`] counts.
+    partial_bytes: AtomicUsize,
     changed: Notify,
     /// Commands that have waited for a lock, until the connection takes them for its slow log.
     lock_waits: Mutex<Vec<LockWait>>,
@@ -59,6 +66,12 @@ pub struct ConnectionState {
     has_lock_waits: AtomicBool,
     /// The time of [`Self::note_resumed`] in microseconds, or 0 once it was taken.
     resumed_at: AtomicU64,
+}
+
+/// Counts the values that a command has collected while it waits for others, until it is dropped.
+pub(crate) struct PartialReply {
+    connection: Arc<ConnectionState>,
+    bytes: usize,
 }
 
 /// A command that has waited for a lock.
@@ -77,7 +90,51 @@ const LOCK_WAITS_MAX: usize = 32;
 const LOCK_WAIT_ARGS_MAX: usize = 16;
 const LOCK_WAIT_ARG_BYTES_MAX: usize = 128;
 
+impl PartialReply {
+    pub(crate) const fn new(connection: Arc<ConnectionState>) -> Self {
+        Self { connection, bytes: 0 }
+    }
+
+    pub(crate) const fn connection(&self) -> &Arc<ConnectionState> {
+        &self.connection
+    }
+
+    #[inline]
+    pub(crate) fn set(&mut self, bytes: usize) {
+        let bytes = bytes / PARTIAL_REPLY_STEP * PARTIAL_REPLY_STEP;
+        let before = mem::replace(&mut self.bytes, bytes);
+        if bytes > before {
+            self.connection.partial_bytes.fetch_add(bytes - before, Ordering::SeqCst);
+        } else if bytes < before {
+            self.connection.partial_bytes.fetch_sub(before - bytes, Ordering::SeqCst);
+            self.connection.changed.notify_waiters();
+        }
+    }
+}
+
+impl Drop for PartialReply {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 impl ConnectionState {
+    /// Returns the bytes of the values that commands in flight have collected for their replies.
+    #[inline]
+    #[doc(hidden)]
+    pub fn partial_bytes(&self) -> usize {
+        self.partial_bytes.load(Ordering::SeqCst)
+    }
+
+    /// Waits until a command that has not started may add its reply to those of the earlier ones.
+    pub(crate) async fn wait_for_reply_room(&self) {
+        let has_room = || self.partial_bytes() < PARTIAL_REPLIES_MAX;
+        if !has_room() {
+            Box::pin(self.until_holds(has_room)).await;
+        }
+        self.wait_while_throttled().await;
+    }
+
     /// Returns the number of commands, or parts of commands, in flight.
     pub fn len(&self) -> usize {
         self.commands.len()
@@ -250,10 +307,14 @@ impl ConnectionState {
     }
 
     async fn until(&self, flag: &AtomicBool, value: bool) {
+        self.until_holds(|| flag.load(Ordering::SeqCst) == value).await;
+    }
+
+    async fn until_holds(&self, condition: impl Fn() -> bool) {
         loop {
             // The future receives `notify_waiters` from now on, even before it is polled.
             let changed = self.changed.notified();
-            if flag.load(Ordering::SeqCst) == value {
+            if condition() {
                 return;
             }
             changed.await;

@@ -19,6 +19,7 @@ use super::merge::ReplyMerger;
 use super::pending_parts::{PendingParts, RemoteOperation};
 use super::send::Routed;
 use super::split::{CommandPart, CommandSplitter, OwnedArgs};
+use crate::call::connection::PartialReply;
 use crate::call::operation::{Operation, ReplyTo};
 use crate::call::ordering::{CommandOutcome, OrderGuard, Predecessors};
 use crate::call::outcome::unknown_outcome;
@@ -257,7 +258,8 @@ impl Coordinator {
             (Arc::clone(self), *call);
         let has_steps = !fan_out.guards.is_empty();
         let later = (has_steps || fan_out.began.is_some()).then(|| OwnedArgs::of(call.args));
-        let connection = Arc::clone(call.order);
+        let mut partial = PartialReply::new(Arc::clone(call.order));
+        partial.set(fan_out.merged.bytes());
         let mut permit =
             later.as_ref().and_then(|_| self.context.transient_memory.charge(args_len(call.args)));
         StartResult::Waiting(Box::pin(async move {
@@ -265,12 +267,17 @@ impl Coordinator {
                 later.as_ref().filter(|_| has_steps).map_or_else(Vec::new, OwnedArgs::borrowed);
             let mut looked_at = 0;
             while !can_skip_rest(spec, &fan_out.merged) {
+                partial.set(fan_out.merged.bytes());
                 // A step for only a few parts would not fill its bundles.
                 if !fan_out.guards.is_empty() && fan_out.in_flight.len() <= FAN_OUT_MAX / 2 {
                     tokio::task::yield_now().await;
+                    let connection = partial.connection();
+                    if fan_out.merged.bytes() > 0 {
+                        connection.wait_while_throttled().await;
+                    }
                     let from = fan_out.parts.consumed();
                     let now = coordinator.context.clock.wall();
-                    let alone = CommandCall::standalone(spec, &args, &connection, now);
+                    let alone = CommandCall::standalone(spec, &args, connection, now);
                     coordinator.start_step(&CommandCall { db, proto, port, ..alone }, &mut fan_out);
                     // A part's arguments stay charged to the transient memory until it starts.
                     if let Some(held) = &mut permit {
@@ -293,10 +300,12 @@ impl Coordinator {
             let FanOut { mut merged, written, context, began, .. } = fan_out;
             if let Some(args) = later.filter(|_| coordinator.is_torn(began, &merged)) {
                 drop((merged, permit));
+                partial.set(0);
+                let connection = partial.connection();
                 let command = OwnedCommand { spec, db, args: args.into_args() };
                 let context = OperationContext::plain(context.wants_lookup);
                 let program = Program { command, context, proto, reply_limit: room };
-                return coordinator.transactor.run_transaction(program, &connection).await.bytes;
+                return coordinator.transactor.run_transaction(program, connection).await.bytes;
             }
             acknowledgements(&written).await;
             let unknown = written

@@ -31,6 +31,8 @@ pub(super) struct ReplyMerger {
     short: Vec<u8>,
     /// The bytes still available for the replies of further parts.
     reply_limit: usize,
+    /// The size of the values so far.
+    bytes: usize,
     /// The lowest age of an intent table that a part has reported: the milliseconds since a
     /// transaction over several slots last changed the part's slot.
     ledger_age: Option<u64>,
@@ -76,6 +78,7 @@ impl ReplyMerger {
             answer,
             short: Vec::new(),
             reply_limit: reply_limit.max(REPLY_LIMIT_MIN),
+            bytes: 0,
             ledger_age: None,
             lookups: Some(Lookups::default()),
         }
@@ -89,6 +92,11 @@ impl ReplyMerger {
     /// Returns the bytes still available for the replies of further parts.
     pub(super) const fn reply_limit(&self) -> usize {
         self.reply_limit
+    }
+
+    /// Returns the size of the values that it holds.
+    pub(super) const fn bytes(&self) -> usize {
+        if self.has_failed() { 0 } else { self.bytes }
     }
 
     /// Returns whether a part has failed, so that the merged reply is an error whatever the
@@ -209,6 +217,7 @@ impl ReplyMerger {
         let Some(left) = self.reply_limit.checked_sub(value.bytes(&self.short).len()) else {
             return self.fail(errors::REPLY_TOO_LONG);
         };
+        self.bytes += self.reply_limit - left;
         self.reply_limit = left;
         values[position] = value;
     }

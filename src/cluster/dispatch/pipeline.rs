@@ -252,7 +252,7 @@ impl Dispatcher {
         if let Some(reply) = poll_fn(|task| backlog.poll_turn(guard.number, task.waker())).await {
             return Some(reply);
         }
-        guard.connection.wait_while_throttled().await;
+        guard.connection.wait_for_reply_room().await;
         guard.connection.note_resumed(self.context.clock.roughly());
         if transactor.has_stalled_since(guard.stalls) {
             return Some(error_reply(proto, &errors::try_again(STALLED)).into());

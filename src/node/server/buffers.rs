@@ -8,23 +8,34 @@
 //! The size of a reply from another node is unknown until it arrives, so a connection may get far
 //! more than it has planned for. Such replies are *spared* while their client reads: they make all
 //! connections fetch less, but close none. Spared bytes have a limit of their own.
+//!
+//! Many clients that each ask for one long reply would exceed that too. So while half of the budget
+//! is used, such requests wait in a *queue*. If no memory is released for `READER_PAUSE_MAX`, they
+//! run anyway, and so close the clients that do not read.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::types::Instant;
 use chickadee_system::metrics::level;
 use chickadee_system::runtime::tasks::lock;
+use tokio::sync::Semaphore;
 
-use crate::limits::{AWAITED_BYTES_MAX, BATCH_REPLY_BYTES, SPARED_BYTES_MIN, SPARED_FACTOR};
+use crate::limits::{
+    AWAITED_BYTES_MAX, BATCH_REPLY_BYTES, READER_PAUSE_MAX, SPARED_BYTES_MIN, SPARED_FACTOR,
+};
 use crate::server::Server;
 use crate::server::clients::Client;
 use crate::server::clients::line::BufferSizes;
 
 /// The unit of charges, in bytes. They are rounded down, so an idle connection has none.
 pub(super) const STEP: usize = 16 * 1024;
+
+/// The interval at which the first request of the queue checks for memory.
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The total size of the buffers of all connections.
 #[derive(Debug, Default)]
@@ -33,8 +44,24 @@ pub(super) struct Buffers {
     /// The part of `held` for which no connection is closed.
     spared: AtomicUsize,
     closing: Mutex<()>,
+    queue: ReplyQueue,
     input_peak: RecentPeak,
     output_peak: RecentPeak,
+}
+
+/// The requests that wait for memory for a long reply.
+#[derive(Debug)]
+struct ReplyQueue {
+    /// One permit, which the first of them holds.
+    head: Semaphore,
+    /// The start of the first wait since less than half of the budget was used.
+    stuck_since: Mutex<Option<Instant>>,
+}
+
+impl Default for ReplyQueue {
+    fn default() -> Self {
+        Self { head: Semaphore::new(1), stuck_since: Mutex::default() }
+    }
 }
 
 /// The largest size in the current and the previous period of five seconds. Each word has the
@@ -95,6 +122,10 @@ impl<'a> BufferCharge<'a> {
         self.change(self.bytes, bytes.min(free));
     }
 
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) const fn is_spared(&self) -> bool {
         self.spared > 0
     }
@@ -104,7 +135,11 @@ impl<'a> BufferCharge<'a> {
         let buffers = &self.server.buffers;
         let grows = bytes.saturating_sub(spared) > self.bytes.saturating_sub(self.spared);
         replace_share(&buffers.spared, &mut self.spared, spared);
+        let released = self.bytes.saturating_sub(bytes);
         let all = replace_share(&buffers.held, &mut self.bytes, bytes);
+        if !self.server.is_half_of_budget(all) && self.server.is_half_of_budget(all + released) {
+            *lock(&buffers.queue.stuck_since) = None;
+        }
         self.client.set_buffered(bytes, spared);
         self.server.metrics.buffers.set(level(all));
         if grows && all as u64 > self.server.limits.buffers() {
@@ -138,6 +173,31 @@ impl Server {
     #[inline]
     pub(super) fn is_over_budget(&self) -> bool {
         self.buffered() as u64 > self.limits.buffers()
+    }
+
+    #[inline]
+    fn is_half_of_budget(&self, bytes: usize) -> bool {
+        bytes as u64 >= self.limits.buffers() / 2
+    }
+
+    /// Returns whether a request with a long reply must call [`Self::wait_for_reply_memory`].
+    #[inline]
+    pub(super) fn is_short_of_reply_memory(&self) -> bool {
+        self.is_half_of_budget(self.buffered()) || self.buffers.queue.head.available_permits() == 0
+    }
+
+    /// Waits in the queue until less than half of the budget is used, or the queue is stuck.
+    pub(super) async fn wait_for_reply_memory(&self) {
+        let ReplyQueue { head, stuck_since } = &self.buffers.queue;
+        let _turn = head.acquire().await.expect("the semaphore is never closed");
+        while self.is_half_of_budget(self.buffered()) {
+            let now = self.clock.now();
+            let since = *lock(stuck_since).get_or_insert(now);
+            if now.saturating_since(since) >= READER_PAUSE_MAX {
+                return;
+            }
+            tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
+        }
     }
 
     /// Returns the bytes of replies that one connection may await: a part of the free budget.

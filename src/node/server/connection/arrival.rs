@@ -1,7 +1,8 @@
 //! Waits for the replies and acknowledgements that a connection has in flight, and examines them.
 //!
 //! A batch awaits as many replies as should fit its part of the free budget for client buffers,
-//! judging by the previous batch. While the budget is exceeded, it awaits one.
+//! judging by the previous batch. While the budget is exceeded, it awaits one. The values that a
+//! command such as `MGET` has collected count as arrived.
 //!
 //! The replies may turn out far larger. A primary then answers as many commands as its transient
 //! memory holds, and refuses the others. The connection sends this *surplus* early, and lets no
@@ -105,7 +106,8 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             let (starter, held) = self.wave_starter();
             starter.start_first(held);
         }
-        self.io.set_other_bytes(self.replies.len() + self.session.queued_bytes());
+        let held = self.replies.len() + self.shared.partial_bytes();
+        self.io.set_other_bytes(held + self.session.queued_bytes());
         self.has_waited = true;
         self.shared.set_throttled(true);
         while self.io.is_backlogged() {
@@ -150,8 +152,13 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             self.discard_replies();
             return Poll::Ready(Err(OutputLimitExceeded));
         }
-        let has_surplus = length > limits::BATCH_REPLY_BYTES && self.spare_replies(length);
-        self.io.set_other_bytes(length + self.session.queued_bytes());
+        let held = length + self.shared.partial_bytes();
+        let charged = held.max(self.forecast.reserved);
+        let has_surplus = charged > limits::BATCH_REPLY_BYTES && {
+            self.spare_replies(charged - length);
+            self.is_surplus(held)
+        };
+        self.io.set_other_bytes(charged + self.session.queued_bytes());
         self.has_waited |= polled.is_pending();
         if has_surplus {
             return Poll::Ready(Ok(Arrival::Surplus));
@@ -159,14 +166,19 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         polled.map_ok(|()| Arrival::Complete)
     }
 
-    /// Spares the replies that were fetched ahead. Returns whether the `length` of all replies is
-    /// more than was planned for, and `send_early` can reduce it.
+    /// Spares the replies that were fetched ahead, and `unfinished` bytes of those to come.
     #[cold]
-    fn spare_replies(&mut self, length: usize) -> bool {
-        let ahead = self.replies.bytes_fetched_ahead();
+    fn spare_replies(&mut self, unfinished: usize) {
+        let ahead = self.replies.bytes_fetched_ahead() + unfinished;
         if ahead > 0 {
             self.io.spare(ahead);
         }
+    }
+
+    /// Returns whether the `length` of all replies is more than was planned for, and `send_early`
+    /// can reduce it.
+    #[cold]
+    fn is_surplus(&self, length: usize) -> bool {
         length > self.server.awaited_bytes_max()
             && (!self.replies.sendable().is_empty() || self.replies.is_held_next())
     }

@@ -105,7 +105,7 @@ impl<B: Backend> WaveStarter<'_, B> {
         let mut bytes = 0;
         let mut began = self.server.clock.roughly();
         for command in commands {
-            if Some(command.wave) != wave || bytes >= BATCH_REPLY_BYTES {
+            if Some(command.wave) != wave || bytes + shared.partial_bytes() >= BATCH_REPLY_BYTES {
                 held.commands.push(command);
                 continue;
             }

@@ -125,6 +125,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
         }
     }
 
+    /// Returns the bytes that the connection is charged.
+    pub(super) const fn charged(&self) -> usize {
+        self.buffer_charge.bytes()
+    }
+
     /// Sets `other_bytes`, and updates the charge against the budget for client buffers.
     pub(super) fn set_other_bytes(&mut self, bytes: usize) {
         self.other_bytes = bytes;
@@ -298,6 +303,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ConnectionIo<'a, S> {
                 return CloseReason::ByClient;
             }
         }
+    }
+
+    /// Writes the unsent replies, and reads nothing, until `end` is ready.
+    pub(super) async fn write_until(&mut self, end: impl Future<Output = ()>) {
+        let mut end = pin!(end);
+        poll_fn(|context| {
+            self.write_replies(context);
+            end.as_mut().poll(context)
+        })
+        .await;
     }
 
     /// Reserves capacity for the next read. For a request of known length, the buffer does not grow

@@ -22,7 +22,8 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
-//! - `arrival` waits for the replies in flight, and `rights` rechecks the requests that wait.
+//! - `arrival` waits for the replies in flight, and `long_replies` for memory. `rights` rechecks the
+//!   requests that wait.
 //! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
@@ -35,6 +36,7 @@ mod dispatch;
 mod held;
 mod io;
 pub(super) mod linger;
+mod long_replies;
 mod outbox;
 mod redirects;
 mod replies;
@@ -79,6 +81,7 @@ use crate::server::connection::context::{BlockedCommand, Readings, RequestContex
 use crate::server::connection::dispatch::ends_batch;
 use crate::server::connection::held::HeldCommands;
 use crate::server::connection::io::ConnectionIo;
+use crate::server::connection::long_replies::ReplyForecast;
 use crate::server::connection::redirects::Redirects;
 use crate::server::connection::replies::{OutputLimitExceeded, Replies};
 use crate::server::connection::requests::{
@@ -157,6 +160,7 @@ pub(super) struct Connection<'a, B, S> {
     /// The limit of replies in flight: at most as many as fit in `Server::awaited_bytes_max`, if
     /// they have the mean size of those that the last batch awaited.
     in_flight_max: usize,
+    forecast: ReplyForecast,
     /// The number of times that the node had stalled before the connection was made.
     stalls: u64,
     /// The number of reloads that the rights and the request limits reflect.
@@ -197,6 +201,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             barrier: Barrier::default(),
             held: HeldCommands::default(),
             in_flight_max: limits::IN_FLIGHT_INITIAL,
+            forecast: ReplyForecast::default(),
             stalls: stops,
             reloads: 0,
             readings: Readings::default(),
@@ -431,7 +436,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Runs the buffered requests, up to the limits of a batch, and waits for their replies.
     async fn run_batch(&mut self) -> NextStep {
-        let began = self.server.clock.now();
+        let mut began = self.server.clock.now();
         self.batch_start = began;
         self.has_waited = false;
         let mut consumed = 0;
@@ -441,6 +446,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         for pass in 0..limits::BATCH_REQUESTS_MAX / READ_AHEAD_MAX {
             let db = self.session.db;
             let (end, stop) = self.requests.read(consumed, &self.io.input, db, self.backend);
+            if pass == 0 && self.plan_long_reply() {
+                Box::pin(self.wait_for_reply_memory()).await;
+                began = self.server.clock.now();
+                self.batch_start = began;
+            }
             let now = if pass == 0 { began } else { self.server.clock.now() };
             match self.run_read_ahead(now, &mut last).await {
                 ReadAheadProgress::All => {
@@ -482,6 +492,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         self.note_arrived();
         if let Some(spec) = last {
+            self.note_reply_length(spec);
             let span = self.server.clock.now().saturating_since(began);
             self.server.stats.add(&mut self.counts, span);
             self.client.record_command(began, spec.id.wire());
@@ -504,7 +515,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Returns whether the batch has reached its limit of replies.
     fn is_full(&self) -> bool {
-        self.replies.ready.len() >= limits::BATCH_REPLY_BYTES
+        self.replies.ready.len() + self.shared.partial_bytes() >= limits::BATCH_REPLY_BYTES
             || self.replies.lent.is_some()
             || self.replies.deferred_count() >= self.in_flight_max
             || self.shared.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX

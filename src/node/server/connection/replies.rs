@@ -20,6 +20,7 @@ use chickadee_system::runtime::wake::WakeFilter;
 
 use crate::limits::{BATCH_REPLY_BYTES, UNCOPIED_REPLY_MIN};
 use crate::server::backend::OperationReply;
+use crate::server::connection::long_replies::may_be_long;
 use crate::server::connection::outbox::Outbox;
 use crate::server::connection::review::Review;
 use crate::server::connection::timing::Stopwatch;
@@ -438,11 +439,14 @@ impl Replies {
         self.waiting.iter().map(length).sum()
     }
 
-    /// Returns the size of the arrived replies without the largest, which its client would also
-    /// hold if the commands ran one by one.
+    /// Returns the size of the arrived replies without the largest single value, which its client
+    /// would also hold if the values were read one by one.
     pub(super) fn bytes_fetched_ahead(&self) -> usize {
-        let lengths = || self.arrived().map(Bytes::len);
-        lengths().sum::<usize>() - lengths().max().unwrap_or(0)
+        let values = self.waiting.iter().filter_map(|waiting| match &waiting.state {
+            ReplyState::Done(reply) if !waiting.spec.is_some_and(may_be_long) => Some(reply.len()),
+            _ => None,
+        });
+        self.arrived().map(Bytes::len).sum::<usize>() - values.max().unwrap_or(0)
     }
 
     fn first_unfinished(&self) -> Option<usize> {
