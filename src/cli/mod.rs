@@ -161,18 +161,7 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         Verb::Keys { verb } => {
             keys::keys(&AdminClient::for_action(common).await?, &verb, output).await
         }
-        Verb::Cluster { verb: ClusterVerb::Show } => {
-            inspect::cluster(&AdminClient::for_query(common)?, output).await
-        }
-        Verb::Cluster { verb: ClusterVerb::Set { key, value } } => {
-            actions::set_fact(&AdminClient::for_action(common).await?, &key, &value, output).await
-        }
-        Verb::Cluster { verb: ClusterVerb::Merge { id } } => {
-            actions::merge(&AdminClient::for_action(common).await?, id, output).await
-        }
-        Verb::Cluster { verb: ClusterVerb::Upgrade } => {
-            actions::upgrade(&AdminClient::for_action(common).await?, output).await
-        }
+        Verb::Cluster { verb } => dispatch_cluster(verb, common, output).await,
         Verb::Serve(_)
         | Verb::Keygen { .. }
         | Verb::Cert { .. }
@@ -180,5 +169,24 @@ async fn dispatch_async(verb: Verb, common: &Common, output: Output) -> Result<(
         | Verb::Completions { .. }
         | Verb::Man { .. }
         | Verb::Version => Ok(()),
+    }
+}
+
+async fn dispatch_cluster(
+    verb: ClusterVerb,
+    common: &Common,
+    output: Output,
+) -> Result<(), Failure> {
+    match verb {
+        ClusterVerb::Show => inspect::cluster(&AdminClient::for_query(common)?, output).await,
+        ClusterVerb::Set { key, value } => {
+            actions::set_fact(&AdminClient::for_action(common).await?, &key, &value, output).await
+        }
+        ClusterVerb::Merge { id } => {
+            actions::merge(&AdminClient::for_action(common).await?, id, output).await
+        }
+        ClusterVerb::Upgrade => {
+            actions::upgrade(&AdminClient::for_action(common).await?, output).await
+        }
     }
 }

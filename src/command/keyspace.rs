@@ -51,8 +51,8 @@ pub trait Keyspace {
         None
     }
 
-    /// Tells the keyspace which command is about to run, as a part of the operation. Keyspace
-    /// notifications and eviction need this.
+    /// Tells the keyspace which command is about to run. Keyspace notifications and eviction
+    /// need this.
     fn begins(&mut self, _command: Id) {}
 
     /// Tells the keyspace that the command's write or reply depends on the old value. It then

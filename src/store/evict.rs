@@ -6,8 +6,8 @@
 //! *replica* for entries whose primary is another node, and *retained* for those that are exempt
 //! from eviction, for example by the policy or a protected key prefix.
 //!
-//! A removed entry leaves *dead* bytes in its page. *Garbage* is flushed or dropped data that is not
-//! freed yet.
+//! A removed entry leaves *dead* bytes in its page. *Garbage* is flushed or dropped data that is
+//! not freed yet.
 //!
 //! The page being emptied is the *victim*. It is processed one *segment* (a run of entries of about
 //! the same age) at a time, a few entries per step. Strings that were used often enough move to the
@@ -552,8 +552,9 @@ impl Shard {
         let (next, uses) = if !queue.is_ordered() {
             (self.ordered_queue_for(entry), entry.uses())
         } else if u64::from(entry.uses()) > self.budget.order().disregarded_uses() {
-            // A further round for each use would let it outlast entries that are written later.
-            (Queue::Reused, 0)
+            // A second round saves a busy key among many that were read once. More rounds would let
+            // it outlast entries that are written later.
+            (Queue::Reused, u8::from(entry.uses() > 1))
         } else {
             return Fate::Drop { remembered: false };
         };

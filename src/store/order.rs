@@ -455,7 +455,7 @@ impl Order {
             // Inherited entries may be older. But if hardly any is a plain string, a write must
             // not wait until all of them have changed their queue.
             let is_urgent = self.disregarded_uses() > 0 && weights.ordered > weights.plain;
-            return plain.or(ordered.filter(|_| is_urgent));
+            return if is_urgent { plain.or(ordered) } else { plain };
         }
         self.seniority
             .forget_before(survey.ticket(Queue::Recent).min(survey.ticket(Queue::Reused)));

@@ -159,7 +159,9 @@ fn the_death_of_a_node_names_the_tracked_keys_and_closes_subscribers() {
 }
 
 fn wait_closed(client: &Client) {
-    wait_for("the node closes the connection", || client.is_closed().unwrap().then_some(()));
+    wait_for("the node closes the connection", || {
+        client.is_closed().expect("the socket works").then_some(())
+    });
 }
 
 #[test]

@@ -8,9 +8,7 @@ use crate::probe::Surface;
 use crate::release::{cluster_of, fixtures, recorded_releases, released_program};
 use crate::support::{PROGRAM, wait_for};
 
-/// Names that may be missing. The first build of 0.1.0 (commit cc93d0a) had them, but they conflict
-/// with the behaviour of the release 0.1.0 (commit 83c2581). The upgrade page of the manual lists
-/// them.
+/// Names that may be missing. The changelog lists them.
 const SUPERSEDED: &[&str] = &[
     // If both the old and the new label value existed, a sum over the label would count each
     // handover twice.
@@ -19,6 +17,9 @@ const SUPERSEDED: &[&str] = &[
     // The status page is served under a foreign host name only if `admin.hosts` lists that name.
     // This protects the page from DNS rebinding.
     "route GET cache1.example.com/",
+    // StackExchange.Redis is refused in Sentinel mode, so there is nothing left to count.
+    "metric chickadee_sentinel_unordered_queries_total counter",
+    "json /v1/stats $.sentinel_unordered_queries_total",
 ];
 
 /// The fixture file with a release's surface. Each line has one name, followed by a tab and its

@@ -150,16 +150,8 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         ReplicationOp::Changed(ChangeRef { key, base, version, expires_at, at, part }) => {
             out.put_slice(&base.to_bytes());
             out.put_u32_le(u32::try_from(at).unwrap_or(u32::MAX));
-            put_record(
-                out,
-                RecordRef {
-                    key,
-                    version,
-                    expires_at,
-                    body: BodyRef::String(part),
-                    is_plain: false,
-                },
-            );
+            let body = BodyRef::String(part);
+            put_record(out, RecordRef { key, version, expires_at, body, is_plain: false });
         }
         ReplicationOp::Part(PartRef { record, first, is_last }) => {
             out.put_u32_le(first);

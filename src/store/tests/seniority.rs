@@ -131,6 +131,17 @@ fn keys_in_use_survive_a_flood_of_unread_collections() {
 }
 
 #[test]
+fn busy_collections_survive_others_that_are_read_once() {
+    let mut cache = Cache::new();
+    let hot = cache.write(Class::Ordered, 20, 0);
+    for _ in 0..60 {
+        cache.read(&hot, 1);
+        cache.write(Class::Ordered, CAPACITY / 20, 1);
+    }
+    assert_eq!(cache.held(&hot), 20);
+}
+
+#[test]
 fn new_strings_get_room_among_collections() {
     let mut cache = Cache::new();
     let old = cache.write(Class::Ordered, 2 * CAPACITY, 0);

@@ -1,8 +1,8 @@
 //! Recognizes the ways in which a list, a prefix or a path is usually miswritten.
 //!
-//! Almost any text is a valid prefix or path, so a mistake would pass in silence, and `memory.protect`
-//! would protect nothing. A text that was probably meant otherwise is therefore refused. Inside
-//! `literal(…)`, it is taken as it is.
+//! Almost any text is a valid prefix or path, so a mistake would pass in silence, and
+//! `memory.protect` would protect nothing. A text that was probably meant otherwise is therefore
+//! refused. Inside `literal(…)`, it is taken as it is.
 
 use chickadee_base::types::text_file::hidden_character;
 use toml::de::{DeTable, DeValue};

@@ -81,7 +81,7 @@ pub(crate) struct SlotKeyspace<'a> {
     db: Db,
     /// The command that runs.
     command: Id,
-    /// Whether that command is the whole operation, and has no condition.
+    /// Whether that command is the whole operation, and has not called `note_dependent`.
     is_simple: bool,
     /// The tag of the client that sent the command, if that client uses client-side caching. The
     /// command's key events carry the tag.
@@ -135,7 +135,7 @@ impl<'a> SlotKeyspace<'a> {
             wants_lookup: operation.context.wants_lookup,
             db,
             command,
-            is_simple: true,
+            is_simple: command != Id::Exec,
             ..Self::of_slot(primary, shard, slot_op.slot, now)
         }
     }
@@ -565,7 +565,6 @@ impl Keyspace for SlotKeyspace<'_> {
 
     fn begins(&mut self, command: Id) {
         self.command = command;
-        self.is_simple = false;
     }
 
     fn note_dependent(&mut self) {

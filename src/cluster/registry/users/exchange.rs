@@ -171,7 +171,7 @@ impl UserExchange {
         let saved = answers.into_keys().chain((own_save == Some(true)).then_some(me)).collect();
         let unsaved = (!self.0.roles.is_majority(&saved)).then_some(NOT_DURABLE);
         let has_lasted = survey.turn.end().await;
-        UserConfirmation { missed, doubt: unsaved.or((!has_lasted).then_some(TURN_LOST)) }
+        UserConfirmation { missed, doubt: unsaved.or_else(|| (!has_lasted).then_some(TURN_LOST)) }
     }
 
     /// Returns the answers of the nodes that have applied a change.

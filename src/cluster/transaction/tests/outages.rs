@@ -119,10 +119,10 @@ async fn a_deletion_of_users_names_the_members_that_return_between_its_round_tri
     cluster.filter(|from, _, _| lost_if(from == 0));
     // The second attempt reaches all members in both round trips.
     for expected in [(0, others.len()), (1, 0)] {
-        let survey = exchange.survey_users(&names).await;
+        let survey = exchange.survey_users(&names).await.unwrap();
         cluster.filter(|_, _, _| Fate::Delivered);
         let (change, deleted) = exchange.delete_users(&survey, &names);
-        let confirmation = exchange.spread_change(&survey, change).await;
+        let confirmation = exchange.spread_change(survey, change).await;
         assert_eq!((deleted.len(), confirmation.missed.len()), expected);
     }
 }

@@ -234,11 +234,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     self.in_flight_max = 1;
                     self.server.wait_for_buffer_capacity().await;
                 }
-                self.replies.begin_batch(&mut self.io.outbox);
-                self.batch = self.batch.saturating_add(1);
-                client.set_batch(Some(self.batch));
+                self.begin_batch();
                 next = self.run_batch().await;
-                client.set_batch(None);
                 self.end_batch(&next);
                 if next == NextStep::Run {
                     // Let peers and other clients run on this thread.
@@ -272,12 +269,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                 tokio::task::yield_now().await;
             }
             let work = poll_fn(|context| self.io.poll_work(waits, context));
-            let exchanged = match mailbox {
-                None => work.await,
-                Some(_) => {
-                    let reloaded = reloaded(self.server, self.reloads);
-                    until_messages(work, mailbox, is_backlogged, reloaded).await.unwrap_or(Ok(()))
-                }
+            let exchanged = if mailbox.is_none() {
+                work.await
+            } else {
+                let reloaded = reloaded(self.server, self.reloads);
+                until_messages(work, mailbox, is_backlogged, reloaded).await.unwrap_or(Ok(()))
             };
             if let Err(ended) = exchanged {
                 return ended;
@@ -298,9 +294,17 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
+    #[inline]
+    fn begin_batch(&mut self) {
+        self.replies.begin_batch(&mut self.io.outbox);
+        self.batch = self.batch.saturating_add(1);
+        self.client.set_batch(Some(self.batch));
+    }
+
     /// Queues the replies of a batch. Frees its memory, unless another one follows at once.
     #[inline]
     fn end_batch(&mut self, next: &NextStep) {
+        self.client.set_batch(None);
         self.replies.move_to(&mut self.io.outbox);
         self.has_used_lists |= self.has_waited;
         if self.has_used_lists && *next != NextStep::Run {
@@ -380,14 +384,18 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         let reply = self.permitted_reply(rights, reply);
         let reply = ended.map_or(reply, |how| how.reply(self.session.proto));
-        if reply.starts_with(b"-") {
-            self.server.stats.count_error(&reply);
-            self.server.stats.command_failed(Some(spec), false);
-        }
+        self.count_if_error(spec, &reply);
         if wanted {
             self.io.outbox.push(reply);
         }
         Ok(())
+    }
+
+    fn count_if_error(&self, spec: &'static CommandSpec, reply: &[u8]) {
+        if reply.starts_with(b"-") {
+            self.server.stats.count_error(reply);
+            self.server.stats.command_failed(Some(spec), false);
+        }
     }
 
     /// Returns whether a client that has just disconnected was waiting for its last request.
@@ -436,8 +444,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
 
     /// Runs the buffered requests, up to the limits of a batch, and waits for their replies.
     async fn run_batch(&mut self) -> NextStep {
-        let mut began = self.server.clock.now();
-        self.batch_start = began;
+        self.batch_start = self.server.clock.now();
         self.has_waited = false;
         let mut consumed = 0;
         let mut last = None;
@@ -448,10 +455,9 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let (end, stop) = self.requests.read(consumed, &self.io.input, db, self.backend);
             if pass == 0 && self.plan_long_reply() {
                 Box::pin(self.wait_for_reply_memory()).await;
-                began = self.server.clock.now();
-                self.batch_start = began;
+                self.batch_start = self.server.clock.now();
             }
-            let now = if pass == 0 { began } else { self.server.clock.now() };
+            let now = if pass == 0 { self.batch_start } else { self.server.clock.now() };
             match self.run_read_ahead(now, &mut last).await {
                 ReadAheadProgress::All => {
                     consumed = end;
@@ -492,15 +498,21 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
         self.note_arrived();
         if let Some(spec) = last {
-            self.note_reply_length(spec);
-            let span = self.server.clock.now().saturating_since(began);
-            self.server.stats.add(&mut self.counts, span);
-            self.client.record_command(began, spec.id.wire());
-            self.session.publish(&self.client);
+            self.record_batch(spec);
         }
         // Requests may have been read during a wait for the client.
         let has_request = self.has_waited && self.io.input.len() >= self.io.needed;
         if has_request && next == NextStep::Read { NextStep::Run } else { next }
+    }
+
+    /// Updates the statistics after a batch that has ended with the command `last`.
+    #[inline]
+    fn record_batch(&mut self, last: &CommandSpec) {
+        self.note_reply_length(last);
+        let span = self.server.clock.now().saturating_since(self.batch_start);
+        self.server.stats.add(&mut self.counts, span);
+        self.client.record_command(self.batch_start, last.id.wire());
+        self.session.publish(&self.client);
     }
 
     /// Adds a share of the pipeline window to `shares`. Returns `false` if the window is full.

@@ -6,7 +6,9 @@ use std::time::Duration;
 use chickadee_base::golden::{Golden, SampleNames, assert_all_variants};
 use chickadee_base::types::channel::ChannelKind;
 use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
-use chickadee_base::types::{Generation, Key, NodeStats, SlotSet, Span, Trailer, WallMillis};
+use chickadee_base::types::{
+    Generation, Key, NodeId, NodeStats, SlotSet, Span, Trailer, WallMillis,
+};
 
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
@@ -63,7 +65,7 @@ pub(super) fn run(resp3: bool) -> SlotOperation<'static> {
 const TICKET: Ticket = Ticket { since: WallMillis(1_795_000_000_001), node: NODE, number: 301 };
 
 fn registry_entries() -> Vec<RegistryEntry> {
-    let version = EntryVersion { clock: 395, origin: chickadee_base::types::NodeId(396) };
+    let version = EntryVersion { clock: 395, origin: NodeId(396) };
     let entry = |subject, value| RegistryEntry { subject, version, value };
     vec![
         entry(Subject::Setting("s".to_owned()), Some("on".into())),
@@ -72,7 +74,7 @@ fn registry_entries() -> Vec<RegistryEntry> {
 }
 
 fn requests_about_masters() -> Vec<Request<'static>> {
-    let node = chickadee_base::types::NodeId;
+    let node = NodeId;
     let version = EntryVersion { clock: 430, origin: node(431) };
     let entry = |subject, value| RegistryEntry { subject, version, value };
     let master =
@@ -200,7 +202,7 @@ fn check_retired(golden: &mut Golden, name: &str, encoded: &[u8]) -> Vec<u8> {
 
 #[test]
 fn the_quorum_report_follows_the_released_bytes_of_a_report() {
-    let ids = || (7..).map(chickadee_base::types::NodeId);
+    let ids = || (7..).map(NodeId);
     let voters = VoterReport {
         revision: 5,
         digest: 6,
