@@ -364,10 +364,18 @@ fn every_key_of_a_mass_expiry_is_reported_once() {
     // Once this returns, the node reads the event logs of both nodes.
     let _tracking = tracking_clients(&cluster, 0, "");
     listener.run(&words("SUBSCRIBE __keyevent@0__:expired"));
-    let mut unheard: BTreeSet<String> = (0..KEYS).map(|number| format!("{number:02000}")).collect();
+    let names: Vec<String> = (0..KEYS).map(|number| format!("{number:02000}")).collect();
+    let markers: Vec<String> = (0..16).map(|number| format!("marker:{number}")).collect();
+    let mut unheard: BTreeSet<String> = names.iter().cloned().collect();
+    let mut listen = |unheard: &mut BTreeSet<String>| {
+        for message in received_messages(&mut listener) {
+            let Reply::Array(Some(parts)) = message else { panic!("{message:?}") };
+            assert!(unheard.remove(&parts[2].text().unwrap()), "a key was reported twice");
+        }
+    };
     // All keys get the same expiry time. On a slow machine they get several different times, which
     // is harmless.
-    for names in unheard.iter().collect::<Vec<_>>().chunks(500) {
+    for names in names.chunks(500) {
         let Reply::Array(Some(time)) = writer.run(&["TIME"]) else { panic!("TIME has two parts") };
         let seconds: u64 = time[0].text().unwrap().parse().unwrap();
         let end = (seconds + 3).next_multiple_of(5).to_string();
@@ -377,12 +385,18 @@ fn every_key_of_a_mass_expiry_is_reported_once() {
         for _ in names {
             assert_eq!(writer.receive().unwrap(), ok());
         }
+        // Writes wait for no reader, so their events could overflow a log, which is a gap.
+        for marker in &markers {
+            unheard.insert(marker.clone());
+            assert_eq!(writer.run(&["SET", marker, "v", "PX", "1"]), ok());
+        }
+        wait_for("the events of the writes are read", || {
+            listen(&mut unheard);
+            markers.iter().all(|marker| !unheard.contains(marker)).then_some(())
+        });
     }
     wait_for("every expiry is reported", || {
-        for message in received_messages(&mut listener) {
-            let Reply::Array(Some(parts)) = message else { panic!("{message:?}") };
-            assert!(unheard.remove(&parts[2].text().unwrap()), "a key was reported twice");
-        }
+        listen(&mut unheard);
         unheard.is_empty().then_some(())
     });
 }

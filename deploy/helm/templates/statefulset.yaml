@@ -47,8 +47,8 @@ spec:
     spec:
       {{- include "chickadee.pod" . | nindent 6 }}
       {{- if int .Values.leaveTimeoutSeconds }}
-      # At worst, a leave, a pause and the snapshot each take the whole timeout.
-      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds (mul 3 .Values.leaveTimeoutSeconds) 20 }}
+      # At worst, a first handover, a leave, a pause and the snapshot each take the whole timeout.
+      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds (mul 4 .Values.leaveTimeoutSeconds) 20 }}
       {{- else }}
       # Kubernetes does not extend this for a node that makes progress.
       terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 200 $dataSeconds }}

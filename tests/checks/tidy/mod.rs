@@ -69,7 +69,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("membership/swim", &["types", "limits", "config", "metrics", "audit"]),
     ("peer", &["types", "limits", "peer/wire", "runtime/clock", "runtime/tasks"]),
     ("membership/service", &[VOCABULARY, "membership/swim", "peer/wire", "peer"]),
-    ("pubsub", &["types", "limits", "runtime/tasks", "resp", "command", "peer/wire"]),
+    (
+        "pubsub",
+        &["types", "limits", "runtime/clock", "runtime/tasks", "resp", "command", "peer/wire"],
+    ),
     (
         "cluster",
         &[

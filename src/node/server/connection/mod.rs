@@ -22,8 +22,8 @@
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
 //!   extracts hits, misses and script traces from them.
-//! - `arrival` waits for the replies in flight, and `long_replies` for memory. `rights` rechecks the
-//!   requests that wait.
+//! - `arrival` waits for the replies in flight, and `long_replies` for memory. `rights` rechecks
+//!   the requests that wait.
 //! - `timing` measures commands for the slow log.
 //! - `signals` has the other events that wake a connection.
 //! - `close_reason` and `linger` end it.
