@@ -66,8 +66,8 @@ fn small_samples() -> Vec<Sample> {
         "xreadgroup group g reader count 1 streams k >",
     ];
     vec![
-        sample("string", &["set k value", "setrange k 7 end", "append k s"], &["get k"]),
-        sample("expiring", &["set k value", "pexpireat k 1900000000000"], &["get k"]),
+        sample("string", &["setnx k value", "setrange k 7 end", "append k s"], &["get k"]),
+        sample("expiring", &["setnx k value", "pexpireat k 1900000000000"], &["get k"]),
         sample("hyperloglog", &["pfadd k a b c"], &["pfcount k"]),
         sample("hash", &["hset k a 1 b 22 c 333", "hset k b two", "hdel k c"], HASH),
         sample("timed-hash", &["hset k a 1 b 22", "hpexpireat k 1900000000000 fields 1 b"], HASH),
@@ -225,6 +225,19 @@ async fn the_blocks_and_digests_of_every_type_keep_their_bytes() {
         (entries, header.floors().collect::<Vec<_>>(), header.forgotten)
     };
     assert_eq!(contents(&loaded), contents(&flushed));
+    golden.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn plain_strings_keep_their_bytes() {
+    let mut golden = Golden::open("plain_strings");
+    let written = primary();
+    for (name, command) in [("lasting", "set k value"), ("expiring", "pexpireat k 1900000000000")] {
+        run(&written, command, &mut ToDrive::new());
+        let loaded = member(PRIMARY);
+        loaded.load_piece(&golden.check(name, &snapshot_piece(&written))).unwrap();
+        assert_eq!(digest(&loaded), digest(&written), "{name}");
+    }
     golden.finish();
 }
 
@@ -390,7 +403,7 @@ async fn the_eviction_watermark_in_a_snapshot_keeps_its_bytes() {
     let mut golden = Golden::open("watermark");
     let written = only_node();
     written.context.store.lock(slot()).header_mut(slot()).forget(CLOCK);
-    for (name, command, keys) in [("alone", "get k", 0), ("before-a-record", "set k value", 1)] {
+    for (name, command, keys) in [("alone", "get k", 0), ("before-a-record", "setnx k value", 1)] {
         run(&written, command, &mut ToDrive::new());
         let mut piece = Vec::new();
         assert_eq!(written.snapshot_piece(slot(), 0, &mut piece), (keys, None));

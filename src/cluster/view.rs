@@ -296,8 +296,9 @@ impl View {
     pub(super) fn members_with_clients(&self) -> impl Iterator<Item = &MemberInfo> {
         let members = &self.table.members;
         members.iter().filter(|it| it.identity.node != self.me).filter(move |member| {
-            let is_successor =
-                |it: &MemberInfo| it.state == MemberState::Alive && it.name() == member.name();
+            let is_successor = |it: &MemberInfo| {
+                it.state == MemberState::Alive && it.meta.is_some() && it.name() == member.name()
+            };
             match member.state {
                 MemberState::Alive | MemberState::Suspect => true,
                 MemberState::Dead => {

@@ -12,13 +12,23 @@ use crate::{CommandSpec, Id, Runs, pubsub};
 
 /// The selectors of a user, of which only the keys, channels and databases count. The default shows
 /// nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Visibility(pub(crate) Vec<Selector>);
 
 impl Visibility {
     /// Collects the selectors of a user.
     pub fn of<'s>(selectors: impl Iterator<Item = &'s Selector>) -> Self {
         Self(selectors.cloned().collect())
+    }
+
+    /// Returns the bytes that travel to another node.
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("plain values can be written to a vector")
+    }
+
+    /// Decodes the output of [`Self::encode`]. Any other bytes show nothing.
+    pub fn decode(bytes: &[u8]) -> Self {
+        postcard::from_bytes(bytes).unwrap_or_default()
     }
 
     /// Returns whether the user may read a key.

@@ -53,14 +53,15 @@ fn is_local(kind: ChannelKind, name: &[u8]) -> bool {
 
 /// Returns whether a subscription may receive keyspace notifications.
 fn gets_notifications(kind: ChannelKind, name: &[u8]) -> bool {
-    [&b"__keyspace@"[..], b"__keyevent@"].iter().any(|start| match kind {
-        ChannelKind::Plain => name.starts_with(start),
-        ChannelKind::Pattern => {
-            let prefix = literal_prefix(name);
-            prefix.starts_with(start) || prefix.len() < name.len() && start.starts_with(prefix)
-        }
-        ChannelKind::Shard => false,
-    })
+    !is_local(kind, name)
+        && [&b"__keyspace@"[..], b"__keyevent@"].iter().any(|start| match kind {
+            ChannelKind::Plain => name.starts_with(start),
+            ChannelKind::Pattern => {
+                let prefix = literal_prefix(name);
+                prefix.starts_with(start) || prefix.len() < name.len() && start.starts_with(prefix)
+            }
+            ChannelKind::Shard => false,
+        })
 }
 
 impl Channels {

@@ -111,6 +111,11 @@ impl Mailbox {
         self.visibility.store(visibility);
     }
 
+    /// Returns the value of [`Self::set_visibility`].
+    pub fn visibility(&self) -> Option<Arc<Visibility>> {
+        self.visibility.load_full()
+    }
+
     /// Returns whether the client may learn of a key in the database with this number.
     pub(super) fn shows_key(&self, db: u8, name: &[u8]) -> bool {
         let visibility = self.visibility.load();

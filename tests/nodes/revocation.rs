@@ -200,3 +200,23 @@ fn an_import_reports_that_its_user_cannot_list_all_keys() {
     assert!(errors.contains("keys that the user may not read"), "{errors}");
     assert_eq!(words(&target.client(0).run(&["KEYS", "*"])), "app:1");
 }
+
+#[test]
+fn a_monitor_sees_only_its_keys_at_other_nodes_too() {
+    let cluster = Cluster::started(2, &[]);
+    let mut far = cluster.client(1);
+    let mut monitor = log_in(&cluster, "watcher", "~app:*|~old:*");
+    assert_eq!(monitor.run(&["MONITOR"]), ok());
+    assert_eq!(last(&mut far, "SET|secret|1;SET|old:1|1"), ok());
+    assert!(words(&monitor.receive().unwrap()).contains("old:1"));
+
+    assert_eq!(last(&mut far, "ACL|SETUSER|watcher|resetkeys|~app:*;SET|old:2|1"), ok());
+    // Commands around the change of the rights may be omitted.
+    let line = wait_for("a command is shown", || {
+        assert_eq!(last(&mut far, "SET|app:1|1"), ok());
+        monitor.send(&["PING"]).unwrap();
+        let replies = std::iter::repeat_with(|| words(&monitor.receive().unwrap()));
+        replies.take_while(|reply| reply != "PONG").next()
+    });
+    assert!(line.contains("app:1"), "{line}");
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::types::{Db, WallMillis};
 use chickadee_cluster::limits::MAILBOX_MAX;
+use chickadee_command::visibility::Visibility;
 use chickadee_command::{CommandSpec, Flags, Id};
 use chickadee_pubsub::{Mail, Mailbox};
 use chickadee_system::runtime::tasks::{self, lock};
@@ -63,14 +64,25 @@ impl Monitors {
     }
 
     /// Takes the commands for a monitor at another node. The first call starts to collect them.
-    pub(super) fn fetch(self: &Arc<Self>, client: u64) -> Mail {
+    pub(super) fn fetch(self: &Arc<Self>, client: u64, visibility: Visibility) -> Mail {
+        let visibility = Some(Arc::new(visibility));
         let mut remote = lock(&self.remote);
         let monitor = remote.entry(client).or_insert_with(|| {
             let mailbox = Arc::new(Mailbox::new(client, MAILBOX_MAX));
+            mailbox.set_visibility(visibility.clone());
             tasks::spawn("remote monitor", expire_remote(self.add(Arc::clone(&mailbox))));
             RemoteMonitor { mailbox, is_active: true }
         });
         monitor.is_active = true;
+        if monitor.mailbox.visibility() != visibility {
+            // The collected commands may be ones that the user may no longer see. Commands are
+            // added under this lock.
+            let _showing = lock(&self.mailboxes);
+            monitor.mailbox.set_visibility(visibility);
+            if matches!(monitor.mailbox.take(usize::MAX), Mail::Lost) {
+                return Mail::Lost;
+            }
+        }
         monitor.mailbox.take(FETCH_BYTES)
     }
 

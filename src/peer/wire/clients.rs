@@ -32,9 +32,14 @@ pub enum ClientRequest {
     Pause(PauseSpans),
     /// `CLIENT UNPAUSE`.
     Unpause,
-    /// Fetches, as the answer's lines, the commands for the `MONITOR` of the sender's client with
-    /// this id. The first request starts to collect them. The count is 1 if some were lost.
-    Monitor(u64),
+    /// Fetches, as the answer's lines, the commands for the `MONITOR` of a client of the sender. The
+    /// first request starts to collect them. The count is 1 if some were lost.
+    Monitor {
+        /// The client's id.
+        client: u64,
+        /// The encoded keys and channels that its user may learn of.
+        visibility: Bytes,
+    },
     /// Waits until the receiver gets the keyspace notifications of all nodes, if they are on.
     AwaitNotifications,
 }

@@ -127,9 +127,9 @@ mod tests {
 
     #[test]
     fn an_unknown_word_is_refused() {
-        for filter in ["inof", "fatal", "info,quiet", "info debug", "quinn=loud", "quinn=", "a=b=c"]
-        {
+        for filter in ["inof", "fatal", "info,quiet", "quinn=loud", "quinn=", "a=b=c"] {
             assert!(parse(filter).unwrap_err().contains("is none of off, error"), "{filter}");
         }
+        assert!(parse("info debug").unwrap_err().contains("separate its parts with commas"));
     }
 }

@@ -37,8 +37,12 @@ impl MonitorFeed {
 
     /// Passes the collected commands on to the client. Returns whether there were any.
     async fn fetch(&self) -> bool {
-        let answers = self.remote.ask_all(&ClientRequest::Monitor(self.mailbox.client())).await;
-        if !self.monitors.contains(self.mailbox.client()) {
+        let client = self.mailbox.client();
+        let visibility = self.mailbox.visibility().unwrap_or_default();
+        let request = ClientRequest::Monitor { client, visibility: visibility.encode().into() };
+        let answers = self.remote.ask_all(&request).await;
+        // The rights may have changed during the request.
+        if !self.monitors.contains(client) || self.mailbox.visibility() != Some(visibility) {
             return false;
         }
         if answers.iter().any(|(_, answer)| answer.count > 0) {

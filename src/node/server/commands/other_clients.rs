@@ -12,6 +12,7 @@ use chickadee_base::resp::Encoder;
 use chickadee_base::types::{Instant, Trailer};
 use chickadee_cluster::{ClientAnswer, ClientRequest, RemoteClients};
 use chickadee_command::number::parse_integer;
+use chickadee_command::visibility::Visibility;
 use chickadee_command::{CommandSpec, Id};
 use chickadee_pubsub::{Channels, Mail, Mailbox};
 use chickadee_system::runtime::tasks::BoxFuture;
@@ -156,13 +157,15 @@ impl Server {
                 self.pause.end();
                 Ok(counted(1))
             }
-            ClientRequest::Monitor(client) => Ok(match self.monitors.fetch(*client) {
-                Mail::Messages(lines) => {
-                    let lines = String::from_utf8_lossy(&lines.concat()).into_owned();
-                    ClientAnswer { lines, ..counted(0) }
-                }
-                Mail::Lost => counted(1),
-            }),
+            ClientRequest::Monitor { client, visibility } => {
+                Ok(match self.monitors.fetch(*client, Visibility::decode(visibility)) {
+                    Mail::Messages(lines) => {
+                        let lines = String::from_utf8_lossy(&lines.concat()).into_owned();
+                        ClientAnswer { lines, ..counted(0) }
+                    }
+                    Mail::Lost => counted(1),
+                })
+            }
             ClientRequest::AwaitNotifications => {
                 let reading = OptionFuture::from(channels.await_notifications());
                 return Box::pin(reading.map(|_| ClientAnswer::default()));

@@ -283,7 +283,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
             all: Duration::from_secs(6),
         })),
         Request::Clients(ClientRequest::Unpause),
-        Request::Clients(ClientRequest::Monitor(7)),
+        Request::Clients(ClientRequest::Monitor { client: 7, visibility: vec![8].into() }),
         Request::Clients(ClientRequest::AwaitNotifications),
         Request::Losses(Some(LOSS_REPORT)),
         Request::Execute {

@@ -183,7 +183,8 @@ fn a_wrong_value_is_located_and_explained() {
 #[test]
 fn shown_settings_load_unchanged() {
     let large = "memory.limit = \"6TiB\"";
-    for text in ["admin.listen = []", large, "node.data_dir = \"/a\\u000e \\\"b\\\" \\\\ 'c'\""] {
+    let odd = r#"node.data_dir = "literal(/a\u000e \"b\" \\ 'c')""#;
+    for text in ["admin.listen = []", large, odd] {
         let loaded = file(text).unwrap();
         let shown = shown_of(&loaded);
         let again = file(&shown).unwrap_or_else(|error| panic!("{error}: {shown}"));
