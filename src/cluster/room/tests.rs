@@ -154,3 +154,16 @@ fn a_new_node_ends_the_wait_of_a_full_cache_by_its_memory_or_its_name() {
     grown.members[3].identity.phase = Phase::Joining;
     assert_eq!(dispensable(&first, &full(&grown, DATA)), nodes([]), "the successor still syncs");
 }
+
+#[test]
+fn a_leave_ends_the_wait_unless_it_is_that_of_a_joiner() {
+    let first = table(4, &[3]);
+    for (leaver, expected) in [(2, nodes([3])), (4, nodes([]))] {
+        let mut later = table(5, &[3]);
+        later.members[4].identity.phase = Phase::Joining;
+        later.members[leaver].identity.phase = Phase::Leaving;
+        let mut survey = survey(&later, DATA * 6 / 10);
+        survey.nodes.entry(NodeId(4)).and_modify(|joiner| joiner.limit = 1);
+        assert_eq!(dispensable(&first, &survey), expected, "{leaver}");
+    }
+}

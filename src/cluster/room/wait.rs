@@ -5,6 +5,7 @@
 //! | The copies of all absent members fit into the other nodes. | all |
 //! | A slot needs all its copies to accept writes, as with only one. | all |
 //! | For `ring_grace`, a slot has had too few copies to accept writes, or the node no quorum. | all |
+//! | Another member leaves. It would wait for the absent ones to take its copies. | all |
 //! | New nodes on the ring have as much memory as the absent ones had. | all |
 //! | A node on the ring has the name of an absent member. | that one |
 //!
@@ -86,7 +87,7 @@ impl RoomWait {
         // A removal cannot be undone, so a failover or a short split must not cause one.
         self.blocked_since = (!survey.serves_all()).then(|| self.blocked_since.unwrap_or(now));
         let is_blocked = self.blocked_since.is_some_and(|at| at + table.facts.ring_grace <= now);
-        if is_blocked || !survey.tolerates_absence() {
+        if is_blocked || self.has_leaver(table) || !survey.tolerates_absence() {
             return RoomDecision { dispensable: self.absent.clone(), ..RoomDecision::default() };
         }
         if !survey.is_complete() {
@@ -104,6 +105,12 @@ impl RoomWait {
             dispensable.retain(|node| is_settled && (are_all_replaced || has_successor(node)));
         }
         RoomDecision { dispensable, forecast }
+    }
+
+    /// Returns whether a running member gives up its place. A joiner that stops has none.
+    fn has_leaver(&self, table: &MemberTable) -> bool {
+        let mut running = table.members.iter().filter(|it| !it.is_gone()).map(|it| &it.identity);
+        running.any(|it| it.phase == Phase::Leaving && self.first_ring.contains(&it.node))
     }
 
     /// Returns whether the nodes that have got onto the ring have the memory of the absent ones.

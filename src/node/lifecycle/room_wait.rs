@@ -123,9 +123,12 @@ impl NodeState {
         survey.tolerates_absence() && !survey.forecast(&[self.me].into()).short.is_empty()
     }
 
-    /// Predicts what the other nodes would lack if this one left.
+    /// Predicts what the other nodes would lack if this one left. That also ends the wait for the
+    /// absent members.
     pub(crate) async fn forecast_leave(&self) -> Forecast {
-        self.control.survey_room().await.forecast(&[self.me].into())
+        let mut leaving = absent_members(&self.cluster_state.view().table);
+        leaving.insert(self.me);
+        self.control.survey_room().await.forecast(&leaving)
     }
 
     /// Returns whether the member whose name this node has taken is still on the ring. Its slots
