@@ -166,7 +166,13 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
 pub(crate) fn record() -> RecordRef<'static> {
     let version = Version { term: 1, clock: 1000, origin: 9 };
     let body = BodyRef::String(b"value");
-    RecordRef { key: b"\0k", version, expires_at: Some(WallMillis(u64::MAX)), body, is_plain: false }
+    RecordRef {
+        key: b"\0k",
+        version,
+        expires_at: Some(WallMillis(u64::MAX)),
+        body,
+        is_plain: false,
+    }
 }
 
 /// Returns a member table with the node and its peer.

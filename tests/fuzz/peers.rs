@@ -147,7 +147,13 @@ pub(crate) fn replicated() -> Vec<u8> {
     let term = Term { counter: 3, node: 9 };
     let version = Version { term: 3, clock: 1000, origin: 9 };
     let record = |expires_at, body| {
-        ReplicationOp::Record(RecordRef { key: b"\0key", version, expires_at, body, is_plain: false })
+        ReplicationOp::Record(RecordRef {
+            key: b"\0key",
+            version,
+            expires_at,
+            body,
+            is_plain: false,
+        })
     };
     let mut batch = Vec::new();
     for op in [
