@@ -82,6 +82,10 @@ fn records_keep_their_bytes() {
         samples.push((name.to_owned(), record(body, None)));
         samples.push((format!("{name}.expiring"), record(body, EXPIRY)));
     }
+    for (name, expires_at) in [("plain", None), ("plain.expiring", EXPIRY)] {
+        let string = record(BodyRef::String(b"value"), expires_at);
+        samples.push((name.to_owned(), RecordRef { is_plain: true, ..string }));
+    }
     let mut sampled = BTreeSet::new();
     for (name, record) in samples {
         let mut bytes = Vec::new();
