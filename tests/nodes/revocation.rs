@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
 use crate::support::resp::{Client, Reply, bulk, commands, ok};
-use crate::support::{Cluster, program, wait_for};
+use crate::support::{Cluster, wait_for};
 
 /// Sends a pipeline, and returns the last reply.
 fn last(client: &mut Client, pipeline: &str) -> Reply {
@@ -185,20 +185,6 @@ fn listings_and_logs_name_only_the_keys_that_their_reader_may_read() {
         assert!(!reply.is_error() && !words(&reply).contains("hidden"), "{reply:?}");
         assert!(words(&last(&mut admin, request)).contains("hidden"), "{request}");
     }
-}
-
-#[test]
-fn an_import_reports_that_its_user_cannot_list_all_keys() {
-    let [source, target] = [(); 2].map(|()| Cluster::started(1, &[]));
-    assert_eq!(last(&mut source.client(0), "MSET|app:1|a|other|b"), ok());
-    log_in(&source, "mover", "~app:*");
-    let url = format!("redis://mover@{}", source.nodes[0].address("client"));
-    let mut import = program();
-    import.args(["import", &url, "--socket"]).arg(target.nodes[0].socket());
-    let output = import.env("CHICKADEE_SOURCE_PASSWORD", "pw").output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("keys that the user may not read"), "{errors}");
-    assert_eq!(words(&target.client(0).run(&["KEYS", "*"])), "app:1");
 }
 
 #[test]

@@ -75,7 +75,6 @@ impl<'a, 'l> Scanner<'a, 'l> {
 
     async fn scan(&mut self, mut changes: Option<&mut Changes>) -> Result<(), Failure> {
         self.copy_libraries().await?;
-        self.warn_of_hidden_keys().await?;
         let progress =
             self.job.report.progress(format!("scanning {}", self.lineage.endpoint()), None);
         'databases: for db in 0..DATABASES_MAX {
@@ -128,16 +127,6 @@ impl<'a, 'l> Scanner<'a, 'l> {
                     break;
                 }
             }
-        }
-        Ok(())
-    }
-
-    /// Reports a user with key patterns, because a node's `SCAN` omits the other keys in silence.
-    async fn warn_of_hidden_keys(&mut self) -> Result<(), Failure> {
-        // Only the pattern `*` allows the empty name.
-        let reply = self.lineage.source().call(&[b"DUMP", b""]).await?;
-        if let Some(why) = error_text(&reply).filter(|it| it.starts_with("NOPERM")) {
-            self.job.report.warn(&"keys that the user may not read, if any, are not copied", &why);
         }
         Ok(())
     }

@@ -32,8 +32,8 @@ pub enum ClientRequest {
     Pause(PauseSpans),
     /// `CLIENT UNPAUSE`.
     Unpause,
-    /// Fetches, as the answer's lines, the commands for the `MONITOR` of a client of the sender. The
-    /// first request starts to collect them. The count is 1 if some were lost.
+    /// Fetches, as the answer's lines, the commands for the `MONITOR` of a client of the sender.
+    /// The first request starts to collect them. The count is 1 if some were lost.
     Monitor {
         /// The client's id.
         client: u64,
