@@ -83,6 +83,7 @@ mod locks;
 mod minority;
 #[cfg(feature = "slow-tests")]
 mod oracle;
+#[cfg(feature = "slow-tests")]
 mod other_clients;
 #[cfg(feature = "slow-tests")]
 mod parameters;
