@@ -10,7 +10,7 @@
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
   {{- $version := dig "metadata" "labels" "app.kubernetes.io/version" $.Chart.AppVersion . -}}
   {{- $hasNewImage := ne (first .spec.template.spec.containers).image (include "chickadee.image" $) -}}
-  {{- if and $hasNewImage (dig "status" "replicas" 0 .) (semverCompare "<0.8.0-0" $version) -}}
+  {{- if and $hasNewImage (int $.Values.replicaCount) (dig "status" "replicas" 0 .) (semverCompare "<0.8.0-0" $version) -}}
     {{- fail (printf "pods of %s cannot share a cluster with this release: stop them first, as src/manual/upgrading.md describes. Without persistence, export the keys before that" $version) -}}
   {{- end -}}
 {{- end -}}
