@@ -93,7 +93,12 @@ async fn request_leave(
     timeout: Option<Duration>,
     force: bool,
 ) -> Result<Left, Failure> {
-    if let Some(lack) = describe_forecast(&admin_client.get(FORECAST_PATH).await?) {
+    // Nodes keep running the previous release after their package is upgraded.
+    let forecast = admin_client.get_if_offered(FORECAST_PATH).await?;
+    let forecast = forecast.map(serde_json::from_value).transpose().map_err(|error| {
+        Failure::Failed(format!("the answer of {FORECAST_PATH} cannot be read: {error}"))
+    })?;
+    if let Some(lack) = forecast.as_ref().and_then(describe_forecast) {
         output::note(&lack);
     }
     let path = format!("/v1/leave?force={force}");
