@@ -99,6 +99,8 @@ pub(super) struct Eviction {
     /// determines the size of the ghost queue.
     keys: usize,
     write_times: WriteTimes,
+    /// A ticket above those of the entries that came to the ordered queues without a write.
+    inherited_until: u64,
     published: Revision,
     counts: EvictionCounts,
 }
@@ -122,6 +124,7 @@ impl Eviction {
             scattered: 0,
             keys: 0,
             write_times: WriteTimes::default(),
+            inherited_until: 0,
             published: Revision::default(),
             counts: EvictionCounts::default(),
         }
@@ -383,6 +386,7 @@ impl Shard {
                 let is_plain = entry.is_plain();
                 if target.queue().is_ordered() && !victim.queue.is_ordered() {
                     self.eviction.write_times.note(entry.version().clock);
+                    self.eviction.inherited_until = self.budget.order().ticket(Queue::Reused) + 1;
                 }
                 if victim.nominates && target == Target::End(Queue::Replica) {
                     step.tally.evicted += entry.charged();
@@ -566,6 +570,11 @@ impl Shard {
     fn ordered_queue_for(&self, entry: EntryRef<'_>) -> Queue {
         let is_recent = self.eviction.write_times.is_recent(entry.version().clock);
         if is_recent { Queue::Recent } else { Queue::Reused }
+    }
+
+    /// Returns whether an entry of an ordered queue may have come there without a write.
+    pub(super) fn may_be_inherited(&self, handle: Handle) -> bool {
+        self.log.ticket_of(handle) < self.eviction.inherited_until
     }
 
     /// Notes that an entry of a slot is appended to a queue.

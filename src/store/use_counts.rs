@@ -41,7 +41,14 @@ impl Shard {
         } else {
             queue == Queue::Reused && uses == 0
         };
-        if is_unused {
+        // An inherited entry can be in the reused queue before its first nomination.
+        let is_early = is_unused
+            && !is_plain
+            && self.may_be_inherited(handle)
+            && self.ordered_uses() == USES_MAX;
+        if is_early {
+            self.move_entry(slot, hash, handle, Queue::Recent, 0);
+        } else if is_unused {
             self.count_keys();
             self.evict_entry(slot, hash, handle, is_plain, &mut |gone| sink.evicted(gone));
             sink.flush(self);
@@ -59,7 +66,7 @@ impl Shard {
         }
         self.drop_empty_victim();
         self.charge();
-        is_unused
+        is_unused && !is_early
     }
 
     /// Returns the use count of an ordered entry after its first nomination. A replica nominates in

@@ -98,6 +98,12 @@ impl Log {
         self.oldest(queue).map(|page| self.pages[page as usize].segments.first.ticket)
     }
 
+    /// Returns the ticket of an entry's segment.
+    pub(crate) fn ticket_of(&self, handle: Handle) -> u64 {
+        let Segments { first, later } = &self.pages[handle.page() as usize].segments;
+        later.iter().rfind(|mark| mark.offset <= handle.offset()).unwrap_or(first).ticket
+    }
+
     /// Returns a closed page with at most `live_max` live bytes: the sparsest of the first group of
     /// pages that has one. A page is *closed* once entries are no longer appended to it. A partly
     /// evicted page is skipped: it is the next to be freed anyway. No page may be taken out.

@@ -215,6 +215,43 @@ fn a_nominated_job_outlasts_an_older_page_that_was_read() {
 }
 
 #[test]
+fn a_job_that_a_new_primary_has_inherited_outlasts_the_nominations_of_older_pages() {
+    for count in [200, CAPACITY / 8] {
+        nominate_after_inheriting(&(CAPACITY - count..CAPACITY));
+    }
+}
+
+fn nominate_after_inheriting(jobs: &Range<u64>) {
+    let mut cache = Cache::new();
+    cache.set_role(&SlotCopy::IN_SYNC);
+    let pages = 1..jobs.start;
+    let mut numbers: Vec<u64> = (1..CAPACITY).collect();
+    numbers.sort_by_key(|number| mixed(*number));
+    for number in numbers.iter().copied() {
+        let class = if jobs.contains(&number) { Class::Ordered } else { Class::Plain };
+        let of = place(number).0;
+        cache.store.lock(of).merge(of, record(number, class).as_ref());
+    }
+    cache.next = CAPACITY;
+    cache.set_role(&SlotCopy::PRIMARY);
+    cache.store.balance();
+    cache.write(Class::Plain, CAPACITY / 4, 0);
+    for _ in 0..30 {
+        for number in numbers.iter().copied() {
+            let (slot, key) = place(number);
+            let hash = cache.store.key_hash(key.stored());
+            let nominee =
+                Nominee { slot, hash, version: version(number), state: NomineeState::Held };
+            let was_held = cache.held(&(number..number + 1)) == 1;
+            let is_gone = cache.store.lock(slot).judge(nominee, &mut ());
+            assert!(!was_held || !is_gone || number < jobs.start || cache.held(&pages) == 0);
+        }
+    }
+    assert_eq!(cache.held(jobs), 0);
+    check(&cache.store, slot(0));
+}
+
+#[test]
 fn a_large_pinned_value_of_either_class_lets_the_others_go() {
     let classes = [Class::Plain, Class::Ordered];
     for (pinned, others) in classes.into_iter().flat_map(|it| classes.map(|other| (it, other))) {
