@@ -89,12 +89,13 @@ fn a_transaction_evicts_none_of_its_keys_and_a_value_can_take_most_of_the_budget
     assert!(!client.run(&["GET", "{t}oldest"]).is_error());
     assert_eq!(client.run(&["EXEC"]), Reply::Array(Some(vec![ok(), bulk("unread")])));
     assert_eq!(client.run(&["SET", "{t}large", &large]), ok(), "the old value makes room");
-    let keys = client.run(&["DBSIZE"]).int().unwrap();
+    // This frees more than the store's reserve, which leaves the background eviction nothing to do.
+    assert_eq!(client.run(&["SET", "spare", &large[..2 << 20]]), ok());
+    assert_eq!(client.run(&["DEL", "spare"]), Reply::Int(1));
+    let keys = client.run(&["DBSIZE"]);
     assert!(is_oom(&client.run(&["APPEND", "{t}large", &large])));
     assert_eq!(client.run(&["STRLEN", "{t}large"]), Reply::Int(10 << 20));
-    // The background eviction may still be restoring its reserve after the `SET`, by a page or two.
-    let evicted = keys - client.run(&["DBSIZE"]).int().unwrap();
-    assert!(evicted < 10, "{evicted} of {keys} keys were evicted in vain");
+    assert_eq!(client.run(&["DBSIZE"]), keys, "nothing is evicted in vain");
 }
 
 #[test]
