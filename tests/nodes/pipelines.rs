@@ -225,6 +225,7 @@ fn clients_that_do_not_read_delay_a_long_reply_only_for_a_while() {
     });
     long.send(&["mget", "page0", "page1"]).unwrap();
     assert_eq!(short.run(&["mget", "a", "b"]), missing);
+    assert_eq!(short.run(&["client", "pause", "1", "write"]), ok(), "a wait is no running command");
     assert!(long.receive().unwrap() == Reply::Array(Some(vec![page; 2])));
 }
 

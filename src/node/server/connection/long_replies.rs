@@ -60,11 +60,14 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
 
     /// Waits for the turn of a long reply, and sends the earlier replies meanwhile.
     pub(super) async fn wait_for_reply_memory(&mut self) {
+        // No request of the batch has started, so `CLIENT PAUSE` need not wait for it.
+        self.client.set_batch(None);
         tokio::select! {
             biased;
             () = self.client.closed() => {}
             () = self.io.write_until(self.server.wait_for_reply_memory()) => {}
         }
+        self.client.set_batch(Some(self.batch));
     }
 
     /// Adapts the forecast to the replies of a batch that has ended with the command `last`.
