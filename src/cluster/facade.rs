@@ -1097,6 +1097,11 @@ impl ClusterHandle {
         self.services.room_surveyor.survey().await
     }
 
+    /// Names the absent members that keep their places because the others lack room.
+    pub fn set_kept_for_room(&self, members: BTreeSet<NodeId>) {
+        self.services.room_surveyor.roles.set_kept_for_room(members);
+    }
+
     /// Applies changes at this node, and sends them to all live members. The future waits until
     /// they are in effect at each member that answers. It returns whether at least one node has the
     /// current function libraries on disk, also if only settings changed.

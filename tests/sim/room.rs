@@ -10,6 +10,8 @@ use super::splits::holds;
 use super::stage::Stage;
 
 const RING_GRACE: Duration = Duration::from_secs(2);
+/// A grace that is long enough to tell whether something has waited for it.
+const SLOW_GRACE: Duration = Duration::from_secs(20);
 const RESTART_WAIT: Duration = Duration::from_secs(40);
 const REASON: &str = "has no room";
 
@@ -147,5 +149,57 @@ fn neither_a_cluster_with_room_nor_a_service_waits() {
             cluster.stage.crash(2);
             cluster.expect_no_wait(&[0, 1]);
         }
+    });
+}
+
+#[test]
+fn a_second_node_restarts_during_the_wait_and_serves_its_last_copies_at_once() {
+    run(|seed| {
+        for crashes in [true, false] {
+            let mut cluster = FilledCluster::start(seed, 3, 80, |config| {
+                chart(config);
+                config.cluster.on_stop = StopPolicy::Pause;
+                config.cluster.ring_grace = SLOW_GRACE;
+                config.cluster.restart_wait = SLOW_GRACE * 10;
+            });
+            let keys: Vec<_> = (0..30).map(|number| format!("job{number}")).collect();
+            let write = |value| keys.iter().map(move |key| format!("SET {key} {value}")).collect();
+            let stage = &mut cluster.stage;
+            stage.run(0, write("old"));
+            if crashes {
+                stage.crash(2);
+            } else {
+                stage.stop(2);
+            }
+            stage.await_verdict(REASON);
+            stage.run(0, write("new"));
+            stage.stop(1);
+            stage.restart(1);
+            stage.run_within(SLOW_GRACE / 2, "all slots are served", |it| it.serves_all(&[0, 1]));
+            stage.run_for(SLOW_GRACE * 2);
+            assert_eq!(stage.node(0).view().placement.members().len(), 3);
+            stage.restart(2);
+            stage.await_roles(&[0, 1, 2]);
+            let values = stage.run(2, keys.iter().map(|key| format!("GET {key}")).collect());
+            assert!(values.iter().all(|value| value == "new"), "{values:?}");
+            assert_eq!(cluster.count_missing(0), 0);
+        }
+    });
+}
+
+#[test]
+fn a_leave_does_not_wait_for_a_pod_that_has_only_kept_its_place() {
+    run(|seed| {
+        let mut cluster = FilledCluster::start(seed, 4, 85, |config| {
+            chart(config);
+            config.cluster.ring_grace = SLOW_GRACE;
+        });
+        let stage = &mut cluster.stage;
+        stage.stop(3);
+        stage.await_verdict(REASON);
+        stage.begin_leave(2);
+        stage.run_within(SLOW_GRACE / 2, "two pods remain", |stage| {
+            stage.node(0).view().placement.members().len() == 2 && stage.serves_all(&[0, 1])
+        });
     });
 }

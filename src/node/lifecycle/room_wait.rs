@@ -31,13 +31,14 @@ impl NodeState {
         }
         let mut views = self.cluster_state.view_changes();
         let waiting = async {
+            let mut kept = BTreeSet::new();
             loop {
                 let mut wait = RoomWait::begin(&self.cluster_state.view().table);
                 let absent = wait.absent().clone();
                 let has_changed =
                     |_: &u64| absent_members(&self.cluster_state.view().table) != absent;
                 loop {
-                    self.review_room(&mut wait).await;
+                    self.review_room(&mut wait, &mut kept).await;
                     let changed = async { views.wait_for(has_changed).await.is_ok() };
                     let outcome = if absent.is_empty() {
                         Some(changed.await)
@@ -61,8 +62,9 @@ impl NodeState {
         REVIEW_INTERVAL_PER_MEMBER.saturating_mul(members).max(REVIEW_INTERVAL_MIN)
     }
 
-    /// Decides on the absent members, and carries that out.
-    async fn review_room(&self, wait: &mut RoomWait) {
+    /// Decides on the absent members, and carries that out. `kept` has the members that have kept
+    /// their places for lack of room at some time of their present absence.
+    async fn review_room(&self, wait: &mut RoomWait, kept: &mut BTreeSet<NodeId>) {
         // A node that pauses takes no member off the ring.
         let decision =
             if wait.absent().is_empty() || self.cluster_state.view().phase == Phase::Paused {
@@ -72,35 +74,40 @@ impl NodeState {
                 wait.review(&survey, self.clock.now())
             };
         let RoomDecision { dispensable, forecast } = decision;
-        for node in self.departed_members(&dispensable) {
+        for node in self.departed_members(&dispensable, kept) {
             self.members.forget(node).await;
         }
-        self.show_room_shortage(wait.absent() - &dispensable, forecast);
+        let is_short = !forecast.short.is_empty();
+        let keeping = if is_short { wait.absent() - &dispensable } else { BTreeSet::new() };
+        *kept = &(&*kept | &keeping) & wait.absent();
+        self.control.set_kept_for_room(keeping.clone());
+        self.show_room_shortage(keeping, forecast);
         self.members.set_dispensable(dispensable).await;
     }
 
     /// Returns the dead members that will not return: those whose names are taken, and those that
     /// would have left at their stop if there had been room.
-    fn departed_members(&self, dispensable: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    fn departed_members(
+        &self,
+        dispensable: &BTreeSet<NodeId>,
+        kept: &BTreeSet<NodeId>,
+    ) -> Vec<NodeId> {
         let table = self.members.table();
-        let is_replaced = |it: &MemberInfo| {
-            (it.removed || dispensable.contains(&it.identity.node))
-                && successor_of(&table, it).is_some()
-        };
-        let shortage = lock(&self.room_shortage);
         let was_leaving = |it: &MemberInfo| {
-            it.removed
-                && it.identity.phase == Phase::Paused
+            it.identity.phase == Phase::Paused
                 && self.config.cluster.on_stop == StopPolicy::Leave
-                && shortage.as_ref().is_some_and(|kept| kept.absent.contains(&it.identity.node))
+                && kept.contains(&it.identity.node)
         };
-        let departed = table.members.iter().filter(|it| is_replaced(it) || was_leaving(it));
-        departed.map(|it| it.identity.node).collect()
+        let has_departed = |it: &&MemberInfo| {
+            (it.removed || dispensable.contains(&it.identity.node))
+                && (successor_of(&table, it).is_some() || was_leaving(it))
+        };
+        table.members.iter().filter(has_departed).map(|it| it.identity.node).collect()
     }
 
     /// Publishes the members that keep their places for the verdict, and logs new ones.
     fn show_room_shortage(&self, absent: BTreeSet<NodeId>, forecast: Forecast) {
-        let is_short = !absent.is_empty() && !forecast.short.is_empty();
+        let is_short = !absent.is_empty();
         let mut shown = lock(&self.room_shortage);
         if is_short && shown.as_ref().is_none_or(|it| it.absent != absent) {
             log::warn!(

@@ -28,8 +28,11 @@ impl Ownership {
     ) -> Plan {
         let mut stored = self.context.store.slots_where(SlotHeader::has_entries);
         stored.union_with(&own.kept_slots);
+        let awaited = self.roles.restart_wait(view).map(|wait| wait.missing);
+        let outlived =
+            if awaited.is_none() { self.roles.outlived_members(view) } else { BTreeSet::new() };
         let mut plan = plan(&PlanInput {
-            excused: &self.roles.restart_wait(view).map(|wait| wait.missing).unwrap_or_default(),
+            excused: awaited.as_ref().unwrap_or(&outlived),
             view,
             own,
             peers,
@@ -39,6 +42,10 @@ impl Ownership {
             stored: &stored,
             lagging: &self.replication.lagging(view),
         });
+        if !outlived.is_empty() {
+            // Those members may still have the only copies of the other slots.
+            plan.promotes.intersect_with(&own.kept_slots);
+        }
         // A copy that has missed writes waits for the member that has them, while that is on the
         // ring.
         let mut awaited = self.roles.bypassed_by();

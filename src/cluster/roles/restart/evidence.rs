@@ -111,7 +111,7 @@ impl Roles {
     }
 
     /// Returns the evidence that needs no slot report.
-    fn own_evidence(&self, view: &View) -> Evidence {
+    pub(super) fn own_evidence(&self, view: &View) -> Evidence {
         let mut absent = self.unseen_voters(view);
         let dead = view.table.members.iter().filter(|member| member.state == MemberState::Dead);
         let had_slots = dead.filter(|member| member.identity.phase != Phase::Joining);

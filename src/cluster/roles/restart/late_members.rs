@@ -88,6 +88,7 @@ impl Roles {
     pub(crate) fn unawaited_members(&self, view: &View) -> BTreeSet<NodeId> {
         let mut absent = self.unseen_voters(view);
         absent.extend(self.restart_wait(view).into_iter().flat_map(|wait| wait.missing));
+        absent.extend(self.outlived_members(view));
         let off_ring = view.table.members.iter().filter(|it| it.is_gone() && !it.is_placed());
         absent.extend(off_ring.map(|member| member.identity.node));
         absent

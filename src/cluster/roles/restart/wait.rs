@@ -60,6 +60,8 @@ pub(crate) struct SharedWait {
     is_over: AtomicBool,
     /// Whether nothing has been served for as long as a command waits.
     is_outage: AtomicBool,
+    /// The absent members that keep their places only because the others lack room.
+    kept_for_room: Mutex<BTreeSet<NodeId>>,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +81,20 @@ impl Roles {
 
     pub(crate) fn expect_snapshots(&self) {
         lock(&self.wait.state).options.expects_snapshots = true;
+    }
+
+    pub(crate) fn set_kept_for_room(&self, members: BTreeSet<NodeId>) {
+        *lock(&self.wait.kept_for_room) = members;
+    }
+
+    /// Returns the dead members that are on the ring only for lack of room, if none of them can
+    /// have served after this node's snapshot. Its slots need not wait for their removal.
+    pub(crate) fn outlived_members(&self, view: &View) -> BTreeSet<NodeId> {
+        let kept = lock(&self.wait.kept_for_room).clone();
+        if kept.is_empty() || !self.own_evidence(view).is_snapshot_current() {
+            return BTreeSet::new();
+        }
+        view.dead_ring_members().filter(|node| kept.contains(node)).collect()
     }
 
     pub(crate) fn restart_options(&self) -> RestartOptions {
