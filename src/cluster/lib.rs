@@ -165,6 +165,7 @@ pub use ownership::progress::Progress;
 use ownership::reconcile;
 pub use primary::lease_key::lease_key;
 pub use program::group_commit::GROUP_PROGRAMS_MAX;
+pub use publisher::summaries::await_notifications;
 use recovery::repair;
 pub use recovery::snapshot::Loaded;
 pub use recovery::steps::ProgressSteps;

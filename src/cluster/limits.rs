@@ -402,3 +402,7 @@ pub(crate) const PROGRAM_REPLY_CAPACITY: usize = 256;
 /// When an in-sync copy is saved, it is assumed to have every write that is older than this. The
 /// value exceeds the time that a write can stay in a replication queue.
 pub(crate) const WRITE_ARRIVAL_MAX: Duration = Duration::from_secs(10);
+
+/// How long a client waits for its node to start reading key events. The first poll of a silent
+/// node ends earlier.
+pub(crate) const READING_START_MAX: Duration = Duration::from_secs(2);

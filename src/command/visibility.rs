@@ -36,6 +36,11 @@ impl Visibility {
         self.0.iter().any(|it| it.allows_database(db) && it.may_read(name))
     }
 
+    /// Returns whether the user may read a key of this name in some database.
+    pub fn shows_name(&self, name: &[u8]) -> bool {
+        self.0.iter().any(|it| it.may_read(name))
+    }
+
     /// Returns whether the user may read every key of every database.
     pub fn shows_all_keys(&self) -> bool {
         self.0.iter().any(|it| it.databases.is_none() && it.reads_all_keys())

@@ -22,7 +22,6 @@
 //!
 //! `quic` waits beyond these limits for a peer that shows signs of life.
 
-pub mod gate;
 pub mod limits;
 pub mod membership;
 pub mod memory;

@@ -31,12 +31,10 @@ use chickadee_base::types::channel::{ByKind, ChannelKind};
 use chickadee_base::types::key::is_loader_key;
 use chickadee_base::types::{Db, Event, Instant, Notices, WriterTag};
 use chickadee_command::glob;
-use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::lock;
 use gaps::RedirectTargets;
 use key_events::KeyEventSender;
 pub use key_events::{KeyEvent, KeyEvents};
-use limits::READING_START_MAX;
 pub use mailbox::{Mail, Mailbox};
 use patterns::PatternIndex;
 pub use patterns::is_costly_pattern;
@@ -252,7 +250,7 @@ impl Channels {
     #[doc(hidden)]
     pub fn receive_redirected(&self, mailbox: &Mailbox, keys: Option<&[Bytes]>) {
         match mailbox.proto() {
-            Proto::Resp3 => tracking::send_invalidation(mailbox, keys),
+            Proto::Resp3 => tracking::send_to_target(mailbox, keys),
             Proto::Resp2 => self.send_redirected(mailbox.client(), keys),
         }
     }
@@ -264,7 +262,7 @@ impl Channels {
         let names = lock(&self.names);
         let listeners = names.of(ChannelKind::Plain).get(INVALIDATE);
         if let Some(mailbox) = listeners.and_then(|listeners| listeners.get(&client)) {
-            tracking::send_invalidation(mailbox, keys);
+            tracking::send_to_target(mailbox, keys);
         }
     }
 
@@ -369,15 +367,6 @@ impl Channels {
         let must_wait = !*is_reading.borrow();
         must_wait.then_some(async move {
             let _the_node_may_stop = is_reading.wait_for(|is_reading| *is_reading).await;
-        })
-    }
-
-    /// Returns a future that waits until this node gets all keyspace notifications, if they are on
-    /// and it does not yet. They may be turned off meanwhile, so the wait is limited.
-    pub fn await_notifications(&self) -> Option<impl Future<Output = ()> + use<>> {
-        let reading = self.notices().are_on().then(|| self.await_reading())??;
-        Some(async move {
-            within(READING_START_MAX, reading).await;
         })
     }
 

@@ -22,7 +22,3 @@ pub(crate) const KEY_EVENT_QUEUE_MAX: usize = 4096;
 
 /// Maximum bytes that a node uses to track the keys that clients cache.
 pub(crate) const TRACKED_MAX: usize = 64 * 1024 * 1024;
-
-/// How long a client waits for its node to start reading key events. The first poll of a silent
-/// node ends earlier.
-pub(crate) const READING_START_MAX: Duration = Duration::from_secs(2);

@@ -418,7 +418,7 @@ impl InvalidationTarget {
             Self::Itself(_) => {}
             Self::Other { client, mailbox, own } => {
                 match mailbox.upgrade().filter(|it| !it.is_closed()) {
-                    Some(mailbox) if speaks_resp3(&mailbox) => send_invalidation(&mailbox, names),
+                    Some(mailbox) if speaks_resp3(&mailbox) => send_to_target(&mailbox, names),
                     Some(_) => redirect(*client, names),
                     None => tell_broken_redirect(own, *client),
                 }
@@ -447,8 +447,16 @@ pub fn invalidated_keys(message: &[u8]) -> Option<Vec<Bytes>> {
     names.into_iter().map(key).collect()
 }
 
+/// Sends an invalidation to the target of a `REDIRECT`, which may have another user. If that may
+/// not learn one of the names, the target is told to drop its whole cache.
+pub(super) fn send_to_target(mailbox: &Mailbox, names: Option<&[Bytes]>) {
+    let visibility = mailbox.visibility();
+    let is_shown = |name: &Bytes| visibility.as_ref().is_none_or(|it| it.shows_name(name));
+    send_invalidation(mailbox, names.filter(|names| names.iter().all(is_shown)));
+}
+
 /// Puts the invalidation of some keys, or of all for `None`, into a mailbox.
-pub(super) fn send_invalidation(mailbox: &Mailbox, names: Option<&[Bytes]>) {
+fn send_invalidation(mailbox: &Mailbox, names: Option<&[Bytes]>) {
     let mut out = Vec::new();
     let proto = mailbox.proto();
     let mut message = Encoder::new(&mut out, proto);

@@ -144,6 +144,25 @@ fn messages_name_only_the_keys_that_their_recipient_may_read() {
 }
 
 #[test]
+fn the_target_of_a_redirect_gets_only_the_names_that_its_own_user_may_read() {
+    let cluster = Cluster::started(2, &[]);
+    for node in [0, 1] {
+        let mut target = log_in(&cluster, "app", "~app:*");
+        let id = target.run(&["CLIENT", "ID"]).int().unwrap();
+        last(&mut target, "SUBSCRIBE|__redis__:invalidate");
+        let mut tracker = cluster.client(node);
+        last(&mut tracker, &format!("CLIENT|TRACKING|ON|REDIRECT|{id};MGET|hidden|app:1"));
+        let mut invalidation = |key: &str| {
+            assert_eq!(cluster.client(0).run(&["SET", key, "v"]), ok());
+            words(&target.receive().unwrap())
+        };
+        let heard = invalidation("hidden");
+        assert!(heard.contains("invalidate") && !heard.contains("hidden"), "{heard}");
+        assert!(invalidation("app:1").contains("app:1"));
+    }
+}
+
+#[test]
 fn listings_and_logs_name_only_the_keys_that_their_reader_may_read() {
     let cluster = Cluster::started(2, &[]);
     let mut admin = cluster.client(0);

@@ -4,7 +4,8 @@
 //! that a slot is never mistaken for a count, or a generation for a clock.
 //!
 //! - Data: `slot`, `key`, `version`, `record`, `blocks`, `key_access`.
-//! - Cluster: `node`, `member`, `host_names`, `cluster_id`, `level`, `stats`, `trailer`.
+//! - Cluster: `node`, `member`, `host_names`, `cluster_id`, `level`, `stats`, `trailer`,
+//!   `peer_gate`.
 //! - Pub/sub: `channel`, `event`, `notices`.
 //! - Time and text: `time`, `units`, `text`, `text_file`.
 //! - Sampling: `draws`.
@@ -24,6 +25,7 @@ pub mod level;
 pub mod member;
 pub mod node;
 pub mod notices;
+mod peer_gate;
 pub mod queue_share;
 pub mod receipt;
 pub mod record;
@@ -53,6 +55,7 @@ pub use member::{
 };
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;
+pub use peer_gate::PeerGate;
 pub use receipt::{CallId, Receipt, WriteId};
 pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef, RenameRef};
 #[doc(hidden)]

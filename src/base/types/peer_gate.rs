@@ -12,11 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct PeerGate(Arc<AtomicBool>);
 
 impl PeerGate {
-    pub(crate) fn set_closed(&self, is_closed: bool) {
+    /// Closes or opens the gate.
+    pub fn set_closed(&self, is_closed: bool) {
         self.0.store(is_closed, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    /// Returns whether the node must not communicate with peers.
+    pub fn is_closed(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use chickadee_base::log;
 use chickadee_base::resp::errors;
-use chickadee_cluster::{ClientRequest, ClusterHandle, Port};
+use chickadee_cluster::{ClientRequest, ClusterHandle, Port, await_notifications};
 use chickadee_peer::wire::registry::{EntryVersion, RegistryEntry, Subject};
 use chickadee_store::Policy;
 use chickadee_system::config::spelling::exact_prefixes;
@@ -125,7 +125,7 @@ impl NodeState {
         self.apply_overrides(&mut sources);
         let remote = values.contains_key(tunables::NOTICES).then(|| cluster.remote_clients());
         let own_reading =
-            remote.as_ref().and_then(|_| self.cluster_state.channels().await_notifications());
+            remote.as_ref().and_then(|_| await_notifications(self.cluster_state.channels()));
         Ok(Box::pin(async move {
             if let Some(confirmed) = confirmed {
                 confirmed.await;

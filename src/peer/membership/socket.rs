@@ -3,10 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 
+use chickadee_base::types::PeerGate;
 use chickadee_system::runtime::net::UdpSocket;
 use chickadee_system::runtime::tasks::BoxFuture;
 
-use crate::gate::PeerGate;
 use crate::membership::service::Datagrams;
 
 /// A bound UDP socket that implements [`Datagrams`].

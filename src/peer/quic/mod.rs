@@ -40,7 +40,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chickadee_base::log;
 use chickadee_base::rng::Randomness;
-use chickadee_base::types::{ClusterName, NodeId, WallMillis};
+use chickadee_base::types::{ClusterName, NodeId, PeerGate, WallMillis};
 use chickadee_system::metrics::TransportMetrics;
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::clock::SharedClock;
@@ -53,7 +53,6 @@ use chickadee_system::tls::{
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::gate::PeerGate;
 use crate::vitals::Vitals;
 use crate::wire::hello::{HelloRefusal, Protocols};
 use crate::{CallError, Caller, Directory, Peers, Serve};

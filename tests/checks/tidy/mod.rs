@@ -69,10 +69,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("membership/swim", &["types", "limits", "config", "metrics", "audit"]),
     ("peer", &["types", "limits", "peer/wire", "runtime/clock", "runtime/tasks"]),
     ("membership/service", &[VOCABULARY, "membership/swim", "peer/wire", "peer"]),
-    (
-        "pubsub",
-        &["types", "limits", "runtime/clock", "runtime/tasks", "resp", "command", "peer/wire"],
-    ),
+    ("pubsub", &["types", "limits", "runtime/tasks", "resp", "command", "peer/wire"]),
     (
         "cluster",
         &[
@@ -98,7 +95,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "tls",
         &["types", "limits", "config", "runtime/clock", "metrics", "rng", "runtime/input_file"],
     ),
-    ("membership/socket", &[VOCABULARY, "membership/service", "peer"]),
+    ("membership/socket", &[VOCABULARY, "membership/service"]),
     (
         "peer/quic",
         &[VOCABULARY, "runtime/platform", "runtime/quic_socket", "peer/wire", "peer", "tls"],

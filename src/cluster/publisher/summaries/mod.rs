@@ -14,6 +14,7 @@ use bytes::Bytes;
 use chickadee_base::types::{Instant, NodeId, Phase};
 use chickadee_peer::wire::message::{Request, Response};
 use chickadee_peer::wire::summary::{SummaryEntry, SummaryVersion};
+use chickadee_pubsub::Channels;
 use chickadee_pubsub::limits::{SUMMARY_LEASE, SUMMARY_LEASE_GRANTED};
 use chickadee_pubsub::summary::{Lease, PeerSummaries, Renewal, Routing};
 use chickadee_system::runtime::clock::{sleep_until, within};
@@ -23,11 +24,20 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
 use super::Publisher;
-use crate::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
+use crate::limits::{JOIN_WINDOW_MAX, READING_START_MAX, SMALL_CLUSTER};
 use crate::view::View;
 
 /// The pause before a failed announcement is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Returns a future that waits until this node gets all keyspace notifications, if they are on and
+/// it does not yet. They may be turned off meanwhile, so the wait is limited.
+pub fn await_notifications(channels: &Channels) -> Option<impl Future<Output = ()> + use<>> {
+    let reading = channels.notices().are_on().then(|| channels.await_reading())??;
+    Some(async move {
+        within(READING_START_MAX, reading).await;
+    })
+}
 
 /// This node's state as a holder of leases, and the time until which peers may still skip it
 /// because it has just started.
@@ -128,7 +138,7 @@ impl Publisher {
         let now = self.context.clock.now();
         let is_starting = now < skipped_until && self.may_have_had_peers();
         self.watch.begin(if is_starting { skipped_until } else { now });
-        let notifications = self.observers.channels.await_notifications();
+        let notifications = await_notifications(&self.observers.channels);
         let announced = self.observers.channels.pending_announcement();
         if !is_starting && announced.is_none() && notifications.is_none() {
             return None;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::Encoder;
 use chickadee_base::types::{Instant, Trailer};
-use chickadee_cluster::{ClientAnswer, ClientRequest, RemoteClients};
+use chickadee_cluster::{ClientAnswer, ClientRequest, RemoteClients, await_notifications};
 use chickadee_command::number::parse_integer;
 use chickadee_command::visibility::Visibility;
 use chickadee_command::{CommandSpec, Id};
@@ -167,7 +167,7 @@ impl Server {
                 })
             }
             ClientRequest::AwaitNotifications => {
-                let reading = OptionFuture::from(channels.await_notifications());
+                let reading = OptionFuture::from(await_notifications(channels));
                 return Box::pin(reading.map(|_| ClientAnswer::default()));
             }
             ClientRequest::SlowLog(count) => {
