@@ -72,15 +72,24 @@
 //!
 //! # Structure
 //!
-//! This crate has the command line (`cli`) and the library's public paths (`exports`). It may use
-//! all internal crates of the workspace, which have the rest. Start reading at the
-//! [architecture](manual::architecture) page of the [manual].
+//! This crate has the command line (`cli`) and the library's public paths. The internal crates of
+//! the workspace have the rest. Start reading at `docs/contributing/architecture.md`.
 
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
 mod exports;
-pub mod manual;
+
+/// The manual's page on embedding. Its links work in the folder `docs` of the source.
+///
+// Only rustdoc reads the page, so an edit rebuilds nothing.
+#[cfg_attr(doc, doc = include_str!("../docs/using/embedding.md"))]
+pub mod embedding {}
+
+/// Runs the README's Rust example as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+mod readme {}
 
 #[doc(no_inline)]
 pub use bytes::Bytes;

@@ -21,7 +21,7 @@ resources:
 # Installs with sizes that do not fit into the container or the volume. An upgrade only warns.
 skipSizeChecks: false
 
-# Settings of the nodes, by section; see src/manual/settings.md.
+# Settings of the nodes, by section; see docs/operating/settings.md.
 # cluster.on_stop is `pause` with persistence, and `leave` without.
 # cluster.replicas, virtual_nodes, ring_grace and tombstone_grace apply only when the cluster is formed.
 # To change one later, also run `kubectl exec POD -- chickadee cluster set replicas 3`.

@@ -1,6 +1,6 @@
 # Alerts and recorded series for a Chickadee cluster. Prometheus must scrape it as job "chickadee" and
 # find it by the nodes' own service discovery (prometheus.yml), which sets the labels `cluster` and
-# `node`. `runbook` names the section of src/manual/runbooks.md that has the steps.
+# `node`. `runbook` names the section of docs/operating/runbooks.md that has the steps.
 #
 # `increase` and `rate` miss what a node counts before its first scrape. So an alert that one burst
 # can raise also takes the whole counter of a process that has started within its window, or of a new

@@ -64,7 +64,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_verbs_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual/verbs.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/verbs.md");
     let page = page();
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &page).unwrap();

@@ -11,7 +11,7 @@
 //! transaction. A command that is split by slot runs the same way for each part.
 //!
 //! Replies and errors match Redis byte for byte, apart from the differences in
-//! `manual/commands.md`. `tests/nodes/oracle` compares them with Redis
+//! `docs/using/commands.md`. `tests/nodes/oracle` compares them with Redis
 //! 7.0.15.
 //!
 //! # Adding a command

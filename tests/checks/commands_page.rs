@@ -1,4 +1,4 @@
-//! The table of commands in `src/manual/commands.md`, generated from the command table.
+//! The table of commands in `docs/using/commands.md`, generated from the command table.
 //!
 //! `UPDATE=1 cargo test --test checks commands_page` writes it; without `UPDATE` it is compared.
 
@@ -148,11 +148,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "acl|load",
-        "On the client port, [every node](security.md#changing-users) loads its own file.",
+        "On the client port, [every node](../operating/security.md#changing-users) loads its own file.",
     ),
     (
         "acl|setuser acl|deluser",
-        "Covers [every node](security.md#users-by-command), but not the users of the ACL file. \
+        "Covers [every node](../operating/security.md#users-by-command), but not the users of the ACL file. \
          Refused in a transaction.",
     ),
     ("acl|save", "Has no effect: each change of a user is saved at once."),
@@ -212,7 +212,7 @@ fn tables() -> String {
 
 #[test]
 fn the_page_of_commands_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/using/commands.md");
     let committed = fs::read_to_string(&path).unwrap();
     let (before, rest) = committed.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();

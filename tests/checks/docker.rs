@@ -99,7 +99,7 @@ fn container_variables_are_valid_settings() {
         let data = instructions(&dockerfile, "VOLUME ")[0];
         assert_eq!(config.node.data_dir, Path::new(data));
         assert_eq!(texts(&node["volumes"]), [format!("{name}:{data}")]);
-        // The rule for `MemoryMax` in `src/manual/operations.md`.
+        // The rule for `MemoryMax` in `docs/operating/operations.md`.
         let needed = config.memory.limit.0 / 4 * 5 + config.client.buffers_limit.0 + 150_000_000;
         let allowed = node["mem_limit"].as_str().unwrap().strip_suffix('m').unwrap();
         assert!(allowed.parse::<u64>().unwrap() << 20 >= needed, "{allowed} MiB, {needed} bytes");

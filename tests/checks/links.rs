@@ -32,7 +32,7 @@ fn prose(page: &Path) -> String {
     fs::read_to_string(page).unwrap().split("```").step_by(2).collect()
 }
 
-/// Returns the anchors of a page's headings, as GitHub and rustdoc derive them.
+/// Returns the anchors of a page's headings, as GitHub and mdBook derive them.
 fn anchors(page: &Path) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     for heading in prose(page).lines().filter(|line| line.starts_with('#')) {
@@ -87,7 +87,7 @@ fn the_links_of_the_packaged_manual_resolve() {
 #[test]
 fn every_alert_points_to_a_section_of_the_runbooks() {
     let root = Path::new(ROOT);
-    let sections = anchors(&root.join("src/manual/runbooks.md"));
+    let sections = anchors(&root.join("docs/operating/runbooks.md"));
     let rules = fs::read_to_string(root.join("deploy/prometheus/rules.yml")).unwrap();
     assert!(rules.contains("- alert: "));
     for alert in rules.split("- alert: ").skip(1) {
@@ -100,37 +100,30 @@ fn every_alert_points_to_a_section_of_the_runbooks() {
 fn the_readme_links_to_every_page() {
     let root = Path::new(ROOT);
     let linked: Vec<_> = links(&root.join("README.md")).iter().map(|it| root.join(it)).collect();
-    for page in pages_below(&root.join("src/manual")) {
+    for page in pages_below(&root.join("docs")) {
         assert!(linked.contains(&page), "{}", page.display());
     }
 }
 
 #[test]
-fn every_page_is_a_chapter_of_the_book_and_a_module() {
+fn every_page_is_a_chapter_of_the_book() {
     let root = Path::new(ROOT);
     let chapters = links(&root.join("deploy/book/SUMMARY.md"));
-    let modules = fs::read_to_string(root.join("src/manual/mod.rs")).unwrap();
-    for page in pages_below(&root.join("src/manual")) {
-        let name = page.file_stem().unwrap().to_str().unwrap();
-        let module = name.replace('-', "_");
-        assert!(chapters.contains(&format!("../../src/manual/{name}.md")), "the book lacks {name}");
-        for entry in [format!("{module}: \"{name}.md\""), format!("[`{module}`]")] {
-            assert!(modules.contains(&entry), "mod.rs lacks {entry}");
-        }
+    for page in pages_below(&root.join("docs")) {
+        let path = page.strip_prefix(root).unwrap().display();
+        assert!(chapters.contains(&format!("../../{path}")), "the book lacks {path}");
     }
 }
 
 /// The background keeps a drawing readable where a site's theme differs from the browser's.
 #[test]
-fn every_drawing_has_a_background_and_dark_colours_and_shows_in_rustdoc() {
-    let manual = Path::new(ROOT).join("src/manual");
-    let modules = fs::read_to_string(manual.join("mod.rs")).unwrap();
-    for link in pages_below(&manual).iter().flat_map(|page| links(page)) {
-        let Some(name) = link.strip_suffix(".svg") else { continue };
-        assert!(modules.contains(&format!("\"{name}\"")), "mod.rs lacks the drawing {name}");
-        let drawing = fs::read_to_string(manual.join(&link)).unwrap();
-        for part in ["<title>", "<rect class=\"page\"", "prefers-color-scheme: dark"] {
-            assert!(drawing.contains(part), "{link} lacks {part}");
+fn every_drawing_has_a_background_and_dark_colours() {
+    for page in pages_below(&Path::new(ROOT).join("docs")) {
+        for link in links(&page).iter().filter(|link| link.contains(".svg")) {
+            let drawing = fs::read_to_string(page.with_file_name(link)).unwrap();
+            for part in ["<title>", "<rect class=\"page\"", "prefers-color-scheme: dark"] {
+                assert!(drawing.contains(part), "{link} lacks {part}");
+            }
         }
     }
 }

@@ -80,7 +80,7 @@ fn each_label_value_has_its_own_description() {
 
 #[test]
 fn the_page_of_metrics_is_up_to_date() {
-    let path = root().join("src/manual/metrics.md");
+    let path = root().join("docs/operating/metrics.md");
     let page = metrics_page();
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &page).unwrap();

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-MANUAL = Path(__file__).resolve().parents[2] / "src/manual"
+MANUAL = Path(__file__).resolve().parents[2] / "docs"
 TIMEOUT_SECONDS = 60
 # The caller's settings, passwords and service folders must not reach the examples.
 ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "HOME", "TMPDIR") if name in os.environ}

@@ -185,7 +185,7 @@ def flags(settings: str) -> list[str]:
 
 def main() -> None:
     program = str(Path(sys.argv[1]).resolve())
-    introduction, *sections = (MANUAL / "recipes.md").read_text().split("\n## ")
+    introduction, *sections = (MANUAL / "using/recipes.md").read_text().split("\n## ")
     assert [section.splitlines()[0] for section in sections] == list(CHECKS)
     for section, (title, check) in zip(sections, CHECKS.items(), strict=True):
         source = "".join(blocks(introduction + section, "python"))

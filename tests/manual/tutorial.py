@@ -108,7 +108,7 @@ class Reader:
 
 
 def main() -> None:
-    page = (MANUAL / "tutorial.md").read_text()
+    page = (MANUAL / "using/tutorial.md").read_text()
     steps = re.split(r"^\$ ", "".join(blocks(page, "console")), flags=re.MULTILINE)[1:]
     assert steps and not blocks(page, "sh"), "the commands must be in console blocks"
     with ExitStack() as stack:

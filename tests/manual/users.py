@@ -66,7 +66,7 @@ def check(address: str, user: str, password: str) -> None:
 
 def main() -> None:
     program = str(Path(sys.argv[1]).resolve())
-    texts = blocks((MANUAL / "security.md").read_text(), "text")
+    texts = blocks((MANUAL / "operating/security.md").read_text(), "text")
     (rules,) = (text for text in texts if text.startswith("user "))
     passwords = dict(re.findall(r"(?m)^user (\w+) on >(\S+)", rules))
     assert list(passwords) == ["app", "reports", "ops"]

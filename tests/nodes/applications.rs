@@ -15,7 +15,7 @@ use crate::support::resp::{Client, bulk, ok};
 use crate::support::skip::skip;
 use crate::support::{Cluster, free_port, manual_page, wait_for};
 
-const PAGE: &str = "clients.md";
+const PAGE: &str = "using/clients.md";
 const HAPROXY: &str = include_str!("../../deploy/haproxy/haproxy.cfg");
 const PASSWORD: &str = "a-password";
 const NODES: usize = 3;

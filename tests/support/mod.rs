@@ -41,7 +41,7 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Reads a page of the manual. A page that was compiled in would rebuild the tests with each edit.
 pub(crate) fn manual_page(name: &str) -> &'static str {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name);
     fs::read_to_string(path).expect("the manual has this page").leak()
 }
 

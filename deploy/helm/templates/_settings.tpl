@@ -66,7 +66,7 @@ replicaCount: scaling down would otherwise restart the remaining pods while the 
     {{- if hasKey $fixed $key -}}
       {{- fail (printf "settings.%s is set by the chart: see values.yaml for what can be changed" $key) -}}
     {{- else if not (has $key (regexFindAll "\\S+" ($.Files.Get "files/settings.txt") -1)) -}}
-      {{- fail (printf "settings.%s is not a setting: see src/manual/settings.md" $key) -}}
+      {{- fail (printf "settings.%s is not a setting: see docs/operating/settings.md" $key) -}}
     {{- else if kindIs "slice" $value -}}
       {{- $isSimple := true -}}
       {{- range $item := $value -}}

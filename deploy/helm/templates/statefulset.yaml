@@ -11,7 +11,7 @@
   {{- $version := dig "metadata" "labels" "app.kubernetes.io/version" $.Chart.AppVersion . -}}
   {{- $hasNewImage := ne (first .spec.template.spec.containers).image (include "chickadee.image" $) -}}
   {{- if and $hasNewImage (int $.Values.replicaCount) (dig "status" "replicas" 0 .) (semverCompare "<0.8.0-0" $version) -}}
-    {{- fail (printf "pods of %s cannot share a cluster with this release: stop them first, as src/manual/upgrading.md describes. Without persistence, export the keys before that" $version) -}}
+    {{- fail (printf "pods of %s cannot share a cluster with this release: stop them first, as docs/operating/upgrading.md describes. Without persistence, export the keys before that" $version) -}}
   {{- end -}}
 {{- end -}}
 {{- /* The time to move a full node's data twice, over the network and the disk, at 20 MiB a second. */ -}}

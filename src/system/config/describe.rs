@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_manual_page_is_up_to_date() {
-        assert_up_to_date("src/manual/settings.md", &Manual.to_string());
+        assert_up_to_date("docs/operating/settings.md", &Manual.to_string());
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl Source {
 
     /// Returns whether the file may import all that its crate's manifest allows.
     pub(crate) fn is_wiring(&self) -> bool {
-        matches!(self.module(), "lib" | "main" | "node" | "exports" | "manual" | "examples")
+        matches!(self.module(), "lib" | "main" | "node" | "examples")
     }
 
     /// Returns the numbers of the code lines that contain `name` as a whole path or word.

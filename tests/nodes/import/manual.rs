@@ -10,7 +10,7 @@ use crate::support::{Cluster, manual_page, program};
 
 /// Returns the lines of the page's shell blocks.
 fn commands() -> impl Iterator<Item = &'static str> {
-    let page = manual_page("migrating.md");
+    let page = manual_page("operating/migrating.md");
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     blocks.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty())
 }

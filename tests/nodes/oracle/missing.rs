@@ -47,7 +47,7 @@ const VALKEY_OPTIONS: [(&str, &str); 21] = [
 
 /// Returns the names in the second column of the table with this header.
 fn listed(header: &str) -> BTreeSet<String> {
-    let page = manual_page("commands.md");
+    let page = manual_page("using/commands.md");
     let rows = page.lines().skip_while(|line| *line != header).take_while(|line| !line.is_empty());
     let names = rows.filter_map(|row| row.split('|').nth(2));
     names.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()

@@ -155,7 +155,7 @@ fn ioredis_works_in_database_20() {
 
 #[test]
 fn the_snippets_of_the_manual_are_parts_of_the_applications() {
-    let page = manual_page("clients.md");
+    let page = manual_page("using/clients.md");
     let java = [include_str!("spring/SpringShop.java"), include_str!("redisson/RedissonShop.java")];
     let compact = |text: &str| text.split_whitespace().collect::<String>();
     for (label, source) in [

@@ -68,7 +68,7 @@ fn the_rules_name_metrics_of_the_catalog_only() {
 
 #[test]
 fn the_runbooks_name_metrics_of_the_catalog_only() {
-    assert_eq!(unknown_metrics(manual_page("runbooks.md")), Vec::<String>::new());
+    assert_eq!(unknown_metrics(manual_page("operating/runbooks.md")), Vec::<String>::new());
 }
 
 /// Runs `promtool` on `input`. Returns whether it succeeded, and its output, or `None` if it is not
