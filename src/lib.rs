@@ -64,8 +64,8 @@
 //! | [`KeyEvents`] | a stream of changes to keys |
 //! | [`Error`], [`LoadError`], [`Outcome`] | why a call failed, and whether it is safe to retry |
 //!
-//! The API consists of the crate root and the types that are reachable from it. Other items
-//! exist for the program and the tests, and may change with any release.
+//! The API is what this documentation shows. Hidden items exist for the program and the tests, and
+//! may change with any release.
 //!
 //! The default feature `cli` builds the program. Set `default-features = false` to omit its
 //! dependencies.
@@ -78,7 +78,6 @@
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
-mod exports;
 
 /// The manual's page on embedding. Its links work in the folder `docs` of the source.
 ///
@@ -95,13 +94,52 @@ mod readme {}
 pub use bytes::Bytes;
 pub use chickadee_base::resp::Reply;
 pub use chickadee_base::types::{Db, Event, NodeName};
-#[doc(hidden)]
-pub use chickadee_node::Seams;
 pub use chickadee_node::admin::status::{Addresses, Member, Status};
 pub use chickadee_node::{Cache, Error, LoadError, Node, Outcome, Stats, TypedCache};
 pub use chickadee_pubsub::{KeyEvent, KeyEvents};
 pub use chickadee_system::config::Config;
 
-pub use crate::exports::documented::{admin, config, overview, types};
-#[doc(hidden)]
-pub use crate::exports::{hidden::*, internals, released_paths::*};
+/// The status of a node, as its admin interface reports it.
+pub mod admin {
+    pub use chickadee_node::admin::AdminError;
+
+    /// The parts of [`Status`](crate::Status).
+    pub mod status {
+        pub use chickadee_node::admin::status::{
+            Activity, ActivityKind, Addresses, ClusterLevel, Member, MemberCounts, NodeStatus,
+            RingStatus, StalledIntent, Stamp, Status, StoreStatus, WorkProgress,
+        };
+    }
+}
+
+/// The settings of a node. Loading validates them.
+pub mod config {
+    pub use chickadee_system::config::load::ConfigError;
+    pub use chickadee_system::config::{
+        Acks, AcksShortfall, AdminConfig, ClientConfig, ClusterCommands, ClusterConfig,
+        ClusterEvents, Compression, Config, GossipConfig, GossipProfile, LogConfig, LogFormat,
+        MemoryConfig, MemoryPolicy, MinorityPolicy, NodeConfig, PeerConfig, ReadPolicy,
+        ScriptConfig, SecurityConfig, SentinelConfig, SnapshotConfig, StopPolicy,
+    };
+}
+
+/// The causes that an [`Error`] wraps.
+pub mod error {
+    pub use chickadee_node::UsersError;
+    pub use chickadee_node::persist::{NodeFileError, StorageError};
+    pub use chickadee_peer::quic::TransportError;
+    pub use chickadee_system::tls::{PemError, SecretError};
+}
+
+/// The verdict on a cluster's health.
+pub mod overview {
+    pub use chickadee_overview::{Level, Verdict};
+}
+
+/// The plain values in settings, statuses and events.
+pub mod types {
+    pub use chickadee_base::types::{
+        ByteSize, ClusterName, Db, Event, MemberState, NodeName, Notices, Phase, WallMillis,
+        Weight, Zone,
+    };
+}

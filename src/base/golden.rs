@@ -17,10 +17,6 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// The variants whose name in the code differs from their name in the golden files.
-const GOLDEN_NAMES: [(&str, &str); 2] =
-    [("Response.MemoryBusy", "Response.Crowded"), ("Applied.MissingBase", "Applied.Lacks")];
-
 /// The unchecked lines of one golden file, and the failures found so far.
 pub struct Golden {
     unchecked: BTreeMap<String, Vec<u8>>,
@@ -103,8 +99,6 @@ impl SampleNames {
         let variant: String =
             format!("{sample:?}").chars().take_while(char::is_ascii_alphanumeric).collect();
         let name = format!("{}.{variant}", self.prefix);
-        let golden = GOLDEN_NAMES.iter().find(|(in_code, _)| *in_code == name);
-        let name = golden.map_or(name, |(_, in_file)| (*in_file).to_owned());
         let count = self.counts.entry(variant).or_default();
         *count += 1;
         if *count == 1 { name } else { format!("{name}.{count}") }

@@ -95,9 +95,6 @@ async fn request_leave(
 ) -> Result<Left, Failure> {
     // Nodes keep running the previous release after their package is upgraded.
     let forecast = admin_client.get_if_offered(FORECAST_PATH).await?;
-    let forecast = forecast.map(serde_json::from_value).transpose().map_err(|error| {
-        Failure::Failed(format!("the answer of {FORECAST_PATH} cannot be read: {error}"))
-    })?;
     if let Some(lack) = forecast.as_ref().and_then(describe_forecast) {
         output::note(&lack);
     }
@@ -106,7 +103,7 @@ async fn request_leave(
         let path = format!("{path}&timeout={}", format_span(total));
         return admin_client.post(&path, total + SLACK).await;
     }
-    let settings = admin_client.get_if_offered("/v1/settings").await?.unwrap_or_default();
+    let settings: Value = admin_client.get("/v1/settings").await?;
     let configured = settings[keys::LEAVE_TIMEOUT].as_str().and_then(|it| parse_span(it).ok());
     let limit = configured.unwrap_or_default() + HANG_TIMEOUT;
     let answer = unless_stalled(admin_client, limit, admin_client.post(&path, Duration::MAX)).await;
@@ -175,22 +172,15 @@ pub(super) async fn forget(
 /// Runs `cluster upgrade`, and prints the resulting level.
 pub(super) async fn upgrade(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
     let status: Value = admin_client.get("/v1/status").await?;
-    let status = Field(&status);
-    let Some(before) = status.at("level.current").0.as_u64() else {
-        return Err(Failure::Failed(format!(
-            "{} runs version {}, which supports only level 1: upgrade every node first",
-            status.at("node").at("name"),
-            status.at("node").at("version")
-        )));
-    };
+    let before = Field(&status).at("level.current");
     let answer: Value = admin_client.post("/v1/cluster/upgrade", SLACK).await?;
     let after = Field(&answer).at("current");
-    let message = if after.0.as_u64() == Some(before) {
+    let message = if after.0 == before.0 {
         format!("the cluster is at level {after} already")
     } else {
         format!("raised the cluster from level {before} to {after}")
     };
-    let json = serde_json::json!({ "level": after.0, "previous_level": before });
+    let json = serde_json::json!({ "level": after.0, "previous_level": before.0 });
     output.page(&Page { json, head: &[], rows: vec![vec![message]] })
 }
 

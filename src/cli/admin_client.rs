@@ -29,7 +29,7 @@ use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::login::basic_authorization;
 use crate::cli::output::printable;
-use crate::cli::{renamed, sources};
+use crate::cli::sources;
 
 /// The timeout of a query (a `GET` request). For an action (a `POST` request, such as that of
 /// `leave`), the caller passes the timeout.
@@ -156,7 +156,10 @@ impl AdminClient {
     }
 
     /// Returns the response to `GET path`, or `None` if the node's release lacks that route.
-    pub(super) async fn get_if_offered(&self, path: &str) -> Result<Option<Value>, Failure> {
+    pub(super) async fn get_if_offered<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Option<T>, Failure> {
         let (code, body) = self.send_within(Method::GET, path, Bytes::new(), TIMEOUT).await?;
         if lacks_route(code, &body) {
             return Ok(None);
@@ -228,9 +231,7 @@ impl AdminClient {
                 .map_or_else(|_| format!("answered {code}"), |refusal| escaped(&refusal.error));
             return Err(Failure::Failed(why));
         }
-        let mut json = serde_json::from_slice(body).map_err(|error| self.unreadable(&error))?;
-        renamed::translate(path, &mut json);
-        serde_json::from_value(json).map_err(|error| self.unreadable(&error))
+        serde_json::from_slice(body).map_err(|error| self.unreadable(&error))
     }
 
     /// Returns the failure for a response that cannot be decoded.

@@ -1,7 +1,7 @@
 //! Field-by-field access to a node's JSON response.
 //!
-//! The node may run an older or a newer release than this program. So tables are made from the JSON
-//! and not from structs: a field that is missing shows as a dash, a value that this release does
+//! The node may run another release than this program. So tables are made from the JSON and not
+//! from structs: a field that is missing shows as a dash, a value that this release does
 //! not know shows as the node sent it, and `--json` passes on every field.
 
 use std::fmt;

@@ -5,9 +5,7 @@
 //! or a command. This prevents mistakes; it is no defence against an impostor.
 //!
 //! The question is `HELLO 2 NODEID`, which a node answers to any client. The verb goes on only if
-//! the admin API has shown that id. A node before 0.5.0 shows its id only in `INFO`, so it gets no
-//! password through a forwarded port. If the user may not run `INFO` there, the verb checks only
-//! that the server is a Chickadee node.
+//! the admin API has shown that id.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -21,17 +19,11 @@ use serde_json::Value;
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answer::Field;
-use crate::cli::connection::{Connection, Endpoint, error_text, is_chickadee};
+use crate::cli::connection::{Connection, Endpoint, error_text};
 use crate::cli::failure::Failure;
 use crate::cli::limits::{CLIENT_PORT_OPEN_TIMEOUT, CLIENT_PORT_PROBE_TIMEOUT};
 use crate::cli::login::password;
 use crate::cli::resp_client::connect_failure;
-
-/// The number of hex digits at the end of `run_id` that are those of the node id.
-const SHARED_DIGITS: usize = 12;
-
-/// The releases that lack `HELLO 2 NODEID`.
-const OLDER_RELEASES: [&str; 4] = ["0.1.", "0.2.", "0.3.", "0.4."];
 
 /// An address, and the node that must answer there.
 #[derive(Clone)]
@@ -39,8 +31,6 @@ pub(super) struct ClientPort {
     pub(super) endpoint: Endpoint,
     id: String,
     name: String,
-    /// Whether the node shows its id only after a login.
-    is_older: bool,
     /// Whether the node does not advertise this address, or means another host's loopback by it.
     is_guess: bool,
 }
@@ -79,9 +69,7 @@ impl ClientPort {
     }
 
     fn new(endpoint: Endpoint, node: Field<'_>, is_guess: bool) -> Self {
-        let version = node.cell("version");
-        let is_older = OLDER_RELEASES.iter().any(|release| version.starts_with(release));
-        Self { endpoint, id: node.cell("id"), name: node.cell("name"), is_older, is_guess }
+        Self { endpoint, id: node.cell("id"), name: node.cell("name"), is_guess }
     }
 
     /// Connects to this address or, failing that, to the same port of `host`.
@@ -137,46 +125,11 @@ impl ClientPort {
                 Some(text) if !text.contains("HELLO") && !text.starts_with("NOAUTH") => {
                     return Err(io::Error::other(text));
                 }
-                Some(_) if self.is_older => self.log_in_at_older(&mut connection).await?,
                 _ => return Err(another_server()),
             }
             Ok(connection)
         };
         within(timeout, Box::pin(open)).await.unwrap_or_else(|| Err(io::Error::other("no answer")))
-    }
-
-    /// Identifies a node of an older release by `INFO`, if possible before the login.
-    async fn log_in_at_older(&self, connection: &mut Connection) -> io::Result<()> {
-        if let Reply::Bulk(info) = connection.call(&[b"INFO", b"server"]).await? {
-            self.check_run_id(&info)?;
-            return connection.log_in(&self.endpoint).await;
-        }
-        if self.is_guess {
-            let why = "no password was sent, because a node before 0.5.0 cannot identify itself";
-            return Err(io::Error::other(why));
-        }
-        connection.log_in(&self.endpoint).await?;
-        if let Reply::Bulk(info) = connection.call(&[b"INFO", b"server"]).await? {
-            return self.check_run_id(&info);
-        }
-        // A user without `INFO` can learn only the kind of server.
-        let hello = connection.call(&[b"HELLO", b"2"]).await?;
-        match error_text(&hello) {
-            Some(text) => Err(io::Error::new(ErrorKind::PermissionDenied, text)),
-            None if is_chickadee(&hello) => Ok(()),
-            None => Err(another_server()),
-        }
-    }
-
-    fn check_run_id(&self, info: &[u8]) -> io::Result<()> {
-        let end = self.id.len().checked_sub(SHARED_DIGITS).and_then(|at| self.id.get(at..));
-        let is_own =
-            |line: &str| line.starts_with("run_id:") && end.is_some_and(|end| line.ends_with(end));
-        if String::from_utf8_lossy(info).lines().any(is_own) {
-            Ok(())
-        } else {
-            Err(another_server())
-        }
     }
 }
 

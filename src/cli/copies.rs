@@ -51,9 +51,9 @@ impl RingMembers {
 
     /// Returns the names of the ring's nodes that do not answer now, or have stopped or restarted.
     pub(super) async fn absent(&self, admin_client: &AdminClient) -> Result<Vec<String>, Failure> {
-        let convergence = admin_client.get_if_offered("/v1/converged").await?;
+        let convergence = admin_client.get("/v1/converged").await?;
         let members = admin_client.get("/v1/members").await?;
-        Ok(self.interrupted(&members, &convergence.unwrap_or_default()))
+        Ok(self.interrupted(&members, &convergence))
     }
 
     /// Fails if a slot may have lost all its copies, that is, if the number of nodes on the ring
@@ -71,9 +71,9 @@ impl RingMembers {
         let clock = SystemClock::new();
         let deadline = clock.now() + timeout;
         loop {
-            let convergence = admin_client.get_if_offered("/v1/converged").await?;
+            let convergence = admin_client.get("/v1/converged").await?;
             let members = admin_client.get("/v1/members").await?;
-            let names = self.interrupted(&members, &convergence.unwrap_or_default());
+            let names = self.interrupted(&members, &convergence);
             if self.are_few(&names) {
                 return Ok(());
             }

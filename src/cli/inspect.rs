@@ -311,7 +311,7 @@ fn peers_page(json: Value) -> Page {
 }
 
 async fn stats(admin_client: &AdminClient) -> Result<Stats, Failure> {
-    admin_client.get("/v1/stats").await.map(Stats::with_aliases)
+    admin_client.get("/v1/stats").await
 }
 
 /// Returns the summary of `stats`. Rates need two samples, so the first call takes a second longer.

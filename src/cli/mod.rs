@@ -11,7 +11,7 @@
 //! | `admin_client`, `resp_client` | clients of the admin API and of the client port |
 //! | `client_port` | finds a node's client port, verifies the node, and logs in |
 //! | `connection` | RESP over TCP or TLS, to a node or to another server |
-//! | `answer`, `lenient`, `renamed` | reading the responses of any release |
+//! | `answer` | reading a response field by field |
 //! | `inspect`, `report`, `wait`, `top`, `usage`, `doctor` | verbs that inspect |
 //! | `actions`, `keys`, `data`, `delete_pattern` | verbs that change a node, or use cached data |
 //! | `export/` | writes the keys of the cluster to an RDB file |
@@ -42,7 +42,6 @@ mod host_address;
 mod import;
 mod inspect;
 mod keys;
-mod lenient;
 mod limits;
 mod logging;
 mod login;
@@ -53,7 +52,6 @@ mod progress;
 #[cfg(test)]
 mod reference;
 mod reload;
-mod renamed;
 mod report;
 mod resp_client;
 mod run_node;

@@ -1,8 +1,5 @@
 //! `top`: a full-screen overview of the cluster, refreshed every second.
-//!
-//! If the node's release has no overview, `top` shows the tables of `status` and `members`.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -18,8 +15,7 @@ use ratatui::widgets::{Paragraph, Row, Sparkline, Table};
 
 use crate::cli::admin_client::AdminClient;
 use crate::cli::failure::Failure;
-use crate::cli::output::{COLUMN_GAP, Format, Output, counted, in_utc, printable, short, span};
-use crate::cli::{inspect, lenient};
+use crate::cli::output::{COLUMN_GAP, Output, counted, in_utc, printable, short, span};
 
 /// How often the node is polled.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,10 +32,6 @@ const COLUMN_MAX: u16 = 40;
 #[derive(Default)]
 struct Screen {
     overview: Overview,
-    /// The fields of the overview that this release could not read.
-    gaps: BTreeSet<String>,
-    /// The tables that replace the overview of a node that has none.
-    tables: Option<String>,
     /// The error of the last poll, if it failed.
     poll_error: Option<String>,
     /// Whether to use colours.
@@ -62,20 +54,8 @@ pub(super) async fn top(admin_client: &AdminClient, output: Output) -> Result<()
 
 /// Fetches the content of the screen from the node.
 async fn fetch_screen(admin_client: &AdminClient, output: Output) -> Result<Screen, Failure> {
-    let mut screen = Screen { colour: output.colour, ..Screen::default() };
-    if let Some(json) = admin_client.get_if_offered("/v1/overview").await? {
-        let overview = lenient::read(&json, &mut screen.gaps);
-        screen.overview = overview.map_err(|error| admin_client.unreadable(&error))?;
-    } else {
-        let status = inspect::status_page(
-            admin_client.get("/v1/status").await?,
-            &admin_client.reasons().await?,
-            Format::Table,
-        );
-        let members = inspect::members_page(admin_client.get("/v1/members").await?, Format::Table);
-        screen.tables = Some(format!("{}\n{}", output.table(&status), output.table(&members)));
-    }
-    Ok(screen)
+    let overview = admin_client.get("/v1/overview").await?;
+    Ok(Screen { overview, poll_error: None, colour: output.colour })
 }
 
 fn broken(error: &io::Error) -> Failure {
@@ -133,15 +113,10 @@ impl Screen {
 }
 
 fn draw(frame: &mut Frame<'_>, screen: &Screen) {
-    if let Some(tables) = &screen.tables {
-        let head = screen.poll_error.as_deref().unwrap_or("This node's release has no overview");
-        frame.render_widget(Paragraph::new(format!("{head}; q ends\n\n{tables}")), frame.area());
-        return;
-    }
     let Overview { present, past } = &screen.overview;
     let rows = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
     let width = frame.area().width;
-    let head_lines = wrapped(vec![title(screen), gaps(screen)], width);
+    let head_lines = wrapped(vec![title(screen)], width);
     let verdict_lines = wrapped(sentences(screen), width);
     let total_lines = wrapped(vec![Line::raw(totals(&screen.overview))], width);
     let [head, verdict, nodes, total, plot, rest] = Layout::vertical([
@@ -206,15 +181,6 @@ fn title(screen: &Screen) -> Line<'static> {
     let bold = Style::default().add_modifier(Modifier::BOLD);
     let seen = format!("  {} UTC, as {node} sees it; q ends", clock(*now));
     Line::from(vec![Span::styled(cluster.clone(), bold), Span::raw(seen)])
-}
-
-/// Returns the line that lists the unreadable fields. It is empty if there are none.
-fn gaps(screen: &Screen) -> Line<'static> {
-    if screen.gaps.is_empty() {
-        return Line::default();
-    }
-    let gaps: Vec<&str> = screen.gaps.iter().map(String::as_str).collect();
-    Line::styled(format!("From another release: {}", gaps.join(", ")), screen.style(Level::Care))
 }
 
 fn sentences(screen: &Screen) -> Vec<Line<'_>> {
@@ -349,8 +315,6 @@ mod tests {
         let text = shown(&screen);
         assert!(text.contains("node3 died at 11:06:40 UTC. All data is served."), "{text}");
         assert!(text.contains("11:06:40  node3 does not answer."), "{text}");
-        screen.gaps.insert("serves is missing".to_owned());
-        assert!(shown(&screen).contains("From another release: serves is missing"));
         screen.poll_error = Some("no node answers at a:1".to_owned());
         assert!(shown(&screen).contains("node1 does not answer any more."));
     }

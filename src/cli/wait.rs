@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use chickadee_base::types::MemberState;
 use chickadee_base::types::units::format_span;
 use chickadee_system::runtime::clock::within;
 use indicatif::ProgressBar;
@@ -63,10 +62,10 @@ pub(super) async fn wait(
     inspect::status(admin_client, Watch { watch: false }, output).await
 }
 
-/// Waits until the node's health verdict is `well` or absent, or the node does not answer.
+/// Waits until the node's health verdict is `well`, or the node does not answer.
 async fn good_verdict(admin_client: &AdminClient) {
     while let Ok(status) = admin_client.get::<Value>("/v1/status").await {
-        if Field(&status).at("verdict").at("level").text().is_none_or(|level| level == "well") {
+        if Field(&status).at("verdict").at("level").text() == Some("well") {
             return;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -83,10 +82,7 @@ async fn check(admin_client: &AdminClient, goal: Goal) -> Result<(), String> {
         check_secret(Field(&own).at("secret"))?;
     }
     // Let the node query the others: their advertised addresses may be unreachable from here.
-    let Some(all) = admin_client.get_if_offered("/v1/converged").await.map_err(|it| reason(&it))?
-    else {
-        return check_each_member(admin_client, &own, goal).await;
-    };
+    let all: Value = admin_client.get("/v1/converged").await.map_err(|it| reason(&it))?;
     let all = Field(&all);
     let reached = all.at(if goal == Goal::Replicated { "replicated" } else { "converged" });
     let missing: Vec<String> = all.at("missing").items().map(|why| why.to_string()).collect();
@@ -99,45 +95,12 @@ fn check_secret(secret: Field<'_>) -> Result<(), String> {
     late.sort_unstable();
     late.dedup();
     if secret.0.is_null() {
-        Err("the node has no secret, or its release cannot change it".to_owned())
+        Err("the node has no secret".to_owned())
     } else if late.is_empty() {
         Ok(())
     } else {
         Err(format!("not running with the secret file of this step: {}", late.join(", ")))
     }
-}
-
-/// Queries each member at its admin address. This is the fallback for releases without
-/// `/v1/converged`.
-async fn check_each_member(
-    admin_client: &AdminClient,
-    own: &Value,
-    goal: Goal,
-) -> Result<(), String> {
-    let members: Value = admin_client.get("/v1/members").await.map_err(|it| reason(&it))?;
-    for member in Field(&members).items() {
-        let name = member.at("name");
-        let state = member.at("state").text();
-        if state == Some(MemberState::Suspect.as_str()) {
-            return Err(format!("{name} is suspect"));
-        }
-        let status = match member.at("admin").text() {
-            _ if member.at("self").is_true() => own.clone(),
-            Some(address) if state == Some(MemberState::Alive.as_str()) => {
-                ready_status(&AdminClient::Tcp(address.to_owned())).await?
-            }
-            _ => continue,
-        };
-        let ring = &status["ring"];
-        if ring["placement_id"] != own["ring"]["placement_id"] {
-            return Err(format!("{name} has another placement"));
-        }
-        let has_copies = ring["slots_under_replicated"] == 0 && ring["slots_out_of_sync"] == 0;
-        if goal == Goal::Replicated && !has_copies {
-            return Err(format!("slots of {name} lack a copy"));
-        }
-    }
-    Ok(())
 }
 
 /// Returns the status of a ready node. If the node is not ready, the error names the reasons, or

@@ -26,7 +26,7 @@ use chickadee_store::{KeyPlace, Store};
 use chickadee_system::config::{Compression, GossipProfile, MinorityPolicy};
 use chickadee_system::runtime::tasks::{BoxFuture, Executor, Stop};
 
-use crate::call::bundle::{Bundles, ReplySink, SentBundle};
+use crate::call::bundle::{Bundles, ReplySink};
 use crate::call::outcome::{finish, unknown_outcome};
 use crate::call::plan::Port;
 use crate::call::{CommandCall, StartResult};
@@ -49,7 +49,6 @@ use crate::roles::fence::FenceReason;
 use crate::roles::flush_log::{FlushLog, floors_in};
 use crate::roles::provisional::restart::SavedJournal;
 use crate::roles::restart::decision::{Decision, OlderSlots, Rejection, SnapshotFacts};
-use crate::roles::restart::released::{OutdatedSnapshot, SnapshotFate};
 use crate::roles::restart::wait::{RestartOptions, RestartWait};
 use crate::room::forecast::Survey;
 use crate::snapshot_requests::{SaveMode, SnapshotRequests};
@@ -287,11 +286,6 @@ impl ClusterState {
     /// Records that this node ran before. No write of that run had a clock above `last_write`.
     pub fn note_restart(&self, last_write: u64) {
         self.roles.warm_restart().note_restart(last_write);
-    }
-
-    /// Returns the other voters, which the node file must keep.
-    pub fn members_to_remember(&self) -> BTreeSet<NodeId> {
-        self.voters().0
     }
 
     /// Returns the other voters, and the revision of the set.
@@ -680,12 +674,6 @@ impl ClusterState {
         self.roles.may_have_held_keys()
     }
 
-    /// Records that the snapshot about to be loaded is outdated. Nothing is synced or promoted
-    /// before [`settle_outdated`](Self::settle_outdated).
-    pub fn begin_loading_outdated(&self) {
-        self.roles.begin_loading_outdated();
-    }
-
     /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
     /// [`loaded`](Self::loaded).
     pub fn begin_loading(&self) {
@@ -723,22 +711,6 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
         self.usage.listed_prefixes()
-    }
-
-    /// Judges an outdated snapshot from the last round's reports; `None` if that is not possible
-    /// yet.
-    pub fn judge_outdated(&self, snapshot: OutdatedSnapshot) -> Option<SnapshotFate> {
-        self.roles.judge_outdated(snapshot)
-    }
-
-    /// Waits until an outdated snapshot can be judged.
-    pub async fn await_fate(&self, snapshot: OutdatedSnapshot) -> SnapshotFate {
-        self.roles.await_fate(snapshot).await
-    }
-
-    /// Carries out the decision on the outdated snapshot that was loaded.
-    pub fn settle_outdated(&self, fate: SnapshotFate) {
-        self.roles.settle_outdated(fate);
     }
 
     /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
@@ -936,11 +908,6 @@ impl ClusterState {
     #[doc(hidden)]
     pub fn health_input(&self) -> HealthInput {
         self.status.health_input()
-    }
-
-    /// The released name of [`Self::health_input`].
-    pub fn scene(&self) -> HealthInput {
-        self.health_input()
     }
 
     /// Returns the activity of this node in its last completed span (five-second interval).
@@ -1151,13 +1118,8 @@ impl ClusterHandle {
         self.services.keyspace.explain(db, name).await
     }
 
-    /// Sends the connection's open bundles, and returns all bundles that were sent since the last
-    /// call.
-    pub fn send_bundles(&self, bundles: &Bundles) -> Vec<SentBundle> {
-        self.services.coordinator.send_bundles(bundles)
-    }
-
-    /// Like [`Self::send_bundles`], but passes the replies to `sink` instead of making futures.
+    /// Sends the connection's open bundles, and passes the replies that have arrived to `sink`. Is
+    /// ready once all have arrived.
     pub fn poll_bundles(
         &self,
         bundles: &Bundles,

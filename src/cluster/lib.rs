@@ -26,7 +26,7 @@
 //! | in `src/cluster/` | subsystem | purpose |
 //! |---|---|---|
 //! | `serve` | `PeerService`\* | dispatches the requests of peers |
-//! | `aliases`, `facade` | | the methods that the rest of the program calls |
+//! | `facade` | | the methods that the rest of the program calls |
 //! | `assemble`, `state` | | build and hold the subsystems |
 //! | `maintenance/` | `Maintenance`\* | removes expired entries, hash fields and old tombstones |
 //! | `status/` | `StatusReporter` | data for the admin interface |
@@ -84,7 +84,6 @@
 //! *Rejected:* a task for each owner. A write checks the role, stores and queues under one shard
 //! lock, and messages between tasks would lose that order.
 
-mod aliases;
 mod assemble;
 mod call;
 mod context;
@@ -131,10 +130,8 @@ mod view;
 
 use std::sync::Arc;
 
-#[expect(deprecated, reason = "the aliases stay public")]
-pub use aliases::SlotReport;
 pub use assemble::ClusterParts;
-pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink, SentBundle};
+pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink};
 pub use call::class::RequestClass;
 pub use call::connection::{ConnectionState, LockWait, ReadScope};
 pub use call::plan::Port;
@@ -178,24 +175,16 @@ pub use roles::fence::FenceReason;
 pub use roles::flush_log::FlushLog;
 pub use roles::provisional::restart::SavedJournal;
 pub use roles::restart::decision::{OlderSlots, Rejection, SnapshotFacts, SnapshotLag};
-pub use roles::restart::released::{OutdatedSnapshot, SnapshotFate};
 pub use roles::restart::wait::{RestartOptions, RestartWait};
 pub use roles::restart::warm_restart::UNKNOWN_CLOCK;
 pub use room::forecast::{Forecast, Survey};
 pub use room::wait::{RoomDecision, RoomWait, absent_members, successor_of};
 pub use serve::PeerService;
 pub use snapshot_requests::{SaveMode, SnapshotRequests};
-/// The name under which earlier releases exported [`ClusterState`].
-#[doc(hidden)]
-pub use state::ClusterState as Shared;
 pub use state::{ClusterHandle, ClusterState};
 pub use status::facts::{GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
 pub use transaction::recovery::StalledIntent;
 pub use view::{Placed, View};
-
-/// The name under which earlier releases exported [`Liveness`].
-#[doc(hidden)]
-pub use self::Liveness as Standing;
 
 impl ClusterHandle {
     /// Spawns the background tasks of the cluster layer: the reconciler (which runs the rounds of

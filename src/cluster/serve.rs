@@ -285,11 +285,8 @@ impl PeerService {
             | Request::ReplicateCompressed(_)
             | Request::ReplicateAbridged { .. } => self.replicate(from.node, &decoded),
             Request::SlotReport { known, heard, notice } => {
-                ownership.handle_notice(from.node, notice.0);
+                ownership.handle_notice(from.node, notice);
                 respond_now(&ownership.answer_report(known, heard))
-            }
-            Request::Handover { .. } | Request::List { .. } | Request::Restore => {
-                respond_now(&Response::Unsupported)
             }
             Request::HandoverWithEvents { slots, paused_at } => {
                 services.reconciler.serve_handover(from.node, &slots, paused_at)

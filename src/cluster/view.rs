@@ -254,11 +254,6 @@ impl View {
         self.table.get(node).map_or(Liveness::Gone, liveness_of)
     }
 
-    /// The released name of [`Self::liveness`].
-    pub fn standing(&self, node: NodeId) -> Liveness {
-        self.liveness(node)
-    }
-
     /// Returns the members that are alive or suspect in this view, including this node.
     pub(super) fn live_members(&self) -> Vec<NodeId> {
         live_members_in(&self.table).collect()

@@ -109,10 +109,6 @@ pub enum CommandError {
     /// here would still run in a Redis that is out of memory.
     #[error("{}", errors::OOM)]
     OutOfMemory,
-    /// Never returned. The variant exists because earlier releases exported it.
-    #[doc(hidden)]
-    #[error("{}", errors::OOM)]
-    TooManyTombstones,
     /// The reply, together with the client's unsent replies, exceeds the output buffer limit. Redis
     /// closes the connection instead.
     #[error("{}", errors::REPLY_TOO_LONG)]

@@ -6,9 +6,6 @@ use std::sync::Arc;
 
 use chickadee_base::types::{BlocksMut, BlocksRef, Db, Kind, Version, WallMillis};
 
-/// The name that earlier releases used for [`EntryStats`].
-#[doc(hidden)]
-pub use self::EntryStats as Kept;
 use crate::collections::{
     HashMut, HashRef, ListMut, ListRef, SetMut, SetRef, SortedMut, SortedRef, StreamMut, StreamRef,
 };
@@ -33,11 +30,6 @@ pub trait Keyspace {
     #[doc(hidden)]
     fn database(&self, number: i64) -> Result<Db, CommandError> {
         u8::try_from(number).ok().and_then(Db::new).ok_or(CommandError::NO_SUCH_DATABASE)
-    }
-
-    /// Never called. The method exists because earlier releases exported it.
-    fn cluster_level(&self) -> u16 {
-        u16::MAX
     }
 
     /// Returns whether a command may read keys that it does not name, of any slot.

@@ -107,25 +107,13 @@ pub use error::CommandError;
 pub use hash::field_expiry::DROP_EXPIRED_FIELDS;
 pub use key::object::ENCODING_LIMITS;
 pub use key::scan::KeyspaceCommand;
-/// The name that earlier releases used for [`EntryStats`].
-#[doc(hidden)]
-pub use keyspace::EntryStats as Kept;
 pub use keyspace::{EntryStats, EntryView, Keyspace, Value};
 pub use memory_keyspace::{MemoryKeyspace, OwnedEntries, OwnedEntry};
 pub use owned::OwnedCommand;
 pub use pubsub::ChannelCommand;
-/// The name that earlier releases used for [`CommandSpec`].
-#[doc(hidden)]
-pub use table::spec::CommandSpec as Row;
 pub use table::spec::{CommandSpec, Flags, Merge, Runs};
 pub use table::{Id, Property};
 pub use transaction::WatchedState;
-/// The name that earlier releases used for [`WatchedState`].
-#[doc(hidden)]
-pub use transaction::WatchedState as Seen;
-// The paths that earlier releases used for modules that have moved.
-pub use pubsub as channel;
-pub use table::spec as row;
 
 /// The Redis version reported to clients. Several client libraries decide which features to use
 /// from this version alone.

@@ -13,9 +13,6 @@ use chickadee_base::resp::errors;
 use chickadee_base::types::Db;
 pub use chickadee_base::types::watch::WatchedState;
 
-/// The name that earlier releases used for [`WatchedState`].
-#[doc(hidden)]
-pub use self::WatchedState as Seen;
 use crate::call::{Call, CommandResult};
 use crate::error::CommandError;
 use crate::execute;

@@ -13,7 +13,7 @@ use chickadee_base::types::{
 };
 use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
 use chickadee_peer::wire::member::Stake;
-use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
+use chickadee_peer::wire::split::{QuorumReport, Resumption, VoterReport};
 use chickadee_system::config::Config;
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::tasks::Executor;
@@ -114,8 +114,6 @@ fn the_node_file_and_the_numbers_of_level_five_stay() {
     ];
     golden.check_postcard("figures", &stats);
     golden.check("users-key", secret().users_key(&cluster()).as_slice());
-    let complete = DataState::CompleteSince(WallMillis(300));
-    golden.check_enum("DataState", &[DataState::Partial, DataState::Outlived, complete]);
     golden.finish();
 }
 
@@ -169,11 +167,7 @@ fn the_node_file_the_trailers_and_the_numbers_of_level_six_stay() {
     golden.check_postcard("stakes", &stakes);
     let report = QuorumReport {
         voters: VoterReport::default(),
-        gaps: Vec::new(),
-        has_gaps: false,
-        is_restoring: false,
-        data: DataState::Partial,
-        late_members: Trailer(Some([(NodeId(318), RESUMPTION)].into())),
+        late_members: [(NodeId(318), RESUMPTION)].into(),
     };
     golden.check_postcard("late-members", &report);
 

@@ -219,6 +219,7 @@ impl Node {
     /// Starts a node on the caller's single-threaded runtime, with the network, clock and storage
     /// of `seams`. This is for simulations: the settings are not checked, and commands and stops
     /// run in the futures of their callers, which must not be dropped.
+    #[doc(hidden)]
     pub async fn start_in(config: Config, seams: Seams) -> Result<Self, Error> {
         lifecycle::start::on_caller(config, seams).await
     }
@@ -251,6 +252,7 @@ impl Node {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
+    #[doc(hidden)]
     pub async fn told_to_stop(&self) {
         self.inner.shutdown.wait_for_begin().await;
     }
@@ -261,6 +263,7 @@ impl Node {
     }
 
     /// Returns whether the node is still looking for a cluster and has never been in one.
+    #[doc(hidden)]
     pub fn has_nothing_to_lose(&self) -> bool {
         self.inner.startup.is_new && !self.inner.cluster_state.view().table.formed
     }
@@ -427,7 +430,6 @@ impl NodeState {
         self.striped_metrics.publish();
         self.recorder.run_upkeep();
         let mut text = self.recorder.render();
-        text.push_str(&chickadee_system::metrics::aliases::render(&text));
         text.push_str(&self.render_commands());
         text
     }

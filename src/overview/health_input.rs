@@ -182,11 +182,6 @@ impl Member {
         self.figures.as_ref().and_then(|stats| stats.get(id)).unwrap_or(0)
     }
 
-    /// The released name of [`Self::stat`].
-    pub fn figure(&self, id: StatId) -> u64 {
-        self.stat(id)
-    }
-
     /// Returns whether the member is alive and answers.
     pub fn is_well(&self) -> bool {
         self.state == MemberState::Alive && self.answers

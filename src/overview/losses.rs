@@ -252,7 +252,7 @@ mod tests {
                 }
                 self.losses[node].observe(&self.input);
                 let stats = self.input.members[node].figures.as_mut().unwrap();
-                stats.more.0.as_mut().unwrap().remove(&StatId::RECENT_LOST_SLOTS);
+                stats.more.remove(&StatId::RECENT_LOST_SLOTS);
                 self.losses[node].report(stats);
             }
             self.losses.each_ref().map(|it| it.slots().map_or(0, |(_, slots)| slots))

@@ -49,9 +49,6 @@ use tokio::sync::{mpsc, oneshot};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// Never returned. The variant exists because earlier releases exported it.
-    #[error("peer is busy")]
-    Busy,
     /// No connection could be made within the timeout; nothing was sent.
     #[error("peer is not reachable: {0}")]
     Unreachable(String),
@@ -84,11 +81,9 @@ impl CallError {
     /// Returns whether the peer certainly did not execute the call.
     pub const fn is_not_executed(&self) -> bool {
         match self {
-            Self::Busy
-            | Self::Unreachable(_)
-            | Self::Refused(_)
-            | Self::Incompatible(_)
-            | Self::TooLarge => true,
+            Self::Unreachable(_) | Self::Refused(_) | Self::Incompatible(_) | Self::TooLarge => {
+                true
+            }
             Self::TimedOut | Self::Lost => false,
         }
     }

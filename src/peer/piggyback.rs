@@ -19,11 +19,8 @@ pub trait LaneSession: Send {
     fn end_turn(&mut self, answers: &mut Vec<(u64, ServerAnswer)>) -> Option<Box<dyn Piggyback>>;
 }
 
-// Released signatures have the name `Shipment`.
-pub use self::Shipment as Piggyback;
-
 /// Records and provisional answers, each within [`chickadee_base::limits::LANE_PAYLOAD_MAX`].
-pub trait Shipment: Send {
+pub trait Piggyback: Send {
     /// Returns the id of the first provisional answer, which identifies the piggybacked batch.
     fn id(&self) -> u64;
 

@@ -304,15 +304,10 @@ impl Channels {
         }
     }
 
-    /// Delivers a key event to the consumers at this node. Call [`Self::end_events`] after each
-    /// batch of events.
-    pub fn tell_event(&self, event: Event, db: u8, name: &[u8], writer: Option<WriterTag>) {
-        self.tell_event_from(true, event, db, name, writer);
-    }
-
-    /// Like [`Self::tell_event`], for an event of this node (`is_own`) or of another.
+    /// Delivers a key event of this node (`is_own`) or of another to the consumers at this node.
+    /// Call [`Self::end_events`] after each batch of events.
     #[doc(hidden)]
-    pub fn tell_event_from(
+    pub fn tell_event(
         &self,
         is_own: bool,
         event: Event,

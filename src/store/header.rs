@@ -97,11 +97,6 @@ impl SlotHeader {
         self.has_had_intent_table
     }
 
-    /// The released name of [`Self::has_intent_table`].
-    pub const fn has_ledger(&self) -> bool {
-        self.has_intent_table()
-    }
-
     /// Returns whether a command may have to wait for a transaction.
     #[inline]
     pub const fn is_guarded(&self) -> bool {

@@ -118,12 +118,6 @@ impl Store {
         served
     }
 
-    /// The released name of [`Self::served_intent_tables`].
-    #[doc(hidden)]
-    pub fn served_ledgers(&self) -> SlotSet {
-        self.served_intent_tables()
-    }
-
     /// Returns the slots that have an intent table, and of which this node is the primary.
     #[doc(hidden)]
     pub fn served_intent_tables(&self) -> SlotSet {

@@ -105,9 +105,6 @@ pub use copy::{Moment, SlotCopy};
 pub use cursor::Cursor;
 pub use digest::INTENT_TABLE_HASH;
 use digest::Seeds;
-/// The name under which earlier releases exported [`EditOutcome`].
-#[doc(hidden)]
-pub use edit::EditOutcome as Edited;
 pub use edit::{Edit, EditOutcome};
 pub use entry::{EntryRef, USES_MAX};
 pub use evict::EvictionCounts;
@@ -117,13 +114,7 @@ pub use nominations::NomineeBatch;
 pub use place::KeyPlace;
 pub use prefetch::Access;
 pub use receipts::ReceiptLog;
-/// The name under which earlier releases exported [`RemovedEntry`].
-#[doc(hidden)]
-pub use removal::RemovedEntry as Gone;
 pub use removal::{EvictionSink, Remains, RemovedEntry};
-/// The name under which earlier releases exported [`MergeOutcome`].
-#[doc(hidden)]
-pub use shard::MergeOutcome as Merged;
 pub use shard::{Content, MergeOutcome, Reads, Shard};
 pub use tally::KeyCount;
 use tally::Occupancy;

@@ -49,11 +49,6 @@ impl KeyPlace {
         Self { slot, hash: INTENT_TABLE_HASH, stored: StoredKey::Short { length: 3, bytes } }
     }
 
-    /// The released name of [`Self::of_intent_table`].
-    pub fn of_ledger(slot: Slot) -> Self {
-        Self::of_intent_table(slot)
-    }
-
     /// Returns the key's slot.
     pub const fn slot(&self) -> Slot {
         self.slot

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use chickadee::config::Config;
-use chickadee::config::load::{Machine, Sources, load};
 use chickadee::types::ByteSize;
+use chickadee_system::config::load::{Machine, Sources, load};
 use serde_yaml_ng::Value;
 
 use crate::skip::skip;

@@ -4,14 +4,16 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::clock::SimulatedClock;
 use chickadee::config::{AcksShortfall, MemoryPolicy};
-use chickadee::internals::peer::wire::hello::Protocols;
-use chickadee::net::Net;
-use chickadee::persist::DirectoryStorage;
-use chickadee::rng::Randomness;
-use chickadee::types::{ByteSize, WallMillis};
-use chickadee::{Cache, Config, Db, Event, KeyEvent, Node, Outcome, Reply, Seams};
+use chickadee::types::ByteSize;
+use chickadee::{Cache, Config, Db, Event, KeyEvent, Node, Outcome, Reply};
+use chickadee_base::rng::Randomness;
+use chickadee_base::types::WallMillis;
+use chickadee_node::Seams;
+use chickadee_node::persist::DirectoryStorage;
+use chickadee_peer::wire::hello::Protocols;
+use chickadee_system::runtime::clock::SimulatedClock;
+use chickadee_system::runtime::net::Net;
 use futures_util::FutureExt;
 
 async fn started(folder: &tempfile::TempDir) -> Result<Node, chickadee::Error> {

@@ -10,9 +10,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use chickadee::config::load::{FileText, Machine, Sources, load};
-use chickadee::metrics::{Kind, Metrics, Row, rendered};
 use chickadee::types::ByteSize;
+use chickadee_system::config::load::{FileText, Machine, Sources, load};
+use chickadee_system::metrics::{Kind, Metrics, Row, rendered};
 
 use crate::skip::skip;
 

@@ -8,15 +8,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use chickadee::config::ClientConfig;
-use chickadee::internals::limits::AUTH_FAILURES_ALLOWED;
-use chickadee::resp::Reply;
-use chickadee::server::Port;
 use chickadee::types::ByteSize;
+use chickadee_base::resp::Reply;
+use chickadee_node::limits::AUTH_FAILURES_ALLOWED;
+use chickadee_node::server::Port;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::memory_backend::{FrontEnd, settings};
+use crate::memory_backend::{FrontEnd, settings, settings_with};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -242,7 +241,7 @@ async fn a_value_that_comes_byte_by_byte_is_one_request() {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_blocks_no_other() {
-    let limits = ClientConfig { output_buffer_limit: ByteSize(1 << 20), ..settings() };
+    let limits = settings_with(|config| config.output_buffer_limit = ByteSize(1 << 20));
     let node = FrontEnd::start(limits, None);
     let mut other = Connection::open(node.address(Port::Client)).await;
     let large = vec![b'x'; 400_000];
@@ -262,7 +261,7 @@ async fn a_client_that_does_not_read_blocks_no_other() {
 
 #[tokio::test]
 async fn connections_beyond_the_limit_get_an_error() {
-    let node = FrontEnd::start(ClientConfig { max_clients: 1, ..settings() }, None);
+    let node = FrontEnd::start(settings_with(|config| config.max_clients = 1), None);
     let mut first = Connection::open(node.address(Port::Client)).await;
     assert_eq!(first.ask("ping").await, "PONG");
     let mut second = Connection::open(node.address(Port::Client)).await;
@@ -275,7 +274,7 @@ async fn connections_beyond_the_limit_get_an_error() {
 /// Silent connections must not lock out clients that know the password.
 #[tokio::test]
 async fn unauthenticated_connections_are_evicted_at_the_limit() {
-    let settings = ClientConfig { max_clients: 10, ..settings() };
+    let settings = settings_with(|config| config.max_clients = 10);
     let node = FrontEnd::start(settings, Some("secret\n"));
     let address = node.address(Port::Client);
     let mut silent = Vec::new();
@@ -299,7 +298,7 @@ async fn unauthenticated_connections_are_evicted_at_the_limit() {
 /// A client that is still sending must receive the error instead of a connection reset.
 #[tokio::test]
 async fn an_oversized_value_gets_an_error_reply() {
-    let settings = ClientConfig { max_value_size: ByteSize(1 << 20), ..settings() };
+    let settings = settings_with(|config| config.max_value_size = ByteSize(1 << 20));
     let node = FrontEnd::start(settings, None);
     let mut client = Connection::open(node.address(Port::Client)).await;
     client.send(&bulk_request(&[b"set", b"k", &vec![b'x'; 50_000_000]])).await;
@@ -354,7 +353,7 @@ async fn a_password_guess_in_a_transaction_is_throttled() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed() {
-    let settings = ClientConfig { idle_timeout: Duration::from_millis(50), ..settings() };
+    let settings = settings_with(|config| config.idle_timeout = Duration::from_millis(50));
     let node = FrontEnd::start(settings, None);
     // On a busy machine a connection may be idle for too long before its first command.
     let served = tokio::time::timeout(TIMEOUT, async {
@@ -459,7 +458,7 @@ async fn a_paused_command_ends_with_its_connection() {
 async fn cluster_commands_reply_in_the_redis_format() {
     let node = FrontEnd::start(settings(), None);
     let mut client = Connection::open(node.address(Port::Cluster)).await;
-    let id = |number: u128| chickadee::types::NodeId(number).to_redis_hex();
+    let id = |number: u128| chickadee_base::types::NodeId(number).to_redis_hex();
     let slots = client.ask("cluster slots").await;
     let one = format!("[127.0.0.1 7001 {} []]", id(1));
     let two = format!("[127.0.0.1 7002 {} []]", id(2));

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::clock::SystemClock;
-use chickadee::internals::peer::wire::hello::Protocols;
-use chickadee::net::Net;
-use chickadee::persist::DirectoryStorage;
-use chickadee::rng::Randomness;
-use chickadee::{Config, Db, Node, Seams};
+use chickadee::{Config, Db, Node};
+use chickadee_base::rng::Randomness;
+use chickadee_node::Seams;
+use chickadee_node::persist::DirectoryStorage;
+use chickadee_peer::wire::hello::Protocols;
+use chickadee_system::runtime::clock::SystemClock;
+use chickadee_system::runtime::net::Net;
 
 const KEYS: usize = 200;
 /// The timeout of every wait.

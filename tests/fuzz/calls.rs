@@ -9,33 +9,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee::clock::{SharedClock, SimulatedClock, SteadyClock};
-use chickadee::cluster::{
+use chickadee::config::{Acks, AcksShortfall, ReadPolicy};
+use chickadee::types::{ByteSize, Db, MemberState, Notices, Phase, Weight};
+use chickadee_base::resp::Reply;
+use chickadee_base::ring::slot_of;
+use chickadee_base::rng::Randomness;
+use chickadee_base::types::{
+    BodyRef, ClusterFacts, Generation, Identity, NodeId, RecordRef, Slot, SlotSet, Term, Version,
+    WallMillis,
+};
+use chickadee_cluster::limits::REPLICATION_QUEUE_MAX;
+use chickadee_cluster::{
     ClusterHandle, ClusterOptions, ClusterParts, ClusterState, MemberPort, PeerService,
 };
-use chickadee::command::table::ROWS;
-use chickadee::config::{Acks, AcksShortfall, ReadPolicy};
-use chickadee::internals::limits::REPLICATION_QUEUE_MAX;
-use chickadee::internals::membership::service::{MemberInfo, MemberTable};
-use chickadee::internals::peer::memory::MemoryNetwork;
-use chickadee::internals::peer::wire::hello::Protocols;
-use chickadee::internals::peer::wire::member::{MemberAnswer, MemberRequest};
-use chickadee::internals::peer::wire::message::{
+use chickadee_command::table::ROWS;
+use chickadee_peer::membership::service::{MemberInfo, MemberTable};
+use chickadee_peer::memory::MemoryNetwork;
+use chickadee_peer::wire::hello::Protocols;
+use chickadee_peer::wire::member::{MemberAnswer, MemberRequest};
+use chickadee_peer::wire::message::{
     KeyNameFilter, KeysRequest, Listing, Request, Response, RoundNotice, SlotOperation,
 };
-use chickadee::internals::peer::wire::raw::{Args, Raw};
-use chickadee::internals::peer::wire::summary::SummaryEntry;
-use chickadee::internals::peer::{BulkStream, Caller, Serve, ServerAnswer};
-use chickadee::internals::runtime::tasks::{BoxFuture, Executor};
-use chickadee::metrics::Metrics;
-use chickadee::resp::Reply;
-use chickadee::ring::slot_of;
-use chickadee::rng::Randomness;
-use chickadee::store::{Moment, Policy, Store, StoreOptions};
-use chickadee::types::{
-    BodyRef, ByteSize, ClusterFacts, Db, Generation, Identity, MemberState, NodeId, Notices, Phase,
-    RecordRef, Slot, SlotSet, Term, Trailer, Version, WallMillis, Weight,
-};
+use chickadee_peer::wire::raw::{Args, Raw};
+use chickadee_peer::wire::summary::SummaryEntry;
+use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
+use chickadee_store::{Moment, Policy, Store, StoreOptions};
+use chickadee_system::metrics::Metrics;
+use chickadee_system::runtime::clock::{SharedClock, SimulatedClock, SteadyClock};
+use chickadee_system::runtime::tasks::{BoxFuture, Executor};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{LISTS, within};
@@ -192,7 +193,7 @@ fn table() -> MemberTable {
         removed: false,
         meta: None,
         newest_level: None,
-        ports: chickadee::types::OptionalPorts::NONE,
+        ports: chickadee_base::types::OptionalPorts::NONE,
     };
     let facts = ClusterFacts {
         name: "fuzz".parse().expect("a name"),
@@ -207,7 +208,7 @@ fn table() -> MemberTable {
         me: ME,
         members: vec![member(ME), member(INSIDER.node)],
         facts,
-        level: chickadee::types::LevelReport {
+        level: chickadee_base::types::LevelReport {
             current: Protocols::OWN.newest,
             supported: Protocols::OWN.newest,
             ..Default::default()
@@ -304,7 +305,7 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         Request::SlotReport {
             known: None,
             heard: u64::from(term.node),
-            notice: Trailer(Some(RoundNotice::Alarm)),
+            notice: Some(RoundNotice::Alarm),
         },
         Request::HandoverWithEvents { slots: slots(), paused_at: WallMillis(0) },
         Request::Keys(keys(Some(KeyNameFilter {
@@ -321,7 +322,6 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         Request::Flush { db: None, slots: std::iter::once(slot).collect() },
         Request::Explain { slot, key: Raw(b"\0k") },
         Request::Digests { slots: slots() },
-        Request::List { slot, from: 0 },
         Request::Fetch { slot, hashes: vec![1, 2] },
         Request::Member(MemberRequest::PushPull { fingerprint: 300 }),
         Request::Present,

@@ -1,9 +1,9 @@
 //! Fuzzes the client protocol: requests, replies and glob patterns.
 
-use chickadee::command::glob;
-use chickadee::resp::{
+use chickadee_base::resp::{
     Encoder, ParseOutcome, Proto, ProtocolError, Reply, RequestLimits, RequestParser,
 };
+use chickadee_command::glob;
 
 use crate::{KIB, within};
 

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use chickadee::persist::{
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{ClusterFacts, Generation, NodeId, Slot, WallMillis};
+use chickadee_node::persist::{
     MemoryStorage, NodeFile, Seed, SnapshotHead, SnapshotReader, SnapshotWriter, Storage, node_file,
 };
-use chickadee::ring::slot_of;
-use chickadee::store::SlotCopy;
-use chickadee::types::{ClusterFacts, Generation, NodeId, Slot, WallMillis};
+use chickadee_store::SlotCopy;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{KIB, LISTS, within};

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee::config::GossipProfile;
-use chickadee::internals::limits::GOSSIP_DATAGRAM_MAX;
-use chickadee::internals::membership::swim::{GossipKey, KeyRing, Membership, MembershipOptions};
-use chickadee::metrics::GossipMetrics;
-use chickadee::types::{Generation, Identity, Instant, MemberRecord, NodeId, Phase, Weight};
+use chickadee::types::{Phase, Weight};
+use chickadee_base::types::{Generation, Identity, Instant, MemberRecord, NodeId};
+use chickadee_peer::limits::GOSSIP_DATAGRAM_MAX;
+use chickadee_peer::membership::swim::{GossipKey, KeyRing, Membership, MembershipOptions};
+use chickadee_system::metrics::GossipMetrics;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{KIB, within};

@@ -7,20 +7,20 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chickadee::internals::peer::wire::compressed::{compress, decompress};
-use chickadee::internals::peer::wire::frame::{FrameHeader, HEADER_LEN};
-use chickadee::internals::peer::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use chickadee::internals::peer::wire::message::{ApplyOutcome, Request, Response};
-use chickadee::internals::peer::wire::raw::Raw;
-use chickadee::internals::peer::wire::replication::{
+use chickadee::types::Db;
+use chickadee_base::types::{
+    BodyRef, ChangeRef, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
+};
+use chickadee_peer::wire::compressed::{compress, decompress};
+use chickadee_peer::wire::frame::{FrameHeader, HEADER_LEN};
+use chickadee_peer::wire::hello;
+use chickadee_peer::wire::hello::{Hello, HelloAck, Protocols, Purpose};
+use chickadee_peer::wire::message::{ApplyOutcome, Request, Response};
+use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::replication::{
     Item, ReplicationOp, WriteBatch, join, put_item, put_number, write_batches,
 };
-use chickadee::internals::peer::wire::summary::{
-    SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion,
-};
-use chickadee::types::{
-    BodyRef, ChangeRef, Db, Generation, NodeId, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
-};
+use chickadee_peer::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -218,12 +218,6 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
             ApplyOutcome::InSync,
             ApplyOutcome::Superseded { same_origin: true },
         ]),
-        Response::Listed(
-            vec![(7, Version::MAX, true)],
-            Some(9),
-            vec![(Db::new(1), Version::ZERO)],
-            8,
-        ),
         Response::Unsupported,
         Response::Summary(SummaryUpdate {
             version: SummaryVersion { generation: Generation(1), build: 2, additions: 1 },

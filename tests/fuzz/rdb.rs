@@ -1,6 +1,6 @@
 //! Fuzzes the RDB readers, which take files to import and the payloads of `RESTORE`.
 
-use chickadee::rdb::{FileReader, Payload, Record, Step, read_file, seal_payload};
+use chickadee_command::rdb::{FileReader, Payload, Record, Step, read_file, seal_payload};
 
 use crate::{KIB, within};
 

@@ -1,8 +1,8 @@
 //! Fuzzes the Lua interpreter with scripts that any client could send.
 
-use chickadee::command::CommandSpec;
-use chickadee::internals::script::{Call, Commands, Stop, run};
-use chickadee::resp::{Encoder, Proto, Reply};
+use chickadee_base::resp::{Encoder, Proto, Reply};
+use chickadee_command::CommandSpec;
+use chickadee_script::{Call, Commands, Stop, run};
 
 const LINES: &str = include_str!("../nodes/oracle/scripts.txt");
 

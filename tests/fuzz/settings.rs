@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use chickadee::config::describe::{Example, Shown};
-use chickadee::config::load::{ConfigError, FileText, Flag, Loaded, Machine, Sources, load};
-use chickadee::config::settings::SETTINGS;
 use chickadee::types::ByteSize;
+use chickadee_system::config::describe::{Example, Shown};
+use chickadee_system::config::load::{ConfigError, FileText, Flag, Loaded, Machine, Sources, load};
+use chickadee_system::config::settings::SETTINGS;
 
 /// Checks that accepted settings survive being printed and read again. If the first byte of the
 /// input is an index into `SETTINGS`, the line after it is the value of that setting's environment

@@ -11,19 +11,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee::admin::status::{
-    Addresses, ClusterLevel, Copy, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left,
-    Located, Member, MemberCounts, NodeStatus, Peer, Replica, Ring, RingNode, RingStatus, Role,
-    SlotFilter, SlotRow, Stamp, Status, StoreStatus,
+use chickadee::admin::status::{ClusterLevel, Member, RingStatus, Stamp, Status};
+use chickadee::config::Config;
+use chickadee::types::{Db, MemberState, Phase};
+use chickadee_base::types::WallMillis;
+use chickadee_node::admin::status::{
+    Copy, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located, Peer, Replica, Ring,
+    RingNode, Role, SlotFilter, SlotRow,
 };
-use chickadee::admin::{
+use chickadee_node::admin::{
     Actions, AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions,
 };
-use chickadee::config::AdminConfig;
-use chickadee::internals::runtime::tasks::{BoxFuture, Executor, TaskGroup};
-use chickadee::metrics::Metrics;
-use chickadee::overview::Verdict;
-use chickadee::types::{Db, MemberState, Phase, WallMillis};
+use chickadee_system::metrics::Metrics;
+use chickadee_system::runtime::tasks::{BoxFuture, Executor, TaskGroup};
+use serde_json::json;
 use tokio::sync::watch;
 
 use crate::support::free_port;
@@ -292,75 +293,38 @@ impl AdminSource for FakeNode {
     }
 
     fn status(&self) -> Status {
-        let none = SocketAddr::from(([127, 0, 0, 1], 1));
-        Status {
-            stalled_intent: None,
-            secret: None,
-            node: NodeStatus {
-                id: "0f".into(),
-                name: "n1".into(),
-                version: "0.1.0".into(),
-                zone: None,
-                protocol: 1,
-                socket: None,
-            },
-            cluster: "c".into(),
-            level: None,
-            verdict: Verdict::default(),
-            ready: self.ready.load(Ordering::Relaxed),
-            phase: if self.leaving.load(Ordering::Relaxed) {
-                Phase::Leaving
-            } else {
-                Phase::Active
-            },
-            fenced: None,
-            progress: None,
-            members: MemberCounts { alive: 1, ..MemberCounts::default() },
-            ring: RingStatus { placement_id: "00ff".into(), nodes: 1, ..RingStatus::default() },
-            store: StoreStatus { keys: 1, ..StoreStatus::default() },
-            databases: None,
-            uptime_seconds: 3.0,
-            addresses: Addresses {
-                client: self.client,
-                cluster: none,
-                client_tls: None,
-                cluster_tls: None,
-                sentinel: None,
-                sentinel_tls: None,
-                gossip: none,
-                peer: none,
-                admin: None,
-            },
-        }
+        let none = "127.0.0.1:1";
+        let is_leaving = self.leaving.load(Ordering::Relaxed);
+        let mut ring = RingStatus::default();
+        ring.placement_id = "00ff".into();
+        ring.nodes = 1;
+        let status = json!({
+            "node": { "id": "0f", "name": "n1", "version": "0.1.0", "protocol": 1 },
+            "cluster": "c",
+            "ready": self.ready.load(Ordering::Relaxed),
+            "phase": if is_leaving { Phase::Leaving } else { Phase::Active },
+            "members": { "alive": 1, "suspect": 0, "dead": 0, "left": 0 },
+            "ring": ring,
+            "store": { "keys": 1, "tombstones": 0, "used_bytes": 0, "limit_bytes": 0 },
+            "uptime_seconds": 3.0,
+            "addresses": { "client": self.client, "cluster": none, "gossip": none, "peer": none },
+        });
+        serde_json::from_value(status).unwrap()
     }
 
     fn members(&self) -> Vec<Member> {
-        vec![Member {
-            id: "0f".into(),
-            name: "n1".into(),
-            state: MemberState::Alive,
-            phase: Phase::Active,
-            since: Stamp(WallMillis(0)),
-            gossip: SocketAddr::from(([127, 0, 0, 1], 1)),
-            peer: None,
-            client: Some(self.client),
-            cluster: None,
-            admin: None,
-            zone: None,
-            weight: 1,
-            generation: 1,
-            version: Some("0.1.0".into()),
-            supported_level: None,
-            rtt_seconds: None,
-            is_self: true,
-        }]
+        let member = json!({
+            "id": "0f", "name": "n1", "state": "alive", "phase": "active", "self": true,
+            "since": Stamp(WallMillis(0)), "gossip": "127.0.0.1:1", "client": self.client,
+            "weight": 1, "generation": 1, "version": "0.1.0",
+        });
+        vec![serde_json::from_value(member).unwrap()]
     }
 
     fn peers(&self) -> Vec<Peer> {
         Vec::new()
     }
 
-    #[expect(deprecated, reason = "fills the aliases")]
     fn ring(&self) -> Ring {
         let node = RingNode {
             id: "0f".into(),
@@ -369,12 +333,10 @@ impl AdminSource for FakeNode {
             weight: 1,
             slots_preferred: 16_384,
             slots_replica: 0,
-            slots_owned: 16_384,
         };
         Ring { placement_id: "00ff".into(), replicas: 1, nodes: vec![node] }
     }
 
-    #[expect(deprecated, reason = "fills the aliases")]
     fn locate(&self, key: &[u8]) -> Located {
         let replica = Replica {
             id: "0f".into(),
@@ -383,8 +345,6 @@ impl AdminSource for FakeNode {
             preferred: true,
             state: MemberState::Alive,
             in_sync: true,
-            complete: true,
-            acting: true,
         };
         let key = String::from_utf8_lossy(key).into_owned();
         Located { key, slot: 7, replicas: vec![replica] }
@@ -507,8 +467,10 @@ fn with_node(client: SocketAddr, body: impl FnOnce(&str, &str, &FakeNode) + Send
     let node = Arc::new(FakeNode { client, ready: true.into(), leaving: false.into() });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
-    let config = AdminConfig { listen, socket: socket.clone(), hosts: Vec::new() };
-    let bound = runtime.block_on(AdminListeners::bind(&config)).unwrap();
+    let mut config = Config::on_loopback("n1".parse().unwrap(), "unused").admin;
+    config.listen = listen;
+    config.socket.clone_from(&socket);
+    let bound = runtime.block_on(async { AdminListeners::bind(&config) }).unwrap();
     let address = bound.addresses().first().unwrap().to_string();
     let group = TaskGroup::new();
     let (done, wait) = tokio::sync::oneshot::channel::<()>();

@@ -10,7 +10,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use chickadee::internals::limits::CLIENT_HANDSHAKES_MAX;
+use chickadee_base::limits::CLIENT_HANDSHAKES_MAX;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::thread;
 
-use chickadee::ring::slot_of;
+use chickadee_base::ring::slot_of;
 
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::{Cluster, Node, wait_for};

@@ -7,7 +7,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
 
-use chickadee::command::{CommandSpec, table};
+use chickadee_command::{CommandSpec, table};
 use tempfile::TempDir;
 
 use crate::support::resp::{Client, Reply, bulk, ok};

@@ -16,7 +16,7 @@ mod support;
 
 use std::process::ExitCode;
 
-use chickadee::ring::slot_of;
+use chickadee_base::ring::slot_of;
 use harness::comparison::{Comparison, ratio};
 use harness::deployment::Deployment;
 use harness::load::{GET, KEYS, Load, Request, SET, fill, require_generator};

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-use chickadee::ring::slot_of;
+use chickadee_base::ring::slot_of;
 use harness::comparison::MeanComparison;
 use harness::deployment::Deployment;
 use harness::exchanges::{Connections, Exchange, bulk, random_text};

@@ -17,11 +17,10 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use chickadee::ring::slot_of;
-use chickadee::store::{Content, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions};
-use chickadee::types::{
-    BLOCK, BlocksRef, BodyRef, ByteSize, Db, Kind, NodeId, Slot, Version, WallMillis,
-};
+use chickadee::types::{ByteSize, Db};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{BLOCK, BlocksRef, BodyRef, Kind, NodeId, Slot, Version, WallMillis};
+use chickadee_store::{Content, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions};
 use rustix::time::{ClockId, clock_gettime};
 
 const CALLS: u64 = 10_000_000;

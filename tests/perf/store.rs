@@ -9,11 +9,12 @@
 
 use std::hint::black_box;
 
-use chickadee::ring::slot_of;
-use chickadee::store::{
+use chickadee::types::{ByteSize, Db};
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::{BodyRef, NodeId, Slot, Version, WallMillis};
+use chickadee_store::{
     Access, Content, KeyPlace, Moment, Pins, Policy, Remains, Shard, Store, StoreOptions,
 };
-use chickadee::types::{BodyRef, ByteSize, Db, NodeId, Slot, Version, WallMillis};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 
 const ENTRIES: u64 = 200_000;

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use chickadee::admin::stats::samples;
+use chickadee_node::admin::stats::samples;
 use serde_json::Value;
 
 use crate::release::{add_key, ask, cluster_level, cluster_of, doctor, offers, run};
@@ -23,7 +23,6 @@ const JSON_ROUTES: &[&str] = &[
     "/v1/explain?key=key:0&db=0",
     "/v1/peers",
     "/v1/slots?from=0&to=99",
-    "/v1/slots?role=owner",
     "/v1/slots?role=primary",
     "/v1/slots?role=replica",
     "/v1/stats",

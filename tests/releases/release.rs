@@ -32,6 +32,12 @@ pub(crate) fn recorded_releases() -> Vec<String> {
     releases
 }
 
+/// Returns the commit of the previous release.
+pub(crate) fn previous_release() -> &'static str {
+    let (_, commit) = include_str!("previous").split_once("previous_release=").unwrap();
+    commit.trim()
+}
+
 /// Reads a JSON fixture.
 pub(crate) fn fixture(release: &str, name: &str) -> Value {
     serde_json::from_slice(&fs::read(fixtures(release).join(name)).unwrap()).unwrap()
@@ -51,9 +57,7 @@ pub(crate) fn cluster_of(program: &Path, count: usize) -> Cluster {
         ask(program, node, &format!("status --wait {goal}"));
         wait_for("the handovers have ended", || {
             let ring = node.status()?["ring"].take();
-            let count = |name, alias| ring.get(name).or_else(|| ring.get(alias));
-            let primary = count("slots_primary", "slots_acting")?;
-            (primary == count("slots_preferred", "slots_owned")?).then_some(())
+            (ring["slots_primary"] == ring["slots_preferred"]).then_some(())
         });
     }
     cluster

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use chickadee::persist::{MemoryStorage, NodeFile, Storage};
+use chickadee_node::persist::{MemoryStorage, NodeFile, Storage};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;

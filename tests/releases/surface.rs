@@ -1,25 +1,25 @@
-//! The current program still offers the *surface* of each earlier release: every setting,
+//! The current program still offers the *surface* of the previous release: every setting,
 //! subcommand, flag, route, JSON field, metric and command.
 
 use std::fs;
 use std::path::Path;
 
 use crate::probe::Surface;
-use crate::release::{cluster_of, fixtures, recorded_releases, released_program};
-use crate::support::{PROGRAM, wait_for};
+use crate::release::{fixtures, previous_release, released_program};
+use crate::support::PROGRAM;
 
-/// Names that may be missing. The changelog lists them.
-const SUPERSEDED: &[&str] = &[
-    // If both the old and the new label value existed, a sum over the label would count each
-    // handover twice.
-    "series chickadee_handovers_total{result=released}",
-    "series chickadee_slots{role=owner}",
-    // The status page is served under a foreign host name only if `admin.hosts` lists that name.
-    // This protects the page from DNS rebinding.
-    "route GET cache1.example.com/",
-    // StackExchange.Redis is refused in Sentinel mode, so there is nothing left to count.
-    "metric chickadee_sentinel_unordered_queries_total counter",
-    "json /v1/stats $.sentinel_unordered_queries_total",
+/// The words of the names that may be missing. The changelog lists them.
+const REMOVED: &[&str] = &[
+    "sentinel_unordered_queries_total",
+    "deputy_takeovers_total",
+    "handovers_total_released",
+    "slots_acting",
+    "slots_incomplete",
+    "slots_owned",
+    "slots_owner",
+    "role=owner",
+    "[].acting",
+    "[].complete",
 ];
 
 /// The fixture file with a release's surface. Each line has one name, followed by a tab and its
@@ -41,20 +41,19 @@ fn lost<'a>(old: &'a Surface, new: &Surface) -> Vec<&'a str> {
         new.0.get(name).is_some_and(|now| now == kind || now.is_empty() || kind.is_empty())
     };
     let lost = old.0.iter().filter(|(name, kind)| !is_kept(name, kind));
-    lost.map(|(name, _)| name.as_str()).filter(|name| !SUPERSEDED.contains(name)).collect()
+    lost.map(|(name, _)| name.as_str())
+        .filter(|name| !REMOVED.iter().any(|word| name.contains(word)))
+        .collect()
 }
 
 #[test]
-fn the_recorded_surface_of_every_release_is_still_offered() {
-    let current = Surface::of(Path::new(PROGRAM));
-    for release in recorded_releases() {
-        let old = recorded(&release);
-        for kind in ["setting", "word", "route", "json", "output", "metric", "series", "command"] {
-            let count = old.0.keys().filter(|name| name.starts_with(kind)).count();
-            assert!(count >= 10, "{release} has only {count} names of the kind {kind}");
-        }
-        assert_eq!(lost(&old, &current), [""; 0], "{release} offered these");
+fn the_recorded_surface_of_the_previous_release_is_still_offered() {
+    let old = recorded(previous_release());
+    for kind in ["setting", "word", "route", "json", "output", "metric", "series", "command"] {
+        let count = old.0.keys().filter(|name| name.starts_with(kind)).count();
+        assert!(count >= 10, "only {count} names are of the kind {kind}");
     }
+    assert_eq!(lost(&old, &Surface::of(Path::new(PROGRAM))), [""; 0]);
 }
 
 #[test]
@@ -66,61 +65,11 @@ fn the_surface_of_the_previous_program_is_still_offered() {
 
 #[test]
 fn a_field_that_is_removed_or_changes_its_type_is_reported() {
-    let old = recorded("83c2581");
+    let old = recorded(previous_release());
     let field = "json /v1/status $.ring.slots_primary";
     let mut new = old.clone();
     new.0.insert(field.to_owned(), "string".to_owned());
     assert_eq!(lost(&old, &new), [field]);
     new.0.remove(field);
     assert_eq!(lost(&old, &new), [field]);
-}
-
-/// Tests the comparison itself: 83c2581 renamed fields of cc93d0a, so comparing the recorded
-/// surfaces of these two builds must report the old names.
-#[test]
-fn the_names_that_83c2581_dropped_are_reported() {
-    let old = recorded("cc93d0a");
-    let lost = lost(&old, &recorded("83c2581"));
-    for name in [
-        "json /v1/status $.ring.slots_owned",
-        "json /v1/stats $.slots_owner",
-        "metric chickadee_slots_acting gauge",
-        "route GET cache1.example.com/metrics",
-    ] {
-        assert!(lost.contains(&name), "{name} is not among {lost:#?}");
-    }
-}
-
-#[test]
-fn a_deprecated_name_has_the_value_of_the_current_one() {
-    let mut cluster = cluster_of(Path::new(PROGRAM), 2);
-    // With the other node paused, this one is the primary of slots for which it is not the
-    // preferred primary.
-    assert_eq!(cluster.nodes[1].terminate(), Some(0));
-    let node = &cluster.nodes[0];
-    let ring = wait_for("one node has every slot", || {
-        Some(node.status()?["ring"].take()).filter(|ring| ring["slots_primary"] == 16_384)
-    });
-    let preferred = ring["slots_preferred"].as_u64().unwrap();
-    assert!((1..16_384).contains(&preferred), "{ring}");
-    assert_eq!(ring["slots_owned"], preferred);
-    assert_eq!(ring["slots_acting"], 16_384);
-    assert_eq!(ring["slots_incomplete"], ring["slots_out_of_sync"]);
-    for member in node.json("/v1/ring").unwrap()["nodes"].as_array().unwrap() {
-        assert_eq!(member["slots_owned"], member["slots_preferred"]);
-    }
-
-    let owned = node.json("/v1/slots?role=owner").unwrap()["slots"].take();
-    let owned = owned.as_array().unwrap();
-    assert_eq!(owned.len() as u64, preferred);
-    assert!(owned.iter().all(|slot| slot["acting"] == true && slot["complete"] == true));
-    for replica in node.json("/v1/ring/locate?key=a").unwrap()["replicas"].as_array().unwrap() {
-        assert_eq!(replica["acting"], replica["role"] == "primary");
-        assert_eq!(replica["complete"], replica["in_sync"]);
-    }
-
-    let stats = node.json("/v1/stats").unwrap();
-    assert_eq!(stats["slots_owner"], stats["slots_preferred"]);
-    assert_eq!(stats["handovers_total_released"], stats["handovers_total_given"]);
-    assert_eq!(node.metric("chickadee_slots_acting", "").to_string(), "16384");
 }

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use chickadee::ring::slot_of;
-use chickadee::types::ledger_key;
+use chickadee_base::ring::slot_of;
+use chickadee_base::types::intent_table_key as ledger_key;
 
 use crate::release::{OLDEST_LEVEL, cluster_level, fixtures};
 use crate::stored::{opened, read};

@@ -35,7 +35,7 @@ pub(crate) fn may_overflow(script: &Script) -> bool {
 
 pub(crate) fn configure(config: &mut Config, limit: ByteSize) {
     config.memory.limit = limit;
-    config.protected_prefixes = ('a'..='z').chain(['{']).map(String::from).collect();
+    config.memory.protect = ('a'..='z').chain(['{']).map(String::from).collect();
 }
 
 /// Returns keys that fill the members of a node's ring up to `percent` of the memory limit.

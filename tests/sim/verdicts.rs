@@ -39,7 +39,7 @@ pub(crate) fn describe(
         let input = shared.health_input();
         lines.push(format!("n{node}: {:?}\n  {:?}", verdicts.get(node), input.slots));
         for it in input.members {
-            let (lost, more) = it.figures.map(|it| (it.lost, it.more.0)).unwrap_or_default();
+            let (lost, more) = it.figures.map(|it| (it.lost, Some(it.more))).unwrap_or_default();
             lines.push(format!(
                 "  {}: {:?}, {:?}, answers {}, fenced {}, lost slots {lost}, {more:?}",
                 it.name, it.state, it.phase, it.answers, it.is_fenced

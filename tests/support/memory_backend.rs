@@ -12,29 +12,28 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee::clock::{SharedClock, SystemClock};
-use chickadee::command::key::scan::{Scan, keys_reply};
-use chickadee::command::table::parse;
-use chickadee::command::{
+use chickadee::config::{ClientConfig, Config, MemoryPolicy};
+use chickadee::types::{ByteSize, Db, MemberState, NodeName};
+use chickadee_base::resp::{Encoder, Proto};
+use chickadee_base::rng::Randomness;
+use chickadee_base::types::{Instant, NodeId, Slot, Version};
+use chickadee_command::key::scan::{Scan, keys_reply};
+use chickadee_command::table::parse;
+use chickadee_command::{
     ChannelCommand, KeyspaceCommand, MemoryKeyspace, OwnedEntries, Runs, WatchedState, execute,
     glob,
 };
-use chickadee::config::{ClientConfig, MemoryPolicy};
-use chickadee::internals::pubsub::Channels;
-use chickadee::internals::runtime::tasks::{BoxFuture, TaskGroup};
-use chickadee::metrics::Metrics;
-use chickadee::net::Net;
-use chickadee::resp::{Encoder, Proto};
-use chickadee::rng::Randomness;
-use chickadee::server::{
+use chickadee_node::server::{
     Admission, Availability, Backend, CommandCall, DatabaseFacts, ListenerKind, Passwords, Port,
     Queued, SentinelNode, SentinelView, Server, ServerFacts, SlotRange, StartResult, Topology,
     TopologyNode, Transaction, Users, WatchedKey,
 };
-use chickadee::store::{Access, KeyPlace};
-use chickadee::types::{
-    ByteSize, Db, Instant, MemberState, NodeId, NodeName, Notices, Slot, Version,
-};
+use chickadee_pubsub::Channels;
+use chickadee_store::{Access, KeyPlace};
+use chickadee_system::metrics::Metrics;
+use chickadee_system::runtime::clock::{SharedClock, SystemClock};
+use chickadee_system::runtime::net::Net;
+use chickadee_system::runtime::tasks::{BoxFuture, TaskGroup};
 
 /// A backend that holds all keys in one map.
 #[derive(Clone)]
@@ -50,7 +49,7 @@ pub(crate) struct Memory {
 impl Memory {
     fn run(
         &self,
-        spec: &chickadee::command::CommandSpec,
+        spec: &chickadee_command::CommandSpec,
         args: &[&[u8]],
         db: Db,
         proto: Proto,
@@ -321,36 +320,26 @@ fn topology() -> Topology {
 
 /// Returns the default client settings of a test node.
 pub(crate) fn settings() -> ClientConfig {
-    ClientConfig {
-        reads: chickadee::config::ReadPolicy::Nearest,
-        listen: Vec::new(),
-        unix_socket: None,
-        unix_socket_mode: 0o600,
-        cluster_listen: Vec::new(),
-        advertise: None,
-        cluster_advertise: None,
-        tls_listen: Vec::new(),
-        cluster_tls_listen: Vec::new(),
-        tls_cert_file: None,
-        tls_key_file: None,
-        tls_client_ca_file: None,
-        op_timeout: Duration::from_secs(2),
-        password_file: None,
-        acl_file: None,
-        databases: Db::COUNT,
-        max_clients: 100,
-        idle_timeout: Duration::ZERO,
-        tcp_keepalive: Duration::ZERO,
-        notices: Notices::default(),
-        output_buffer_limit: ByteSize(64 << 20),
-        buffers_limit: ByteSize(1 << 30),
-        max_value_size: ByteSize(512 << 20),
-        ordered_writes: false,
-        cluster_commands: chickadee::config::ClusterCommands::Auto,
-        cluster_events: chickadee::config::ClusterEvents::All,
-        moving_address: false,
-        danger_allow_anonymous: false,
-    }
+    let mut config = Config::on_loopback(node_name("one"), "unused").client;
+    config.listen = Vec::new();
+    config.cluster_listen = Vec::new();
+    config.op_timeout = Duration::from_secs(2);
+    config.max_clients = 100;
+    config.idle_timeout = Duration::ZERO;
+    config.tcp_keepalive = Duration::ZERO;
+    config.output_buffer_limit = ByteSize(64 << 20);
+    config.buffers_limit = ByteSize(1 << 30);
+    config.max_value_size = ByteSize(512 << 20);
+    config.ordered_writes = false;
+    config.moving_address = false;
+    config
+}
+
+/// Returns the default settings with one change.
+pub(crate) fn settings_with(change: impl FnOnce(&mut ClientConfig)) -> ClientConfig {
+    let mut config = settings();
+    change(&mut config);
+    config
 }
 
 /// A front end that runs on the current runtime.

@@ -45,7 +45,7 @@ impl Reply {
     }
 }
 
-impl From<Reply> for chickadee::resp::Reply {
+impl From<Reply> for chickadee_base::resp::Reply {
     fn from(reply: Reply) -> Self {
         match reply {
             Reply::Simple(text) => Self::Simple(text.into()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Db, Trailer, WallMillis};
+use super::{Db, WallMillis};
 
 /// The length of a [`Span`] in seconds.
 pub const SPAN_SECONDS: u64 = 5;
@@ -80,9 +80,8 @@ pub struct NodeStats {
     pub databases: Vec<(Db, u64, u64)>,
     /// The last completed span.
     pub last: Span,
-    /// Stats added after the first release. This is the last field of the message that carries a
-    /// slot report, so nodes of older releases can skip it.
-    pub more: Trailer<BTreeMap<StatId, u64>>,
+    /// The stats that have no field of their own.
+    pub more: BTreeMap<StatId, u64>,
 }
 
 /// The number of a stat in [`NodeStats::more`]. A number is never reused.
@@ -270,15 +269,14 @@ impl StatId {
 }
 
 impl NodeStats {
-    /// Returns a stat from `more`; `None` if the node did not send it. Older releases lack some
-    /// stats, and some are omitted while they are 0.
+    /// Returns a stat from `more`; `None` if the node did not send it.
     pub fn get(&self, id: StatId) -> Option<u64> {
-        self.more.0.as_ref()?.get(&id).copied()
+        self.more.get(&id).copied()
     }
 
     /// Sets a stat in `more`.
     pub fn set(&mut self, id: StatId, value: u64) {
-        self.more.0.get_or_insert_default().insert(id, value);
+        self.more.insert(id, value);
     }
 
     /// Returns whether these stats differ from `earlier` ones by more than the passing of time.
@@ -331,20 +329,5 @@ mod tests {
         assert!(later.has_news_since(&earlier), "equal activity in another span");
         earlier.advance(Duration::from_mins(1), WallMillis(60_000));
         assert_eq!(earlier.last.number, 0, "activity is not repeated");
-    }
-
-    #[test]
-    fn added_stats_follow_the_released_bytes_and_unknown_ones_do_no_harm() {
-        let mut stats = NodeStats { keys: 7, ..NodeStats::default() };
-        let released = postcard::to_stdvec(&stats).unwrap();
-        let read: NodeStats = postcard::from_bytes(&released).unwrap();
-        assert_eq!((read.keys, read.get(StatId::UPTIME_SECONDS)), (7, None));
-
-        stats.set(StatId::UPTIME_SECONDS, 90);
-        stats.set(StatId(300), 5);
-        let bytes = postcard::to_stdvec(&stats).unwrap();
-        assert_eq!(bytes, [&released[..], b"\xe1\x02\x01\x5a\xac\x02\x05"].concat());
-        let read: NodeStats = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!((read.keys, read.get(StatId::UPTIME_SECONDS)), (7, Some(90)));
     }
 }

@@ -30,10 +30,6 @@ pub fn escape_and_truncate(words: &impl fmt::Display) -> String {
     }
 }
 
-/// The name under which earlier releases exported [`escape_and_truncate`].
-#[doc(hidden)]
-pub use escape_and_truncate as heard;
-
 /// Deserializes a text from another node and sanitizes it with [`escape_and_truncate`].
 pub fn deserialize_heard<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     String::deserialize(from).map(|words| escape_and_truncate(&words))

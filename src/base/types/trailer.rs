@@ -1,4 +1,4 @@
-//! Optional data after the last field of a message whose format an earlier release has fixed.
+//! Optional data after the last field of a file or message whose format is released.
 //!
 //! postcard is positional, and a decoder ignores the bytes after the fields that it knows. So a
 //! message can grow at its very end: an older release skips the addition, and a newer one finds it

@@ -50,20 +50,6 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Warns if this release could not read some fields of the node's responses. The other checks saw
-/// blank values for those fields.
-pub(super) fn answers(facts: &Facts) -> Vec<Finding> {
-    let Some(node) = facts.node.as_ref().filter(|node| !node.gaps.is_empty()) else {
-        return Vec::new();
-    };
-    let gaps: Vec<&str> = node.gaps.iter().map(String::as_str).collect();
-    vec![Finding::warn(
-        "answers",
-        format!("the checks below may be wrong, because {}", gaps.join(", ")),
-        "run `chickadee doctor` of the node's release",
-    )]
-}
-
 /// Reports a node that sees no majority of its cluster.
 pub(super) fn majority(facts: &Facts) -> Vec<Finding> {
     let is_minority = |node: &&NodeFacts| node.stats.get("minority").is_some_and(|it| *it > 0.0);

@@ -1,7 +1,7 @@
 //! The input of the checks of `chickadee doctor`. The module `probe` gathers it from this machine,
 //! and the module `query` from a node's admin API.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -217,8 +217,6 @@ pub(super) struct NodeFacts {
     pub(super) certificate_ends: BTreeMap<String, WallMillis>,
     /// The status of the other members that answered, by id.
     pub(super) others: BTreeMap<String, Status>,
-    /// The fields of the node's responses that this release could not read.
-    pub(super) gaps: BTreeSet<String>,
 }
 
 #[cfg(test)]
@@ -227,10 +225,10 @@ pub(super) use fixtures::{good, good_node, member};
 /// The facts of a healthy setup, which tests modify.
 #[cfg(test)]
 mod fixtures {
-    use chickadee_base::types::{MemberState, Phase, WallMillis};
-    use chickadee_node::admin::status::{
-        Addresses, MemberCounts, NodeStatus, RingNode, RingStatus, Stamp, StoreStatus,
-    };
+    use chickadee_base::types::{MemberState, WallMillis};
+    use chickadee_node::admin::status::{RingNode, RingStatus, Stamp};
+
+    use serde_json::json;
 
     use super::*;
 
@@ -268,67 +266,37 @@ mod fixtures {
     }
 
     pub(in crate::cli::doctor) fn member(number: u16, zone: Option<&str>) -> Member {
-        Member {
-            id: format!("{number:032x}"),
-            name: format!("n{number}"),
-            state: MemberState::Alive,
-            phase: Phase::Active,
-            since: Stamp(WallMillis(1)),
-            gossip: at(7400 + number),
-            peer: None,
-            client: None,
-            cluster: None,
-            admin: Some(at(9400 + number)),
-            zone: zone.map(str::to_owned),
-            weight: 1,
-            generation: 1,
-            version: Some("0.1.0".to_owned()),
-            supported_level: None,
-            rtt_seconds: None,
-            is_self: number == 1,
-        }
+        let member = json!({
+            "id": format!("{number:032x}"), "name": format!("n{number}"), "self": number == 1,
+            "state": "alive", "phase": "active", "since": Stamp(WallMillis(1)),
+            "gossip": at(7400 + number), "admin": at(9400 + number),
+            "zone": zone, "weight": 1, "generation": 1, "version": "0.1.0",
+        });
+        serde_json::from_value(member).unwrap()
     }
 
     fn status(number: u16) -> Status {
-        Status {
-            stalled_intent: None,
-            secret: None,
-            node: NodeStatus {
-                id: format!("{number:032x}"),
-                name: format!("n{number}"),
-                version: "0.1.0".to_owned(),
-                zone: None,
-                protocol: 1,
-                socket: None,
+        let Member { id, name, version, .. } = member(number, None);
+        let mut ring = RingStatus::default();
+        ring.nodes = 2;
+        let status = json!({
+            "node": { "id": id, "name": name, "version": version, "protocol": 1 },
+            "cluster": "chickadee",
+            "ready": true,
+            "phase": "active",
+            "members": { "alive": 2, "suspect": 0, "dead": 0, "left": 0 },
+            "ring": ring,
+            "store": { "keys": 0, "tombstones": 0, "used_bytes": 0, "limit_bytes": 1 << 30 },
+            "uptime_seconds": 100.0,
+            "addresses": {
+                "client": at(6379), "cluster": at(16379), "gossip": at(7400), "peer": at(7401),
+                "admin": at(9400),
             },
-            cluster: "chickadee".to_owned(),
-            level: None,
-            verdict: chickadee_overview::Verdict::default(),
-            ready: true,
-            phase: Phase::Active,
-            fenced: None,
-            progress: None,
-            members: MemberCounts { alive: 2, ..MemberCounts::default() },
-            ring: RingStatus { nodes: 2, ..RingStatus::default() },
-            store: StoreStatus { limit_bytes: 1 << 30, ..StoreStatus::default() },
-            databases: None,
-            uptime_seconds: 100.0,
-            addresses: Addresses {
-                client: at(6379),
-                cluster: at(16379),
-                gossip: at(7400),
-                peer: at(7401),
-                admin: Some(at(9400)),
-                client_tls: None,
-                cluster_tls: None,
-                sentinel: None,
-                sentinel_tls: None,
-            },
-        }
+        });
+        serde_json::from_value(status).unwrap()
     }
 
     /// Returns the facts of `n1`, which runs on this machine in a cluster with `n2`.
-    #[expect(deprecated, reason = "fills the aliases")]
     pub(in crate::cli::doctor) fn good_node() -> NodeFacts {
         let node = |number: u16| RingNode {
             id: format!("{number:032x}"),
@@ -337,7 +305,6 @@ mod fixtures {
             weight: 1,
             slots_preferred: 8192,
             slots_replica: 8192,
-            slots_owned: 8192,
         };
         NodeFacts {
             endpoint: "127.0.0.1:9400".to_owned(),
@@ -384,7 +351,6 @@ mod fixtures {
                 ("slots_sharing_zone".to_owned(), 0.0),
             ]),
             others: BTreeMap::from([(format!("{:032x}", 2), status(2))]),
-            gaps: BTreeSet::new(),
         }
     }
 }

@@ -98,7 +98,6 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     reach::mtu,
     reach::offload,
     cluster::node,
-    cluster::answers,
     cluster::majority,
     cluster::members,
     cluster::facts,

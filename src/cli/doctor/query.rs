@@ -1,6 +1,6 @@
 //! Queries the node that `doctor` examines, and the other members that it lists, for their status.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -10,14 +10,12 @@ use chickadee_node::admin::status::{Facts, Member, Status};
 use chickadee_system::config::Config;
 use chickadee_system::metrics::rendered::SETTING_DIFFERS;
 use chickadee_system::runtime::clock::within;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::facts::NodeFacts;
 use crate::cli::admin_client::AdminClient;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
-use crate::cli::lenient;
 
 /// The timeout for another member, whose admin address may be unreachable from here.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,16 +66,13 @@ fn is_own_address(ip: IpAddr) -> bool {
 }
 
 async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
-    let mut gaps = BTreeSet::new();
-    let members: Vec<Member> = read(admin_client, "/v1/members", &mut gaps).await?;
+    let members: Vec<Member> = admin_client.get("/v1/members").await?;
     // The admin API does not serve the names of keys over TCP.
     let largest = match admin_client {
-        AdminClient::Unix(_) => {
-            admin_client.get_if_offered("/v1/largest").await?.unwrap_or_default()
-        }
-        AdminClient::Tcp(_) => Value::Null,
+        AdminClient::Unix(_) => admin_client.get("/v1/largest").await?,
+        AdminClient::Tcp(_) => None,
     };
-    let status = read(admin_client, "/v1/status", &mut gaps).await?;
+    let status = admin_client.get("/v1/status").await?;
     let metrics = admin_client.text("/metrics").await?;
     Ok(NodeFacts {
         endpoint: admin_client.to_string(),
@@ -85,22 +80,19 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         settings: settings(admin_client, &status).await,
         status,
         reasons: admin_client.reasons().await?,
-        peers: read(admin_client, "/v1/peers", &mut gaps).await?,
-        ring: read(admin_client, "/v1/ring", &mut gaps).await?,
-        cluster: admin_client.get_if_offered("/v1/cluster").await?.and_then(cluster_facts),
-        largest: lenient::read(&largest, &mut gaps)
-            .map_err(|error| admin_client.unreadable(&error))?,
+        peers: admin_client.get("/v1/peers").await?,
+        ring: admin_client.get("/v1/ring").await?,
+        cluster: cluster_facts(&admin_client.get("/v1/cluster").await?),
+        largest,
         stats: stats(&metrics),
         differing_settings: differing_settings(&metrics),
         certificate_ends: certificate_ends(&metrics),
-        others: others(&members, &mut gaps).await,
+        others: others(&members).await,
         members,
-        gaps,
     })
 }
 
-fn cluster_facts(answer: Value) -> Option<ClusterFacts> {
-    let shown: Facts = serde_json::from_value(answer).ok()?;
+fn cluster_facts(shown: &Facts) -> Option<ClusterFacts> {
     Some(ClusterFacts {
         name: shown.name.parse().ok()?,
         replicas: shown.replicas,
@@ -112,8 +104,8 @@ fn cluster_facts(answer: Value) -> Option<ClusterFacts> {
     })
 }
 
-/// Returns the settings of a node on this machine. Returns `None` if its release does not offer
-/// them, or this user may not use its socket.
+/// Returns the settings of a node on this machine. Returns `None` if this user may not use its
+/// socket.
 async fn settings(admin_client: &AdminClient, status: &Status) -> Option<BTreeMap<String, String>> {
     let socket = match admin_client {
         AdminClient::Unix(_) => admin_client.clone(),
@@ -127,17 +119,6 @@ async fn settings(admin_client: &AdminClient, status: &Status) -> Option<BTreeMa
         AdminClient::Tcp(_) => return None,
     };
     socket.get("/v1/settings").await.ok()
-}
-
-/// Reads the response to `path` from a node of any release. Fields that the response lacks are
-/// added to `gaps`.
-async fn read<T: DeserializeOwned>(
-    admin_client: &AdminClient,
-    path: &str,
-    gaps: &mut BTreeSet<String>,
-) -> Result<T, Failure> {
-    lenient::read(&admin_client.get(path).await?, gaps)
-        .map_err(|error| admin_client.unreadable(&error))
 }
 
 /// Parses metrics into a map by name, without the prefix `chickadee_` or `process_`. The series of
@@ -175,7 +156,7 @@ fn differing_settings(text: &str) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Returns the status of each other alive member that is reachable from here.
-async fn others(members: &[Member], gaps: &mut BTreeSet<String>) -> BTreeMap<String, Status> {
+async fn others(members: &[Member]) -> BTreeMap<String, Status> {
     let alive =
         members.iter().filter(|member| !member.is_self && member.state == MemberState::Alive);
     let mut others = BTreeMap::new();
@@ -183,7 +164,7 @@ async fn others(members: &[Member], gaps: &mut BTreeSet<String>) -> BTreeMap<Str
         let Some(address) = member.admin else { continue };
         let admin_client = AdminClient::Tcp(address.to_string());
         if let Some(Ok(status)) =
-            within(MEMBER_TIMEOUT, read::<Status>(&admin_client, "/v1/status", gaps)).await
+            within(MEMBER_TIMEOUT, admin_client.get::<Status>("/v1/status")).await
             && status.node.id == member.id
         {
             others.insert(member.id.clone(), status);

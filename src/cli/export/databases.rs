@@ -22,11 +22,7 @@ const SCAN_COUNT: &[u8] = b"1000";
 impl Source {
     /// Returns the databases that may have keys, in ascending order.
     pub(super) async fn databases(&mut self) -> Result<Vec<Db>, ReadError> {
-        let numbers = match self.call(&[b"DBLIST"]).await {
-            // A cluster without this command has only the default databases.
-            Err(ReadError::Unsupported(_)) => return Ok(Db::all().collect()),
-            listed => source::array(listed?)?,
-        };
+        let numbers = source::array(self.call(&[b"DBLIST"]).await?)?;
         let database = |number: &Reply| {
             let number = u8::try_from(source::count(number)?).ok();
             number.and_then(Db::from_number).ok_or_else(source::unexpected)
@@ -93,7 +89,6 @@ impl Export {
     ) -> Result<(Reply, Vec<Vec<u8>>), ReadError> {
         if self.scans_values {
             match self.source.call(&[b"DUMPSCAN", cursor]).await {
-                Err(ReadError::Unsupported(_)) => self.scans_values = false,
                 // The user may lack only this command.
                 Err(ReadError::Failed(Failure::Failed(why))) if why.starts_with("NOPERM") => {
                     self.scans_values = false;

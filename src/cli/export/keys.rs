@@ -2,7 +2,6 @@
 
 use chickadee_base::resp::Reply;
 use chickadee_base::types::Db;
-use chickadee_command::key::dump::convert_level_one;
 use chickadee_command::rdb::format::{STRING_MAX, TYPE_HASH_EXPIRING, TYPE_STREAM_2};
 use chickadee_command::rdb::write::{Dialect, put_length};
 use chickadee_command::rdb::{self, Item, Payload};
@@ -115,9 +114,7 @@ impl Export {
             let is_large = match self.source.call(&[b"MEMORY", b"USAGE", name]).await {
                 Ok(Reply::Integer(size)) => size.unsigned_abs() > DUMP_BYTES_MAX,
                 // No such key, or a refusal. `DUMP` reports one that applies to it too.
-                Ok(_) | Err(ReadError::Unsupported(_) | ReadError::Failed(Failure::Failed(_))) => {
-                    false
-                }
+                Ok(_) | Err(ReadError::Failed(Failure::Failed(_))) => false,
                 Err(error) => return Err(error),
             };
             // Only `DUMP` can read a value that changes too fast for pieces.
@@ -151,14 +148,7 @@ impl Export {
         expiry: Option<u64>,
         bytes: &[u8],
     ) -> Result<(), ReadError> {
-        let converted;
-        let payload = if let Ok(payload) = Payload::open(bytes) {
-            payload
-        } else {
-            converted = convert_level_one(bytes).ok_or_else(source::unexpected)?;
-            Payload::open(&converted).map_err(damaged)?
-        };
-        self.write_payload(name, expiry, payload)
+        self.write_payload(name, expiry, Payload::open(bytes).map_err(damaged)?)
     }
 
     pub(super) fn write_payload(

@@ -200,8 +200,7 @@ async fn report_completion(source: &mut Source, args: &ExportArgs) {
     let kind = if args.keep.is_some() { b"backup" } else { b"single" };
     let reported = source.call(&[b"CLIENT", b"SETINFO", b"EXPORTED", kind]).await;
     if let Err(failure) = reported.map_err(Failure::from)
-        // An older release has no such metric.
-        && let Some(why) = failure.message().filter(|why| !why.contains("Unrecognized option"))
+        && let Some(why) = failure.message()
     {
         output::note(&format!("Warning: the cluster has not recorded this export: {why}"));
     }
@@ -273,13 +272,8 @@ async fn deliver(file: ExportFile, keep: Option<u16>, counts: Counts) -> Result<
 
 impl Export {
     async fn write_libraries(&mut self) -> Result<(), ReadError> {
-        let libraries = match self.source.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await {
-            // A node of the first release has no functions, and neither has a cluster that is still
-            // at that release's level.
-            Err(ReadError::Unsupported(_)) => return Ok(()),
-            listed => source::array(listed?)?,
-        };
-        for library in libraries {
+        let listed = self.source.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]).await?;
+        for library in source::array(listed)? {
             let code = source::bulk(source::field(&source::array(library)?, "library_code")?)?;
             self.file.buffer().push(OP_FUNCTION);
             put_string(self.file.buffer(), &code);

@@ -28,8 +28,6 @@ pub(super) enum ReadError {
     Changed,
     /// No node serves the key at the moment: try again.
     Unavailable(String),
-    /// The cluster does not have the command.
-    Unsupported(String),
     /// The export cannot continue.
     Failed(Failure),
 }
@@ -62,7 +60,6 @@ impl From<ReadError> for Failure {
             ReadError::Unavailable(text) => {
                 Self::TimedOut(format!("some keys were not served in time: {text}"))
             }
-            ReadError::Unsupported(text) => Self::Failed(text),
             ReadError::Failed(failure) => failure,
         }
     }
@@ -148,8 +145,6 @@ pub(super) fn checked(reply: Reply) -> Result<Reply, ReadError> {
         ReadError::Unavailable(text)
     } else if is_any(&["WRONGTYPE", "NOGROUP", "ERR no such key"]) {
         ReadError::Changed
-    } else if is_any(&["ERR unknown command"]) || text.contains("needs cluster level") {
-        ReadError::Unsupported(text)
     } else if text == REPLY_TOO_LONG {
         ReadError::TooLong
     } else {

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -54,34 +53,12 @@ impl Bundles {
     pub fn shrink(&self) {
         lock(&self.0).all.shrink_to(IDLE_BUNDLES_MAX);
     }
-
-    /// Polls `sent` and the bundles of earlier calls. Is ready once all are answered.
-    #[doc(hidden)]
-    pub fn poll_futures(
-        &self,
-        sent: Vec<SentBundle>,
-        context: &mut Context<'_>,
-        sink: ReplySink<'_>,
-    ) -> Poll<()> {
-        let futures = &mut lock(&self.0).futures;
-        futures.extend(sent);
-        futures.retain_mut(|sent| {
-            let Poll::Ready(replies) = sent.replies.as_mut().poll(context) else { return true };
-            for (index, reply) in replies.into_iter().enumerate() {
-                sink(BundlePosition { bundle: sent.number, index }, reply);
-            }
-            false
-        });
-        if futures.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    }
 }
 
 #[derive(Default)]
 pub(crate) struct BundleList {
     /// The unanswered bundles. At most one for each node is *open*: it has not been sent.
     pub(crate) all: Vec<Bundle>,
-    /// The bundles that are awaited through their futures.
-    pub(crate) futures: Vec<SentBundle>,
     /// The number of the next bundle.
     pub(crate) next: u32,
     /// The connection's slow log.
@@ -118,14 +95,6 @@ impl Bundle {
 pub(crate) struct BundledCommand {
     pub(crate) spec: &'static CommandSpec,
     pub(crate) turn: OrderGuard,
-}
-
-/// A bundle in flight.
-pub struct SentBundle<R = Bytes> {
-    /// The number by which its commands refer to it.
-    pub number: u32,
-    /// The results of its commands.
-    pub replies: BoxFuture<'static, Vec<BundleReply<R>>>,
 }
 
 /// The result of one command of a bundle.

@@ -57,8 +57,6 @@ pub struct CommandCall<'a> {
     /// The connection's bundles for other nodes; `None` disables bundling. The caller must send
     /// them before it awaits a reply.
     pub bundles: Option<&'a Bundles>,
-    /// Has no effect: a connection redirects a request before it starts the command.
-    pub may_redirect: bool,
 }
 
 impl<'a> CommandCall<'a> {
@@ -75,20 +73,7 @@ impl<'a> CommandCall<'a> {
         let room = usize::MAX;
         let place = None;
         let bundles = None;
-        let may_redirect = false;
-        Self {
-            row: spec,
-            args,
-            db,
-            proto,
-            port,
-            reply_limit: room,
-            now,
-            order,
-            place,
-            bundles,
-            may_redirect,
-        }
+        Self { row: spec, args, db, proto, port, reply_limit: room, now, order, place, bundles }
     }
 
     /// Ends the command with an error reply.

@@ -7,7 +7,6 @@
 //!
 //! A command that was not executed is retried outside any bundle, as if it had been sent alone.
 
-use std::future::poll_fn;
 use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -30,7 +29,7 @@ use super::retry::AttemptResult;
 use crate::call::CommandCall;
 use crate::call::bundle::{
     Bundle, BundleCall, BundleList, BundlePosition, BundleReply, BundledCommand, Bundles,
-    OVERHEAD_MAX, ReplySink, RunTimeSink, SentBundle, may_be_bundled,
+    OVERHEAD_MAX, ReplySink, RunTimeSink, may_be_bundled,
 };
 use crate::call::ordering::{CommandOutcome, Route};
 use crate::call::outcome::not_sent;
@@ -88,12 +87,6 @@ impl Coordinator {
         lock(&bundles.0).all.iter_mut().for_each(|bundle| self.send_bundle(bundle, true));
     }
 
-    /// Sends the connection's open bundles, and returns all bundles that were sent since the last
-    /// call.
-    pub(crate) fn send_bundles(self: &Arc<Self>, bundles: &Bundles) -> Vec<SentBundle> {
-        lock(&bundles.0).all.drain(..).map(|bundle| self.await_bundle(bundle)).collect()
-    }
-
     /// Sends the connection's open bundles, and passes on the replies that have arrived. Is ready
     /// once all bundles are answered.
     pub(crate) fn poll_bundles(
@@ -143,19 +136,6 @@ impl Coordinator {
             self.links.links().get(&to).map_or(0, |link| link.health.answers_at(bundle.opened_at));
         let call = self.calls.call(to, &request, false, Duration::ZERO);
         bundle.sent = Some(BundleCall { request, operations, chained, answers, call, identity });
-    }
-
-    fn await_bundle(self: &Arc<Self>, mut bundle: Bundle) -> SentBundle {
-        self.send_bundle(&mut bundle, false);
-        let number = bundle.number;
-        let coordinator = Arc::clone(self);
-        let mut replies = Vec::with_capacity(bundle.members.len());
-        let replies = Box::pin(poll_fn(move |context| {
-            let mut sink = |_, reply| replies.push(reply);
-            ready!(coordinator.poll_bundle(&mut bundle, context, None, &mut sink));
-            Poll::Ready(mem::take(&mut replies))
-        }));
-        SentBundle { number, replies }
     }
 
     /// Polls the call of a bundle that was sent. Splits its answer into one result per command: its

@@ -132,7 +132,7 @@ impl AttemptResult {
     pub(super) fn without_reply(answer: Result<Option<Response<'_>>, CallError>) -> Self {
         match answer {
             Ok(Some(Response::NotPrimary(hint))) => Self::NotPrimary(hint),
-            Ok(Some(Response::MemoryBusy)) | Err(CallError::Busy) => Self::MemoryBusy,
+            Ok(Some(Response::MemoryBusy)) => Self::MemoryBusy,
             Ok(Some(Response::Long)) => Self::Long,
             Ok(Some(Response::Parked(ticket))) => Self::Parked(ticket),
             Ok(Some(Response::Unsupported)) => Self::Failed(CallError::not_understood()),
@@ -612,7 +612,7 @@ mod tests {
     use std::sync::Arc;
 
     use chickadee_base::ring::slot_of;
-    use chickadee_base::types::{Phase, Trailer};
+    use chickadee_base::types::Phase;
     use chickadee_command::table::parse::resolve;
     use chickadee_peer::memory::MemoryNetwork;
     use chickadee_peer::wire::message::Request;
@@ -643,9 +643,7 @@ mod tests {
         fn serve(&self, _from: Caller, request: &[u8], _timeout: Duration) -> ServerAnswer {
             match self.0 {
                 Some(_) if matches!(Request::decode(request), Some(Request::Round(..))) => {
-                    ServerAnswer::Now(
-                        Response::Round(vec![SlotResponse::Lost], Trailer(None)).encode(),
-                    )
+                    ServerAnswer::Now(Response::Round(vec![SlotResponse::Lost], None).encode())
                 }
                 Some(reply) => ServerAnswer::Now(Response::Reply(Raw(reply)).encode()),
                 None => ServerAnswer::Later(Box::pin(std::future::pending())),

@@ -197,7 +197,7 @@ impl EventReader {
             if let [kind, db, name @ ..] = entry
                 && let Some(event) = Event::numbered(*kind)
             {
-                channels.tell_event_from(from == self.context.options.me, event, *db, name, writer);
+                channels.tell_event(from == self.context.options.me, event, *db, name, writer);
                 if number % EVENTS_PER_YIELD == EVENTS_PER_YIELD - 1 {
                     tokio::task::yield_now().await;
                 }

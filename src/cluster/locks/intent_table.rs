@@ -20,9 +20,6 @@ use super::KeyLocks;
 use crate::link::write_batch::WriteBatch;
 use crate::roles::watermarks;
 
-/// The released target, which log filters may name.
-const LOG_TARGET: &str = "chickadee::cluster::locks::ledger";
-
 /// Returns the encoded intent table of a slot; `None` if it has no intents or commit records.
 pub(crate) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
     let entry =
@@ -34,10 +31,7 @@ pub(crate) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
 pub(crate) fn records(value: Option<&[u8]>) -> Vec<IntentRecord<'_>> {
     let Some(value) = value else { return Vec::new() };
     decode_intent_table(value).unwrap_or_else(|| {
-        log::error!(
-            target: LOG_TARGET,
-            "a ledger is damaged: its transactions might end up partly applied"
-        );
+        log::error!("a ledger is damaged: its transactions might end up partly applied");
         Vec::new()
     })
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, Trailer};
+use chickadee_base::types::{NodeId, Phase, Slot, SlotSet};
 use chickadee_peer::wire::message::{Request, Response, SlotReport};
 
 use super::Reconciler;
@@ -45,7 +45,7 @@ impl Reconciler {
     pub(crate) async fn agreement(&self) -> Agreement {
         let view = self.context.view();
         let heard = view.live_fingerprint();
-        let request = Request::SlotReport { known: None, heard, notice: Trailer(None) };
+        let request = Request::SlotReport { known: None, heard, notice: None };
         let timeout = REPORT_TIMEOUT * self.ownership.timeout_stretch();
         let calls = self.calls.call_each(view.peers(), &request.encode(), timeout);
         let mut reports = BTreeMap::from([(view.me, Some(self.roles.own_report()))]);

@@ -2,7 +2,7 @@
 //! settled cluster runs quiet rounds instead, which ask only two members.)
 
 use chickadee_base::log;
-use chickadee_base::types::{Generation, NodeId, SlotSet, Trailer, WallMillis};
+use chickadee_base::types::{Generation, NodeId, SlotSet, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{ReportExtras, Response};
 
@@ -49,7 +49,7 @@ impl Ownership {
         self.roles.stats.record(node, extras.stats, self.context.clock.now());
         let mut missing = view.missing_among(&extras.heard).peekable();
         self.roles.reports().record(node, report, missing.peek().is_some());
-        let quorum_report = extras.quorum_report.0.map(|quorum_report| *quorum_report);
+        let quorum_report = extras.quorum_report.map(|quorum_report| *quorum_report);
         attendance.reports.extend(quorum_report.iter().map(|report| (node, report.voters.clone())));
         self.roles.record_quorum_report(node, quorum_report);
         attendance.alive_elsewhere.extend(missing);
@@ -79,7 +79,7 @@ impl Ownership {
             heard,
             lagging,
             stats: self.roles.stats.own_stats(&self.roles),
-            quorum_report: Trailer(Some(Box::new(self.roles.quorum_report(voters)))),
+            quorum_report: Some(Box::new(self.roles.quorum_report(voters))),
         };
         if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);

@@ -21,9 +21,6 @@ pub struct Progress {
     /// Slots of which this node is the primary, and that have fewer in-sync copies than configured
     /// or a copy that missed writes.
     pub under_replicated: usize,
-    /// Deprecated alias of `in_sync`. Only `ClusterState::progress` fills in this alias.
-    #[deprecated(note = "use `in_sync`")]
-    pub complete: usize,
 }
 
 impl Progress {

@@ -15,7 +15,7 @@
 //! A repair tells the term to a replica that follows a lower one. If both have the same counter,
 //! the primary first increments its own, unless the replica acts as a primary too.
 
-use chickadee_base::types::{NodeId, SlotSet, Term, Trailer};
+use chickadee_base::types::{NodeId, SlotSet, Term};
 use chickadee_peer::wire::message::{CopyDescription, Terms};
 
 use super::Ownership;
@@ -77,7 +77,7 @@ impl Ownership {
             }
         }
         let floors = claims.map(|_| self.roles.flush_log.floors_of(slots)).unwrap_or_default();
-        Terms { held, taken, floors, remembered: Trailer(remembered) }
+        Terms { held, taken, floors, remembered }
     }
 }
 

@@ -12,7 +12,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chickadee_base::resp::Encoder;
-use chickadee_base::types::Trailer;
 use chickadee_peer::wire::transaction::LastReading;
 
 use super::Programs;
@@ -65,12 +64,12 @@ impl Programs {
 
     /// Returns the last reading, for a message to a peer.
     pub(crate) fn last_reading(&self) -> LastReading {
-        Trailer(Some(self.script_clock.last()).filter(|last| *last > 0))
+        Some(self.script_clock.last()).filter(|last| *last > 0)
     }
 
     /// Notes the last reading of a peer, unless its clock is a step ahead.
     pub(crate) fn observe_reading(&self, reading: &LastReading) {
-        if let Some(reading) = reading.0
+        if let Some(reading) = *reading
             && reading > self.script_clock.last()
             && reading <= self.context.clock.wall_micros() + LEAD_MAX
         {

@@ -30,9 +30,6 @@ pub struct MoveCounts {
     pub synced: usize,
     /// The number of times that the node was fenced.
     pub fences: u64,
-    /// Deprecated alias of `synced`.
-    #[deprecated(note = "use `synced`")]
-    pub filled: usize,
 }
 
 /// The number of slots in which this node has each role.
@@ -47,15 +44,6 @@ pub struct SlotCounts {
     /// Slots that are assigned to this node, other than as their custodian, and are not in sync on
     /// it.
     pub out_of_sync: usize,
-    /// Deprecated alias of `preferred`.
-    #[deprecated(note = "use `preferred`")]
-    pub owned: usize,
-    /// Deprecated alias of `primary`.
-    #[deprecated(note = "use `primary`")]
-    pub acting: usize,
-    /// Deprecated alias of `out_of_sync`.
-    #[deprecated(note = "use `out_of_sync`")]
-    pub incomplete: usize,
 }
 
 /// The state of a slot at this node.
@@ -93,20 +81,10 @@ pub struct LocatedReplica {
     pub in_sync: bool,
     /// Whether it reports itself as the primary.
     pub primary: bool,
-    /// Deprecated alias of `preferred`.
-    #[deprecated(note = "use `preferred`")]
-    pub owner: bool,
-    /// Deprecated alias of `in_sync`.
-    #[deprecated(note = "use `in_sync`")]
-    pub complete: bool,
-    /// Deprecated alias of `primary`.
-    #[deprecated(note = "use `primary`")]
-    pub acting: bool,
 }
 
 impl StatusReporter {
     /// Returns the number of slots in which this node has each role.
-    #[expect(deprecated, reason = "fills the aliases")]
     pub(crate) fn slot_counts(&self) -> SlotCounts {
         let view = self.context.view.load();
         let own = self.roles.own_report();
@@ -121,12 +99,7 @@ impl StatusReporter {
             let is_own = place.is_some() && !view.has_custody(slot);
             counts.out_of_sync += usize::from(is_own && !own.in_sync.contains(slot));
         }
-        SlotCounts {
-            owned: counts.preferred,
-            acting: counts.primary,
-            incomplete: counts.out_of_sync,
-            ..counts
-        }
+        counts
     }
 
     /// Returns the slots of which this node is the primary.
@@ -195,14 +168,11 @@ impl StatusReporter {
     }
 
     /// Returns the counts of slots that moved to this node since it started.
-    #[expect(deprecated, reason = "fills the aliases")]
     pub(crate) fn tallies(&self) -> MoveCounts {
-        let synced = self.roles.slots_synced();
         MoveCounts {
             taken_over: self.roles.slots_taken_over(),
-            synced,
+            synced: self.roles.slots_synced(),
             fences: self.roles.fence_count(),
-            filled: synced,
         }
     }
 
@@ -215,10 +185,8 @@ impl StatusReporter {
     }
 
     /// Returns the progress of this node's syncs and role changes, as of the last round.
-    #[expect(deprecated, reason = "fills the alias")]
     pub(crate) fn progress(&self) -> Progress {
-        let progress = self.ownership.progress();
-        Progress { complete: progress.in_sync, ..progress }
+        self.ownership.progress()
     }
 
     /// Returns the bytes of replication data that are queued for a peer or in flight to it.
@@ -262,7 +230,6 @@ impl StatusReporter {
     }
 
     /// Returns a key's slot and its replica set, with the state that each member reports.
-    #[expect(deprecated, reason = "fills the aliases")]
     pub(crate) fn locate_key(&self, name: &[u8]) -> (Slot, Vec<LocatedReplica>) {
         let slot = slot_of(name);
         let view = self.context.view.load();
@@ -277,15 +244,7 @@ impl StatusReporter {
             let preferred = place == 0;
             let in_sync = peer.is_some_and(|peer| peer.in_sync.contains(slot));
             let primary = peer.is_some_and(|peer| peer.primary.contains(slot));
-            LocatedReplica {
-                node: placed.node,
-                preferred,
-                in_sync,
-                primary,
-                owner: preferred,
-                complete: in_sync,
-                acting: primary,
-            }
+            LocatedReplica { node: placed.node, preferred, in_sync, primary }
         });
         (slot, replicas.collect())
     }

@@ -60,9 +60,6 @@ use crate::program::group_commit::{GROUP_PROGRAMS_MAX, GroupCompletion, GroupRes
 use crate::program::runner::Scope;
 use crate::program::steps::{WantedKeys, declared_keys};
 
-/// The released target, which log filters may name.
-const LOG_TARGET: &str = "chickadee::cluster::transaction::group";
-
 /// The most attempts of a group.
 const ATTEMPTS_MAX: usize = 3;
 /// The number of runs after which a group ends before its first program that still misses data.
@@ -227,7 +224,7 @@ impl GroupCommitter<'_> {
             self.replies.clear();
         }
         let clients = self.members.len();
-        log::trace!(target: LOG_TARGET, clients, ?result, "a group has ended");
+        log::trace!(clients, ?result, "a group has ended");
         let waiting = lock(&transactions.queues).waiting(self.queue);
         self.expected = if self.has_voters { clients + waiting } else { 0 };
         let has_progressed = !self.replies.is_empty();

@@ -135,11 +135,6 @@ impl Id {
         by_number(self.wire()).expect("BUG: a command without a spec")
     }
 
-    /// The released name of [`Self::spec`].
-    pub fn row(self) -> &'static CommandSpec {
-        self.spec()
-    }
-
     /// Returns the keyspace event that has the command's name, or else `set`. The event that the
     /// command sends is in its spec, and may differ.
     pub fn event(self) -> Event {

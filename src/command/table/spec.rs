@@ -3,9 +3,6 @@
 use chickadee_base::resp::errors;
 use chickadee_base::types::level::{FIRST_LEVEL, OLDEST_LEVEL};
 
-/// The name that earlier releases used for [`CommandSpec`].
-#[doc(hidden)]
-pub use self::CommandSpec as Row;
 use crate::call::Function;
 use crate::table::Id;
 

@@ -88,8 +88,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl AdminListeners {
     /// Binds every address and the socket.
-    #[expect(clippy::unused_async, reason = "released as async; it needs a runtime")]
-    pub async fn bind(config: &AdminConfig) -> Result<Self, AdminError> {
+    pub fn bind(config: &AdminConfig) -> Result<Self, AdminError> {
         let mut tcp = Vec::new();
         let mut addresses = Vec::new();
         for address in config.listen.iter().copied() {
@@ -330,10 +329,12 @@ mod tests {
 
     use super::*;
     use crate::admin::routes::tests::FakeNode;
+    use chickadee_system::config::Config;
 
     fn config(socket: PathBuf) -> AdminConfig {
-        let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
-        AdminConfig { listen, socket, hosts: Vec::new() }
+        let mut config = Config::on_loopback("ada".parse().unwrap(), "unused").admin;
+        config.socket = socket;
+        config
     }
 
     async fn first_line(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> String {
@@ -356,7 +357,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         let group = TaskGroup::new();
-        let bound = AdminListeners::bind(&config(path.clone())).await.unwrap();
+        let bound = AdminListeners::bind(&config(path.clone())).unwrap();
         let address = bound.addresses()[0];
         bound.serve(served(8), &group, &Executor::Caller);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -376,7 +377,7 @@ mod tests {
     async fn a_silent_client_is_displaced() {
         let folder = tempfile::tempdir().unwrap();
         let group = TaskGroup::new();
-        let bound = AdminListeners::bind(&config(folder.path().join("a.sock"))).await.unwrap();
+        let bound = AdminListeners::bind(&config(folder.path().join("a.sock"))).unwrap();
         let address = bound.addresses()[0];
         bound.serve(served(8), &group, &Executor::Caller);
         let mut silent = Vec::new();
@@ -395,7 +396,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         let group = TaskGroup::new();
-        let bound = AdminListeners::bind(&config(path.clone())).await.unwrap();
+        let bound = AdminListeners::bind(&config(path.clone())).unwrap();
         let address = bound.addresses()[0];
         bound.serve(served(8), &group, &Executor::Caller);
         let ask = |what: &str, host: &str| {
@@ -422,13 +423,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.sock");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        let first = AdminListeners::bind(&config(path.clone())).await.unwrap();
-        let second = AdminListeners::bind(&config(path.clone())).await.unwrap_err().to_string();
+        let first = AdminListeners::bind(&config(path.clone())).unwrap();
+        let second = AdminListeners::bind(&config(path.clone())).unwrap_err().to_string();
         assert!(second.contains("another process listens there"), "{second}");
         drop(first);
         let plain = folder.path().join("plain");
         fs::write(&plain, b"").unwrap();
-        let error = AdminListeners::bind(&config(plain)).await.unwrap_err().to_string();
+        let error = AdminListeners::bind(&config(plain)).unwrap_err().to_string();
         assert!(error.contains("not a socket"), "{error}");
     }
 
@@ -438,12 +439,13 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = taken.local_addr().unwrap();
         let path = folder.path().join("a.sock");
-        let taken = AdminConfig { listen: vec![address], ..config(path) };
-        let error = AdminListeners::bind(&taken).await;
+        let mut taken = config(path);
+        taken.listen = vec![address];
+        let error = AdminListeners::bind(&taken);
         let error = error.unwrap_err().to_string();
         assert!(error.starts_with(&format!("cannot listen on {address} (admin HTTP)")), "{error}");
         let long = config(folder.path().join("x".repeat(100)));
-        let error = AdminListeners::bind(&long).await.unwrap_err();
+        let error = AdminListeners::bind(&long).unwrap_err();
         assert!(matches!(error, AdminError::PathTooLong { .. }), "{error}");
     }
 }

@@ -5,15 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use chickadee_system::metrics::Metrics;
 use serde::{Deserialize, Serialize};
 
-/// Deprecated names of stats, each with its current name.
-const ALIASES: [(&str, &str); 5] = [
-    ("deputy_takeovers_total", "failovers_total"),
-    ("handovers_total_released", "handovers_total_given"),
-    ("slots_acting", "slots_primary"),
-    ("slots_incomplete", "slots_out_of_sync"),
-    ("slots_owner", "slots_preferred"),
-];
-
 /// The value of every counter and gauge in the metric catalog, keyed by the metric's name without
 /// the `chickadee_` prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,19 +22,7 @@ impl Stats {
             let name = std::iter::once(short).chain(labels).collect::<Vec<_>>().join("_");
             *stats.entry(name).or_insert(0.0) += sample.value;
         }
-        Self(stats).with_aliases()
-    }
-
-    /// Returns these stats, with each renamed stat under both its current and its deprecated
-    /// name.
-    #[must_use]
-    pub fn with_aliases(mut self) -> Self {
-        for (alias, name) in ALIASES {
-            if let Some(&value) = self.0.get(name).or_else(|| self.0.get(alias)) {
-                self.0.extend([(alias.to_owned(), value), (name.to_owned(), value)]);
-            }
-        }
-        self
+        Self(stats)
     }
 }
 
@@ -103,18 +82,6 @@ mod tests {
         assert_eq!((read[0].name, read[0].value.to_string().as_str()), ("a", "2.5"));
         assert_eq!(read[0].labels, [("x", "1\\\"}"), ("y", "")]);
         assert_eq!((read[1].name, read[1].value.to_string().as_str()), ("b", "1"));
-    }
-
-    #[test]
-    fn a_deprecated_name_has_the_value_of_the_current_one() {
-        let (metrics, handle) = Metrics::new();
-        metrics.cluster.failovers.increment(1);
-        metrics.cluster.handovers_given.increment(2);
-        metrics.view.primary.set(3.0);
-        metrics.view.out_of_sync.set(4.0);
-        metrics.view.preferred.set(5.0);
-        let stats = Stats::from_metrics(&handle.render()).0;
-        assert_eq!(ALIASES.map(|(alias, _)| stats[alias].to_string()), ["1", "2", "3", "4", "5"]);
     }
 
     #[test]

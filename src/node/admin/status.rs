@@ -1,9 +1,8 @@
 //! The responses of admin HTTP. These structs define its JSON and the tables of the command line.
 //!
-//! The names of their fields are a contract with scripts and dashboards: fields are added, never
-//! renamed. Times are in RFC 3339, durations in seconds, and sizes in bytes. If a field needs a
-//! better name, a new field is added, and the old one stays as a deprecated alias with the same
-//! value.
+//! The names of their fields are a contract with scripts and dashboards. Times are in RFC 3339,
+//! durations in seconds, and sizes in bytes. A new field needs `#[serde(default)]`, because the
+//! command line also reads the previous release.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -51,6 +50,7 @@ impl TryFrom<String> for Stamp {
 
 /// `GET /v1/status`: a node's own status.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Status {
     /// The node's identity.
     pub node: NodeStatus,
@@ -247,6 +247,7 @@ pub struct KeyChanged {
 
 /// The identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct NodeStatus {
     /// Its id, 32 hex digits.
     pub id: String,
@@ -265,6 +266,7 @@ pub struct NodeStatus {
 
 /// Members by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct MemberCounts {
     /// Alive, this node included.
     pub alive: u32,
@@ -278,6 +280,7 @@ pub struct MemberCounts {
 
 /// The placement as a node sees it, and the node's share of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct RingStatus {
     /// 16 hex digits; equal on nodes that agree.
     pub placement_id: String,
@@ -293,22 +296,11 @@ pub struct RingStatus {
     pub slots_out_of_sync: u32,
     /// Slots of which the node is the primary, and which have fewer in-sync copies than configured.
     pub slots_under_replicated: u32,
-    /// Deprecated alias of `slots_preferred`.
-    #[deprecated(note = "use `slots_preferred`")]
-    #[serde(default)]
-    pub slots_owned: u32,
-    /// Deprecated alias of `slots_primary`.
-    #[deprecated(note = "use `slots_primary`")]
-    #[serde(default)]
-    pub slots_acting: u32,
-    /// Deprecated alias of `slots_out_of_sync`.
-    #[deprecated(note = "use `slots_out_of_sync`")]
-    #[serde(default)]
-    pub slots_incomplete: u32,
 }
 
 /// The store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct StoreStatus {
     /// Live keys.
     pub keys: u64,
@@ -322,6 +314,7 @@ pub struct StoreStatus {
 
 /// The addresses of a node, with the actual ports even if the settings say 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Addresses {
     /// The address for ordinary Redis clients. Its port is 0 if it is off.
     pub client: SocketAddr,
@@ -349,6 +342,7 @@ pub struct Addresses {
 
 /// A row of `GET /v1/members`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Member {
     /// Its id, 32 hex digits.
     pub id: String,
@@ -414,10 +408,6 @@ pub struct RingNode {
     pub slots_preferred: u32,
     /// Slots whose replica set includes it, but not as the preferred primary.
     pub slots_replica: u32,
-    /// Deprecated alias of `slots_preferred`.
-    #[deprecated(note = "use `slots_preferred`")]
-    #[serde(default)]
-    pub slots_owned: u32,
 }
 
 /// A node's role in a slot.
@@ -425,18 +415,9 @@ pub struct RingNode {
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// The node currently runs the slot's commands.
-    #[serde(alias = "owner")]
     Primary,
     /// The node holds a copy, or is about to receive one.
     Replica,
-}
-
-impl Role {
-    /// Deprecated alias of [`Role::Primary`]. It is a constant and not a variant, so a `match` with
-    /// either name beside `Replica` is exhaustive.
-    #[deprecated(note = "use `Role::Primary`, or the field `preferred` for the preferred primary")]
-    #[expect(non_upper_case_globals, reason = "it stands in for a variant")]
-    pub const Owner: Self = Self::Primary;
 }
 
 /// `GET /v1/ring/locate?key=`: the nodes that should have a key.
@@ -465,14 +446,6 @@ pub struct Replica {
     pub state: MemberState,
     /// Whether its copy is in sync, as far as this node knows.
     pub in_sync: bool,
-    /// Deprecated alias of `in_sync`.
-    #[deprecated(note = "use `in_sync`")]
-    #[serde(default)]
-    pub complete: bool,
-    /// Deprecated alias of `role == Role::Primary`.
-    #[deprecated(note = "use `role == Role::Primary`")]
-    #[serde(default)]
-    pub acting: bool,
 }
 
 /// `GET /v1/explain?key=`: the current copy of a key at each member of its replica set.
@@ -547,14 +520,6 @@ pub struct SlotRow {
     /// primary. `None` until the node's copy has been compared with the primary's, and at the
     /// primary itself.
     pub as_of: Option<Stamp>,
-    /// Deprecated alias of `in_sync`.
-    #[deprecated(note = "use `in_sync`")]
-    #[serde(default)]
-    pub complete: bool,
-    /// Deprecated alias of `role == Some(Role::Primary)`.
-    #[deprecated(note = "use `role == Some(Role::Primary)`")]
-    #[serde(default)]
-    pub acting: bool,
 }
 
 /// A selection of slots.

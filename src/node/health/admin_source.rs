@@ -50,7 +50,7 @@ impl NodeState {
             connections: self.descriptors.admin,
         };
         self.cluster_state
-            .configure_usage(executor.clone(), &exact_prefixes(&self.config.metric_prefixes));
+            .configure_usage(executor.clone(), &exact_prefixes(&self.config.admin.metric_prefixes));
         self.spawn_overview(executor);
         if let Some(bound) = bound {
             bound.serve(served, &self.listeners.admin, executor);
@@ -109,7 +109,6 @@ impl NodeSource {
 }
 
 impl AdminSource for NodeSource {
-    #[expect(deprecated, reason = "fills the aliases")]
     fn status(&self) -> Status {
         let node = &self.0;
         let view = node.cluster_state.view();
@@ -155,9 +154,6 @@ impl AdminSource for NodeSource {
                 slots_primary: count(slots.primary),
                 slots_out_of_sync: count(slots.out_of_sync),
                 slots_under_replicated: count(node.cluster_state.progress().under_replicated),
-                slots_owned: count(slots.preferred),
-                slots_acting: count(slots.primary),
-                slots_incomplete: count(slots.out_of_sync),
             },
             store: StoreStatus {
                 keys: totals.keys,
@@ -267,7 +263,6 @@ impl AdminSource for NodeSource {
         rows
     }
 
-    #[expect(deprecated, reason = "fills the aliases")]
     fn ring(&self) -> Ring {
         let view = self.0.cluster_state.view();
         let mut slot_counts_by_node: BTreeMap<NodeId, (u32, u32)> = BTreeMap::new();
@@ -297,7 +292,6 @@ impl AdminSource for NodeSource {
                     weight: member.weight.get(),
                     slots_preferred: preferred,
                     slots_replica: replica,
-                    slots_owned: preferred,
                 }
             })
             .collect();
@@ -312,7 +306,6 @@ impl AdminSource for NodeSource {
         self.0.server.check_key_access(access)
     }
 
-    #[expect(deprecated, reason = "fills the aliases")]
     fn locate(&self, key: &[u8]) -> Located {
         let (slot, replicas) = self.0.cluster_state.locate_key(key);
         let replicas = replicas
@@ -324,8 +317,6 @@ impl AdminSource for NodeSource {
                 preferred: replica.preferred,
                 state: self.state(replica.node),
                 in_sync: replica.in_sync,
-                complete: replica.in_sync,
-                acting: replica.primary,
             })
             .collect();
         Located { key: String::from_utf8_lossy(key).into_owned(), slot: slot.get(), replicas }
@@ -401,7 +392,6 @@ impl AdminSource for NodeSource {
         })
     }
 
-    #[expect(deprecated, reason = "fills the aliases")]
     fn slots(&self, filter: SlotFilter) -> Vec<SlotRow> {
         let wanted = (filter.from..=filter.to).filter_map(Slot::new);
         self.0
@@ -420,8 +410,6 @@ impl AdminSource for NodeSource {
                 keys: facts.keys,
                 digest: format!("{:016x}", facts.digest),
                 as_of: (facts.as_of > 0).then(|| Stamp(hlc::wall_of(facts.as_of))),
-                complete: facts.in_sync,
-                acting: facts.primary,
             })
             .filter(|row| filter.role.is_none() || row.role == filter.role)
             .collect()

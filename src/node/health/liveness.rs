@@ -46,6 +46,7 @@ impl Node {
     /// # Cancel safety
     ///
     /// This method is cancel safe.
+    #[doc(hidden)]
     pub async fn pulse(&self, timeout: Duration) -> Result<(), Stuck> {
         let mut at = Stuck::Shard(0);
         // Prefer the caller's timer, because any thread of the node may be the one that hangs.

@@ -2,10 +2,11 @@
 //! recorded in the overview's history and journal of events, and updates whether this node sees a
 //! majority. The overview itself is built only if someone reads it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use chickadee_base::types::{Instant, NodeStats, Span, StatId, Trailer};
+use chickadee_base::types::{Instant, NodeStats, Span, StatId};
 use chickadee_overview::{HealthInput, Observer, SecretStatus, SnapshotState, Verdict};
 use chickadee_system::config::compared;
 use chickadee_system::metrics::LogMessages;
@@ -246,7 +247,7 @@ impl NodeState {
             lost: 0,
             databases,
             last,
-            more: Trailer(None),
+            more: BTreeMap::new(),
         };
         stats.set(StatId::UPTIME_SECONDS, self.uptime().as_secs());
         stats.set(StatId::WEIGHT, self.config.node.weight.get().into());

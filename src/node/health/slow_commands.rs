@@ -16,7 +16,7 @@ impl NodeState {
         let remote = self.control.remote_clients();
         let survey = async move { remote.survey(&ClientRequest::SlowLog(count)).await };
         let answers = self.control_thread.run("slow logs", survey).await.unwrap_or_default();
-        let logs = answers.into_iter().map(|(node, it)| (node, it.ok().and_then(|it| it.slow.0)));
+        let logs = answers.into_iter().map(|(node, it)| (node, it.ok().map(|it| it.slow)));
         let own = (self.config.node.name.to_string(), Some(self.server.slow_commands(count)));
         let mut all = SlowCommands::default();
         for (node, log) in logs.chain([own]) {

@@ -423,7 +423,7 @@ impl Bootstrap {
             slot_of: chickadee_base::ring::slot_of,
         })
         .protecting(
-            exact_prefixes(&self.config.protected_prefixes).into_iter().map(String::into_bytes),
+            exact_prefixes(&self.config.memory.protect).into_iter().map(String::into_bytes),
         );
         // Start above every timestamp of earlier runs, even if the wall clock was set back since.
         for index in 0..store.shards() {

@@ -81,7 +81,9 @@ impl Descriptors {
                 "fewer clients than set: raise the limit of open files (LimitNOFILE, ulimit -n)"
             );
         }
-        ClientConfig { max_clients: wanted.min(possible), ..config.clone() }
+        let mut config = config.clone();
+        config.max_clients = wanted.min(possible);
+        config
     }
 }
 

@@ -97,7 +97,7 @@ impl Ports {
         let admin = if net.is_simulated() {
             None
         } else {
-            Some(admin::AdminListeners::bind(&config.admin).await?)
+            Some(admin::AdminListeners::bind(&config.admin)?)
         };
         Ok(Self { entrances, gossip: GossipSocket::new(gossip), admin })
     }

@@ -456,7 +456,7 @@ fn accept_clients(inner: &Arc<NodeState>, entrances: Vec<(ClientSocket, Listener
                 let served = async {
                     stop.until(inner.wait_for_active_member()).await;
                 };
-                server.refuse_accepted_until(|| listener.accept(), entrance, served).await;
+                server.refuse_until(|| listener.accept(), entrance, served).await;
             }
             let cluster_state = Arc::clone(&inner.cluster_state);
             let wake = move |now| cluster_state.wake(now);

@@ -78,7 +78,7 @@ impl Sources {
 }
 
 fn protected_prefixes(config: &Config) -> Arc<[Vec<u8>]> {
-    exact_prefixes(&config.protected_prefixes).into_iter().map(String::into_bytes).collect()
+    exact_prefixes(&config.memory.protect).into_iter().map(String::into_bytes).collect()
 }
 
 pub(crate) const fn store_policy(policy: MemoryPolicy) -> Policy {

@@ -15,7 +15,7 @@ use chickadee_base::types::{
 use chickadee_cluster::UserExchange;
 pub(crate) use chickadee_cluster::{
     Access, BundlePosition, BundleReply, Bundles, ConnectionState, KeyPlace, PendingWrite,
-    ReadScope, ReplySink, RequestClass, SentBundle,
+    ReadScope, ReplySink, RequestClass,
 };
 pub use chickadee_cluster::{
     CommandCall, OperationContext, OperationReply, Port, Queued, RemoteClients, ReplyDetails,
@@ -78,20 +78,15 @@ pub trait Backend: Send + Sync + 'static {
         self.start(call, out).convert()
     }
 
-    /// Sends the commands that a connection has bundled, and returns the bundles in flight.
-    fn send(&self, _bundles: &Bundles) -> Vec<SentBundle> {
-        Vec::new()
-    }
-
     /// Sends the bundled commands, and passes the replies that have arrived to `sink`. Is ready
-    /// once all have arrived. The default implementation polls the futures of [`Backend::send`].
+    /// once all have arrived.
     fn poll_bundles(
         &self,
-        bundles: &Bundles,
-        context: &mut Context<'_>,
-        sink: ReplySink<'_>,
+        _bundles: &Bundles,
+        _context: &mut Context<'_>,
+        _sink: ReplySink<'_>,
     ) -> Poll<()> {
-        bundles.poll_futures(self.send(bundles), context, sink)
+        Poll::Ready(())
     }
 
     /// If a write's outcome is unknown, returns the encoded error to send in place of its reply.

@@ -8,7 +8,7 @@ use chickadee_base::log;
 use chickadee_base::resp::errors;
 use chickadee_base::types::Instant;
 use chickadee_system::runtime::clock::sleep_until;
-use chickadee_system::runtime::net::{DetachedTcp, TcpListener, TcpStream};
+use chickadee_system::runtime::net::{DetachedTcp, TcpStream};
 use chickadee_system::runtime::tasks::{Stop, lock};
 
 use crate::server::client_socket::{ClientSocket, Endpoints};
@@ -39,20 +39,7 @@ impl Server {
     /// Refuses connections with an error until `served` completes, which means that the node can
     /// serve clients. The refusal lets a client try another node at once; otherwise it would wait
     /// in the listen backlog of this node.
-    pub async fn refuse_until(
-        &self,
-        listener: &TcpListener,
-        entrance: ListenerKind,
-        served: impl Future<Output = ()>,
-    ) {
-        self.refuse_accepted_until(|| listener.accept(), entrance, served).await;
-    }
-
-    /// Like [`Self::refuse_until`], for any kind of socket.
-    pub(crate) async fn refuse_accepted_until<
-        A,
-        F: Future<Output = std::io::Result<(TcpStream, A)>>,
-    >(
+    pub(crate) async fn refuse_until<A, F: Future<Output = std::io::Result<(TcpStream, A)>>>(
         &self,
         accept: impl Fn() -> F,
         entrance: ListenerKind,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Trailer, WallMillis};
+use chickadee_base::types::WallMillis;
 use serde::{Deserialize, Serialize};
 
 /// A request about the receiver's clients.
@@ -61,7 +61,7 @@ pub struct ClientAnswer {
     /// Their lines, for `CLIENT LIST`.
     pub lines: String,
     /// The answer to [`ClientRequest::SlowLog`].
-    pub slow: Trailer<Vec<SlowCommand>>,
+    pub slow: Vec<SlowCommand>,
 }
 
 /// An entry of a node's slow log.

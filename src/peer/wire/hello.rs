@@ -192,30 +192,18 @@ pub enum HelloRefusal {
 /// releases, because the dialler recognises a mismatch by it.
 const NO_COMMON_VERSION: &str = "no common protocol version";
 
-/// The text with which releases before 0.2.0 refuse a hello of another format.
-const UNKNOWN_FORMAT: &str = "the hello was not understood";
-
 /// Returns the description of a version mismatch if the text of a refusal means one.
 pub(crate) fn version_mismatch(reason: &str) -> Option<String> {
-    if reason == UNKNOWN_FORMAT {
-        return Some(format!(
-            "{NO_COMMON_VERSION}: the answering node runs an older release that cannot read hello \
-             format {FORMAT}; upgrade it"
-        ));
-    }
     reason.starts_with(NO_COMMON_VERSION).then(|| reason.to_owned())
 }
 
 /// Returns whether a result of [`version_mismatch`] says that the answering node supports only
 /// versions below `ours`.
 pub(crate) fn is_answer_of_older_release(mismatch: &str, ours: Protocols) -> bool {
-    // The second wording is that of release 0.1.0.
-    let parts =
-        ["the answering node ", ", this node "].iter().find_map(|it| mismatch.split_once(it));
-    let Some((_, answerer)) = parts else { return false };
+    let Some((_, answerer)) = mismatch.split_once("the answering node ") else { return false };
     let oldest = answerer.split(' ').next().and_then(|word| word.parse::<u16>().ok());
-    // The ranges do not overlap, so one end decides. A release without this format names no range.
-    oldest.is_none_or(|oldest| oldest < ours.oldest)
+    // The ranges do not overlap, so one end decides.
+    oldest.is_some_and(|oldest| oldest < ours.oldest)
 }
 
 impl Hello {
@@ -331,8 +319,6 @@ mod tests {
     fn another_format_is_a_version_mismatch_and_damage_is_not() {
         let newer = decode::<Hello>(b"\x03anything").unwrap_err().to_string();
         assert!(version_mismatch(&newer).unwrap().contains("was sent format 3"), "{newer}");
-        let older = version_mismatch("the hello was not understood").unwrap();
-        assert!(older.contains("an older release"), "{older}");
         let damaged = decode::<Hello>(b"\x02\x01").unwrap_err().to_string();
         assert_eq!(version_mismatch(&damaged), None);
         assert_eq!(version_mismatch(&HelloRefusal::Secret.to_string()), None);
@@ -344,8 +330,7 @@ mod tests {
         let is_older =
             |text: &str| is_answer_of_older_release(&version_mismatch(text).unwrap(), own);
         let refusal = |ours| HelloRefusal::Protocol { theirs: own, ours }.to_string();
-        assert!(is_older(&refusal(FIRST)) && is_older(UNKNOWN_FORMAT));
-        assert!(is_older("no common protocol version: peer speaks 4 to 5, this node 1 to 1"));
+        assert!(is_older(&refusal(FIRST)));
         assert!(!is_older(&refusal(Protocols { oldest: 90, newest: 91 })));
         assert!(!is_older(&HelloRefusal::Format { theirs: FORMAT }.to_string()));
     }

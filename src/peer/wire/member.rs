@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 
 use chickadee_base::types::{
     ClusterFacts, ClusterId, ClusterName, Generation, HostNameTable, HostNames, Identity,
-    MemberRecord, NodeId, NodeMeta, NodeName, OptionalPorts, Trailer, WallMillis, Zone,
+    MemberRecord, NodeId, NodeMeta, NodeName, OptionalPorts, WallMillis, Zone,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -65,10 +65,10 @@ pub enum Attachment {
     Established,
 }
 
-/// The cluster that the sender of a [`Join`] belongs to. Releases without level 4 omit it.
+/// The cluster that the sender of a [`Join`] belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Affiliation {
-    /// The cluster's id; `None` for a new node, and below level 4.
+    /// The cluster's id; `None` for a new node.
     pub id: Option<ClusterId>,
     /// How firmly the sender belongs to that cluster.
     pub attachment: Attachment,
@@ -101,15 +101,15 @@ pub struct NameHolder {
 /// The past of a cluster. The node file stores it in the same encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestry {
-    /// The cluster's founding. Only release 0.5.0 sets it.
+    /// The cluster's founding. Only a node file of release 0.5.0 has it.
     pub founding: Option<Founding>,
-    /// The names of the members that have not left. Only release 0.5.0 sets them.
+    /// The names of the members that have not left. Only such a file has them.
     pub holders: BTreeMap<NodeName, NameHolder>,
     /// The clusters that members have abandoned, and when.
     pub abandoned: BTreeMap<ClusterId, WallMillis>,
 }
 
-/// The past of the cluster that sends a [`Join`]. Releases without level 5 omit it.
+/// The past of the cluster that sends a [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heritage {
     /// The cluster's ancestry.
@@ -120,7 +120,7 @@ pub struct Heritage {
     pub voters: BTreeSet<NodeId>,
 }
 
-/// What the sender of a [`Join`] has to lose. Releases without level 6 omit it.
+/// What the sender of a [`Join`] has to lose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stake {
     /// Whether its cluster has ever held a key.
@@ -152,16 +152,15 @@ pub struct Join {
     /// Whether the sender's own address is first in its seed list.
     pub first: bool,
     /// The sender's cluster level, and the levels that it and the members that it knows support.
-    pub levels: Trailer<Levels>,
-    /// The sender's cluster. It is present only if `levels` is.
-    pub affiliation: Trailer<Affiliation>,
-    /// That cluster's past. It is present only if `affiliation` is.
-    pub heritage: Trailer<Heritage>,
-    /// The sender's host names, if it has any. They are present only if `heritage` is.
-    pub names: Trailer<HostNames>,
-    /// The sender's stake. It is present only if `names` is.
-    #[doc(hidden)]
-    pub stake: Trailer<Stake>,
+    pub levels: Levels,
+    /// The sender's cluster.
+    pub affiliation: Affiliation,
+    /// That cluster's past.
+    pub heritage: Heritage,
+    /// The sender's host names, if it has any.
+    pub names: HostNames,
+    /// The sender's stake.
+    pub stake: Stake,
 }
 
 /// Everything that one node knows about the membership.
@@ -172,13 +171,13 @@ pub struct MembershipState {
     /// The cluster-wide settings.
     pub facts: ClusterFacts,
     /// The level, and the levels that the members support.
-    pub levels: Trailer<Levels>,
-    /// The cluster's id, from level 4 on.
-    pub id: Trailer<ClusterId>,
-    /// The cluster's ancestry, without the holders of names. It is present only if `id` is.
-    pub ancestry: Trailer<Ancestry>,
-    /// The host names of the metadata in `records`. They are present only if `ancestry` is.
-    pub names: Trailer<HostNameTable>,
+    pub levels: Levels,
+    /// The cluster's id, once it has had two members.
+    pub id: Option<ClusterId>,
+    /// The cluster's ancestry, without the holders of names.
+    pub ancestry: Ancestry,
+    /// The host names of the metadata in `records`.
+    pub names: HostNameTable,
 }
 
 /// The reason for refusing a join. A refused join changes nothing at the seed. The error text tells
@@ -193,15 +192,6 @@ pub enum JoinRefusal {
         theirs: ClusterName,
         /// The joiner's cluster.
         yours: ClusterName,
-    },
-    /// The levels are incompatible. Sent instead of `ReleaseTooOld` or `ReleaseTooNew` if the
-    /// joiner's or the seed's release supports only level 1, and so lacks those variants.
-    #[error("the seed speaks member protocol {theirs}, this node {yours}: upgrade the older one")]
-    OtherProtocol {
-        /// The lowest cluster level that the joiner would have to support.
-        theirs: u16,
-        /// The cluster level that the joiner sent in `Join::protocol`.
-        yours: u16,
     },
     /// A live member has this name.
     #[error(
@@ -279,10 +269,7 @@ pub enum JoinRefusal {
 impl JoinRefusal {
     /// Returns whether the releases of two nodes cannot work together.
     pub const fn is_version_mismatch(&self) -> bool {
-        matches!(
-            self,
-            Self::OtherProtocol { .. } | Self::ReleaseTooOld { .. } | Self::ReleaseTooNew { .. }
-        )
+        matches!(self, Self::ReleaseTooOld { .. } | Self::ReleaseTooNew { .. })
     }
 }
 
@@ -347,214 +334,4 @@ pub enum MemberAnswer {
     Busy,
     /// The responder's key ring, after it has adopted the sender's if that was newer.
     Keys(Box<KeyRingRecord>),
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use chickadee_base::types::{MemberState, Phase, Weight};
-
-    use super::*;
-    use crate::wire::keys::KeyBytes;
-
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
-    }
-
-    fn identity() -> Identity {
-        Identity {
-            node: NodeId(5),
-            gossip: "10.0.0.5:7400".parse().unwrap(),
-            generation: Generation(1000),
-            revision: 2,
-            phase: Phase::Active,
-            weight: Weight::DEFAULT,
-            zone: 7,
-        }
-    }
-
-    fn meta() -> NodeMeta {
-        NodeMeta {
-            node: NodeId(5),
-            generation: Generation(1000),
-            revision: 1,
-            name: "n5".parse().unwrap(),
-            zone: Some("z".parse().unwrap()),
-            version: "0.1.0".to_owned(),
-            peer: "10.0.0.5:7401".parse().unwrap(),
-            client: "10.0.0.5:6379".parse().unwrap(),
-            cluster: "10.0.0.5:16379".parse().unwrap(),
-            admin: Some("10.0.0.5:9400".parse().unwrap()),
-            cluster_tls: Some("10.0.0.5:16380".parse().unwrap()),
-        }
-    }
-
-    fn state() -> MembershipState {
-        let record = MemberRecord {
-            identity: identity(),
-            incarnation: 3,
-            state: MemberState::Suspect,
-            removed: false,
-            meta: Some(meta()),
-        };
-        let facts = ClusterFacts {
-            name: "c".parse().unwrap(),
-            replicas: 2,
-            virtual_nodes: 256,
-            ring_grace: Duration::from_secs(30),
-            tombstone_grace: Duration::from_hours(1),
-            revision: 1,
-            origin: 9,
-        };
-        MembershipState {
-            records: vec![record],
-            facts,
-            levels: Trailer(None),
-            id: Trailer(None),
-            ancestry: Trailer(None),
-            names: Trailer(None),
-        }
-    }
-
-    fn ring() -> KeyRingRecord {
-        KeyRingRecord { revision: 300, origin: 9, primary: 1, keys: vec![(1, KeyBytes([7; 32]))] }
-    }
-
-    fn join() -> Join {
-        Join {
-            stake: Trailer(None),
-            protocol: 1,
-            cluster: "c".parse().unwrap(),
-            identity: identity(),
-            incarnation: 3,
-            meta: meta(),
-            formed: true,
-            first: false,
-            levels: Trailer(None),
-            affiliation: Trailer(None),
-            heritage: Trailer(None),
-            names: Trailer(None),
-        }
-    }
-
-    #[test]
-    fn levels_follow_the_bytes_of_the_first_release() {
-        let support = LevelSupport {
-            node: NodeId(5),
-            generation: Generation(1000),
-            levels: Protocols { oldest: 1, newest: 3 },
-            ports: OptionalPorts { sentinel: "10.0.0.5:9".parse().ok(), ..OptionalPorts::NONE },
-        };
-        let levels = Trailer(Some(Levels { level: 2, supports: vec![support] }));
-        let join = MemberRequest::Join(Box::new(Join { levels: levels.clone(), ..join() }));
-        let push = MemberRequest::Push(Box::new(MembershipState { levels, ..state() }));
-        for (request, released) in [(join, JOIN), (push, PUSH)] {
-            let bytes = postcard::to_stdvec(&request).unwrap();
-            assert_eq!(hex(&bytes), format!("{released}e1020105e80701030001000a0000050900"));
-            assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
-        }
-    }
-
-    #[test]
-    fn cluster_ids_ancestry_host_names_and_stakes_follow_the_levels() {
-        let levels = Trailer(Some(Levels { level: 4, supports: Vec::new() }));
-        let id = Some(ClusterId(7));
-        let attachment = Attachment::Established;
-        let choice = Some(ClusterId(9));
-        let affiliation = Trailer(Some(Affiliation { id, attachment, choice, is_to_seed: true }));
-        let join = Join { levels: levels.clone(), affiliation, ..join() };
-        let state = MembershipState { levels, id: Trailer(id), ..state() };
-        let names = HostNames { client: "a:9".parse().ok(), cluster: None };
-        let table = HostNameTable([(NodeId(5), names.clone())].into());
-        let founding = Some(Founding { founder: "f".parse().unwrap(), at: WallMillis(2) });
-        let holder = NameHolder { node: NodeId(3), is_live: true, last_seen: WallMillis(4) };
-        let holders = [("h".parse().unwrap(), holder)].into();
-        let ancestry =
-            Ancestry { founding, holders, abandoned: [(ClusterId(5), WallMillis(6))].into() };
-        let heritage = Heritage {
-            ancestry: ancestry.clone(),
-            facts: state.facts.clone(),
-            voters: [NodeId(8)].into(),
-        };
-        let named_join = Box::new(Join {
-            heritage: Trailer(Some(heritage)),
-            names: Trailer(Some(names)),
-            ..join.clone()
-        });
-        let named_state = Box::new(MembershipState {
-            ancestry: Trailer(Some(ancestry)),
-            names: Trailer(Some(table)),
-            ..state.clone()
-        });
-        let stake = Trailer(Some(Stake { has_data: true, ..Stake::default() }));
-        for (request, golden) in [
-            (
-                MemberRequest::Join(Box::new(Join { stake, ..Join::clone(&named_join) })),
-                format!("{JOIN}e10400e1010702010901e1{ANCESTRY}{FACTS}0108e10101610900e100010000"),
-            ),
-            (
-                MemberRequest::Join(named_join),
-                format!("{JOIN}e10400e1010702010901e1{ANCESTRY}{FACTS}0108e10101610900"),
-            ),
-            (
-                MemberRequest::Push(named_state),
-                format!("{PUSH}e10400e107e1{ANCESTRY}e101050101610900"),
-            ),
-            (MemberRequest::Join(Box::new(join)), format!("{JOIN}e10400e1010702010901")),
-            (MemberRequest::Push(Box::new(state)), format!("{PUSH}e10400e107")),
-        ] {
-            let bytes = postcard::to_stdvec(&request).unwrap();
-            assert_eq!(hex(&bytes), golden);
-            assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
-        }
-    }
-
-    #[test]
-    fn the_bytes_of_requests_are_pinned() {
-        let requests = [
-            (MemberRequest::Join(Box::new(join())), JOIN),
-            (MemberRequest::PushPull { fingerprint: 300 }, "01ac02"),
-            (MemberRequest::Push(Box::new(state())), PUSH),
-            (MemberRequest::Ping { suspected: Some((Generation(1), 2)) }, "03010102"),
-            (MemberRequest::Renew { above: Generation(128) }, "048001"),
-            (MemberRequest::Keys(Box::new(ring())), KEYS),
-        ];
-        for (request, golden) in requests {
-            let bytes = postcard::to_stdvec(&request).unwrap();
-            assert_eq!(hex(&bytes), golden, "{request:?}");
-            assert_eq!(postcard::from_bytes::<MemberRequest>(&bytes).unwrap(), request);
-        }
-    }
-
-    #[test]
-    fn the_bytes_of_answers_are_pinned() {
-        let refusal = JoinRefusal::OtherProtocol { theirs: 2, yours: 1 };
-        let answers = [
-            (MemberAnswer::Joined(Box::new(state())), format!("00{}", &PUSH[2..])),
-            (MemberAnswer::Starter { node: NodeId(5), first: true }, "010501".to_owned()),
-            (MemberAnswer::Refused(refusal), "02010201".to_owned()),
-            (MemberAnswer::Same, "03".to_owned()),
-            (MemberAnswer::State(Box::new(state())), format!("04{}", &PUSH[2..])),
-            (MemberAnswer::Pong { generation: Generation(1), incarnation: 2 }, "050102".to_owned()),
-            (MemberAnswer::Done, "06".to_owned()),
-            (MemberAnswer::Busy, "07".to_owned()),
-            (MemberAnswer::Keys(Box::new(ring())), format!("08{}", &KEYS[2..])),
-        ];
-        for (answer, golden) in answers {
-            let bytes = postcard::to_stdvec(&answer).unwrap();
-            assert_eq!(hex(&bytes), golden, "{answer:?}");
-            assert_eq!(postcard::from_bytes::<MemberAnswer>(&bytes).unwrap(), answer);
-        }
-    }
-
-    const ANCESTRY: &str = "01016602010168030104010506";
-    const FACTS: &str = "01630280021e00901c000109";
-    const JOIN: &str = "0001016305000a000005e839e807020201070305e80701026e3501017a05302e312e30\
-        000a000005e939000a000005eb31000a000005fb7f01000a000005b84901000a000005fc7f0100";
-    const PUSH: &str = "020105000a000005e839e807020201070301000105e80701026e3501017a05302e312e30\
-        000a000005e939000a000005eb31000a000005fb7f01000a000005b84901000a000005fc7f01630280021e\
-        00901c000109";
-    const KEYS: &str = "05ac020901010107070707070707070707070707070707\
-        07070707070707070707070707070707";
 }

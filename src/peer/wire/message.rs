@@ -66,7 +66,7 @@ use bytes::Bytes;
 use chickadee_base::types::channel::ChannelKind;
 use chickadee_base::types::eviction::{Nominee, UseCount};
 use chickadee_base::types::{
-    CallId, Db, Generation, NodeId, NodeStats, Slot, SlotSet, Term, Trailer, Version, WallMillis,
+    CallId, Db, Generation, NodeId, NodeStats, Slot, SlotSet, Term, Version, WallMillis,
 };
 use serde::{Deserialize, Serialize};
 
@@ -129,11 +129,11 @@ const READ_HEAD: [u8; 4] = [38, 1, 6, 0];
 /// The variant number of [`Request::RunAll`] on the wire.
 pub(super) const RUN_ALL: u8 = 2;
 /// The number of [`Request::RunAllOnce`].
-pub(super) const RUN_ALL_ONCE: u8 = 39;
+pub(super) const RUN_ALL_ONCE: u8 = 37;
 /// The variant number of [`Response::All`] on the wire.
 pub(super) const ALL: u8 = 2;
 /// The variant number of [`Response::Executed`] on the wire.
-pub(super) const EXECUTED: u8 = 31;
+pub(super) const EXECUTED: u8 = 30;
 
 /// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,12 +152,7 @@ pub enum Request<'a> {
         /// A fingerprint of the members that the sender sees as alive or suspect.
         heard: u64,
         /// News that the sender has for the receiver.
-        notice: Trailer<RoundNotice>,
-    },
-    /// Retired: answered by `Unsupported`.
-    Handover {
-        /// The slots.
-        slots: SlotSet,
+        notice: Option<RoundNotice>,
     },
     /// Lists the keys of some slots in hash order, or counts them.
     Keys(KeysRequest<'a>),
@@ -179,13 +174,6 @@ pub enum Request<'a> {
     Digests {
         /// The slots.
         slots: SlotSet,
-    },
-    /// Retired: answered by `Unsupported`.
-    List {
-        /// The slot.
-        slot: Slot,
-        /// The hash to start from.
-        from: u64,
     },
     /// Fetches the records with these key hashes.
     Fetch {
@@ -363,8 +351,6 @@ pub enum Request<'a> {
     Compare(CompareRequest),
     /// Asks for a random key of the receiver's primary slots, and for their number of keys.
     RandomKey(Db),
-    /// Retired: answered by `Unsupported`.
-    Restore,
     /// Like `Keys`, with other contents in place of the names.
     Scan(Listing, KeysRequest<'a>),
     /// A `Replicate` in the form of `wire::abridged`. A receiver that lacks a value applies
@@ -561,7 +547,7 @@ pub struct ReportExtras {
     /// The responder's statistics. They end in a trailer, so only trailers may follow.
     pub stats: NodeStats,
     /// The responder's voters and late members. Present only if the trailer of `stats` is.
-    pub quorum_report: Trailer<Box<QuorumReport>>,
+    pub quorum_report: Option<Box<QuorumReport>>,
 }
 
 /// The terms under which a node holds slots.
@@ -576,7 +562,7 @@ pub struct Terms {
     /// For a claim, the floors that the responder has stored for the slots beside its snapshot.
     pub floors: Vec<SlotFloor>,
     /// For a claim, the highest term that the responder knows for a slot without a description.
-    pub remembered: Trailer<Term>,
+    pub remembered: Option<Term>,
 }
 
 /// The description of a slot copy that is in sync or stale.
@@ -762,8 +748,6 @@ pub enum Response<'a> {
     Explained(CopyOfKey),
     /// The digest and term of each requested slot that is in sync at the responder.
     Digests(Vec<(Slot, u64, Term)>),
-    /// Retired: no node sends it.
-    Listed(Vec<ListedEntry>, Option<u64>, Vec<(Option<Db>, Version)>, u64),
     /// Records in the encoding of `wire::snapshot`.
     Fetched(Raw<'a>),
     /// A membership answer.
@@ -844,8 +828,6 @@ pub enum Response<'a> {
     },
     /// The answer to `Compare`.
     Compared(CompareAnswer),
-    /// Retired: no node sends it.
-    Restored,
     /// The answer to `Users`.
     Users(Box<UserAnswer>),
     /// The answer to `CopySizes`.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Db, NodeId, Slot, SlotSet, Trailer, WallMillis};
+use chickadee_base::types::{Db, NodeId, Slot, WallMillis};
 use serde::{Deserialize, Serialize};
 
 /// The consequence of an exclusion for the excluded member. Each includes the earlier ones.
@@ -169,31 +169,11 @@ pub struct GapBounds {
     pub resumed_at: u64,
 }
 
-/// How much of its data a node has kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DataState {
-    /// It has started without all of it.
-    Partial,
-    /// It has started from the snapshot of an orderly stop, after which other nodes have served.
-    Outlived,
-    /// It has had all of it since this time.
-    CompleteSince(WallMillis),
-}
-
-/// The part of a node's answer in a round that concerns absent nodes. The fields between the first
-/// and the last are unused, but release 0.6.0 encodes them.
+/// The part of a node's answer in a round that concerns absent nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumReport {
     /// The voters.
     pub voters: VoterReport,
-    /// The slots that the sender has started without the receiver's copies.
-    pub gaps: Vec<(SlotSet, GapBounds)>,
-    /// Whether the sender has started slots without the copies of any node.
-    pub has_gaps: bool,
-    /// Whether the sender has yet to return keys to such slots.
-    pub is_restoring: bool,
-    /// The state of the sender's data.
-    pub data: DataState,
     /// The members without whose copies slots have started, until they are back.
-    pub late_members: Trailer<BTreeMap<NodeId, Resumption>>,
+    pub late_members: BTreeMap<NodeId, Resumption>,
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Key, Slot, Trailer, Version, WallMillis, WriteId, intent_index};
+use chickadee_base::types::{Key, Slot, Version, WallMillis, WriteId, intent_index};
 use serde::{Deserialize, Serialize};
 
 use super::message::PrimaryHint;
@@ -22,7 +22,7 @@ pub struct TransactionId {
 }
 
 /// The latest `TIME` that a script has read, as far as the sender knows, in microseconds.
-pub type LastReading = Trailer<u64>;
+pub type LastReading = Option<u64>;
 
 /// The requests of one transaction to one node. They are executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,8 +159,6 @@ pub struct FetchRequest {
 pub enum SlotResponse {
     /// The request was executed, and acknowledged by the replicas if it wrote.
     Done,
-    /// Retired: no node sends it.
-    Values(Vec<StoredValue>),
     /// Blocks with their numbers.
     Blocks(Vec<(u32, Bytes)>),
     /// The outcome of the transaction.

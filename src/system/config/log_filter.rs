@@ -9,23 +9,6 @@
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// The log targets that earlier releases used for modules that have moved, each with its current
-/// target.
-const TARGET_ALIASES: &[(&str, &str)] = &[
-    ("channels", "pubsub"),
-    ("clock", "runtime::clock"),
-    ("cluster::commands", "cluster::coordinator"),
-    ("cluster::commands", "cluster::primary"),
-    ("cluster::copies", "cluster::recovery"),
-    ("cluster::copies", "cluster::replication"),
-    ("gossip", "membership::socket"),
-    ("members", "membership"),
-    ("net", "runtime::net"),
-    ("peers", "peer::memory"),
-    ("tasks", "runtime::tasks"),
-    ("transport", "peer::quic"),
-];
-
 /// Parses a filter. The error describes the problem without naming the setting.
 pub fn parse(text: &str) -> Result<Targets, String> {
     let wrong =
@@ -52,20 +35,7 @@ pub fn parse(text: &str) -> Result<Targets, String> {
             (None, None) => return Err(unknown(directive)),
         });
     }
-    let directives: Vec<String> = directives.into_iter().flat_map(with_aliases).collect();
     directives.join(",").parse().map_err(|error| wrong(&error))
-}
-
-/// Returns a list that begins with `directive`. If its target is the old name of a module, copies
-/// of the directive for the current names follow it.
-fn with_aliases(directive: String) -> Vec<String> {
-    let translate = |(old, new): &(&str, &str)| {
-        let rest = directive.strip_prefix("chickadee::")?.strip_prefix(old)?;
-        rest.starts_with(['=', ':']).then(|| format!("chickadee::{new}{rest}"))
-    };
-    let mut directives: Vec<String> = TARGET_ALIASES.iter().filter_map(translate).collect();
-    directives.insert(0, directive);
-    directives
 }
 
 /// Returns the level that a word of `tracing` or of Redis's `loglevel` names.
@@ -109,17 +79,9 @@ mod tests {
     }
 
     #[test]
-    fn a_released_target_selects_the_module_that_has_moved() {
-        let filter = "warn,chickadee::transport=debug,chickadee::cluster::copies::repair";
-        assert_eq!(logged(filter, "chickadee::peer::quic::lane"), Some(Level::DEBUG));
-        assert_eq!(logged(filter, "chickadee::cluster::recovery::repair"), Some(Level::TRACE));
-        assert_eq!(logged(filter, "chickadee::cluster::recovery::sync"), Some(Level::WARN));
-    }
-
-    #[test]
     fn a_level_for_one_target_leaves_the_others_on() {
-        for filter in ["chickadee::transport=trace", "chickadee::transport"] {
-            assert_eq!(logged(filter, "chickadee::transport"), Some(Level::TRACE), "{filter}");
+        for filter in ["chickadee::peer=trace", "chickadee::peer"] {
+            assert_eq!(logged(filter, "chickadee::peer"), Some(Level::TRACE), "{filter}");
             assert_eq!(logged(filter, "chickadee::audit"), Some(Level::INFO), "{filter}");
         }
         assert_eq!(logged("off,quinn=debug", "chickadee::audit"), None);

@@ -19,10 +19,8 @@
 //!
 //! `client.tcp_keepalive` is a short example to follow.
 //!
-//! 1. Add a field to the struct of its section in this file. A struct that is `Copy` must stay so:
-//!    put a field that is not `Copy` into [`Config`] itself.
-//! 2. Give the field a placeholder in `blank` or `blank_client` in `load/mod.rs`. A field of
-//!    [`ClientConfig`] also needs a value in `tests/support/memory_backend.rs`.
+//! 1. Add a field to the struct of its section in this file.
+//! 2. Give the field a placeholder in `blank` or `blank_client` in `load/mod.rs`.
 //! 3. Add a row to `settings.rs`, among those of its section. It has either a `default`, spelled as
 //!    `config show` prints it, or a `fallback`. The environment variable, the flag, the example
 //!    file and the man page follow from the row. A rule between settings goes into `relations.rs`.
@@ -91,6 +89,7 @@ use value::{Raw, Value};
 /// config.cluster.join = vec!["127.0.0.1:7401".to_owned()];
 /// ```
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Config {
     /// Section `node`.
     pub node: NodeConfig,
@@ -117,14 +116,8 @@ pub struct Config {
     pub sentinel: SentinelConfig,
     /// Section `admin`.
     pub admin: AdminConfig,
-    /// `admin.metric_prefixes`: prefixes of keys that have their own metrics.
-    pub metric_prefixes: Vec<String>,
     /// Section `memory`.
     pub memory: MemoryConfig,
-    /// `memory.protect`: prefixes of the keys that are never evicted. It is not a field of
-    /// [`MemoryConfig`], because that type implements `Copy` in earlier releases and must keep
-    /// doing so.
-    pub protected_prefixes: Vec<String>,
     /// Section `script`.
     pub script: ScriptConfig,
     /// Section `log`.
@@ -150,6 +143,7 @@ impl Config {
     ///
     /// Fails if the mix of old and new settings breaks a rule: for example, if the password is
     /// removed while a listener beyond loopback stays open until the next start.
+    #[doc(hidden)]
     pub fn reloaded(&self, new: &Loaded) -> Result<(Self, Reloaded), ConfigError> {
         let mut reloaded = Reloaded::default();
         let mut merged = Loaded { config: self.clone(), origins: new.origins.clone() };
@@ -189,6 +183,7 @@ impl Config {
     /// # Errors
     ///
     /// Returns a message for the user if there is no such fact, or if `text` is not valid for it.
+    #[doc(hidden)]
     pub fn with_fact(
         &self,
         facts: &ClusterFacts,
@@ -249,6 +244,7 @@ impl Config {
 
 /// The identity and resources of this node.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct NodeConfig {
     /// `node.name`; the host's name where none is given.
     pub name: NodeName,
@@ -266,6 +262,7 @@ pub struct NodeConfig {
 
 /// The cluster to form or to join.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ClusterConfig {
     /// `cluster.name`, a cluster-wide setting.
     pub name: ClusterName,
@@ -352,6 +349,7 @@ pub enum StopPolicy {
 /// Trust between nodes.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_field_names, reason = "named as the settings are")]
+#[non_exhaustive]
 pub struct SecurityConfig {
     /// `security.secret_file`.
     pub secret_file: Option<PathBuf>,
@@ -366,6 +364,7 @@ pub struct SecurityConfig {
 
 /// The gossip socket.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct GossipConfig {
     /// `gossip.listen`.
     pub listen: SocketAddr,
@@ -388,6 +387,7 @@ pub enum GossipProfile {
 
 /// The QUIC endpoint.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct PeerConfig {
     /// `peer.listen`.
     pub listen: SocketAddr,
@@ -431,6 +431,7 @@ pub enum ReadPolicy {
 
 /// The ports for clients.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ClientConfig {
     /// `client.listen`; empty = off.
     pub listen: Vec<SocketAddr>,
@@ -514,6 +515,7 @@ pub enum ClusterEvents {
 
 /// The node as a Redis Sentinel.
 #[derive(Clone, Debug, Default)]
+#[non_exhaustive]
 pub struct SentinelConfig {
     /// `sentinel.name`; `None` = the cluster's name.
     pub name: Option<String>,
@@ -533,6 +535,7 @@ impl SentinelConfig {
 
 /// The admin interfaces.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct AdminConfig {
     /// `admin.listen`; empty = off.
     pub listen: Vec<SocketAddr>,
@@ -540,22 +543,28 @@ pub struct AdminConfig {
     pub socket: PathBuf,
     /// `admin.hosts`: additional host names that admin HTTP accepts.
     pub hosts: Vec<String>,
+    /// `admin.metric_prefixes`: prefixes of keys that have their own metrics.
+    pub metric_prefixes: Vec<String>,
 }
 
 /// Scripts.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct ScriptConfig {
     /// `script.time_limit`: how long a script may run.
     pub time_limit: Duration,
 }
 
 /// The memory budget.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct MemoryConfig {
     /// `memory.limit` in bytes (a share of the machine's memory is resolved when it is loaded).
     pub limit: ByteSize,
     /// `memory.policy`.
     pub policy: MemoryPolicy,
+    /// `memory.protect`: prefixes of the keys that are never evicted.
+    pub protect: Vec<String>,
 }
 
 /// The policy for a write when the memory budget is used up.
@@ -571,6 +580,7 @@ pub enum MemoryPolicy {
 
 /// The snapshot file, for a warm restart.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct SnapshotConfig {
     /// `snapshot.enabled`.
     pub enabled: bool,
@@ -581,6 +591,7 @@ pub struct SnapshotConfig {
 
 /// Logging.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct LogConfig {
     /// `log.level`: a `tracing` filter such as `info` or `info,chickadee::peer=debug`.
     pub level: String,

@@ -56,9 +56,9 @@ pub(super) fn fatal_conflict(config: &Config) -> Option<(&'static str, String)> 
 
 /// Returns the setting and the message of each conflict with which a node still works.
 pub(super) fn minor_conflicts(config: &Config) -> Vec<(&'static str, String)> {
-    let Config { cluster, security, peer, client, metric_prefixes, .. } = config;
+    let Config { cluster, security, peer, client, admin, .. } = config;
     let mut conflicts = Vec::new();
-    if metric_prefixes.len() > METRIC_PREFIXES_MAX {
+    if admin.metric_prefixes.len() > METRIC_PREFIXES_MAX {
         let message = format!("list at most {METRIC_PREFIXES_MAX} prefixes");
         conflicts.push(("admin.metric_prefixes", message));
     }

@@ -958,8 +958,8 @@ pub const SETTINGS: &[Setting] = &[
                each prefix, over all databases. A prefix is not a pattern. A key is counted under \
                every listed prefix that it starts with. Give all nodes the same list. `chickadee \
                usage` needs no list.",
-        put: |c, v| c.metric_prefixes = v.texts(),
-        get: |c| match c.metric_prefixes.as_slice() {
+        put: |c, v| c.admin.metric_prefixes = v.texts(),
+        get: |c| match c.admin.metric_prefixes.as_slice() {
             [] => Value::Nothing,
             prefixes => Value::Texts(prefixes.to_vec()),
         },
@@ -1004,8 +1004,8 @@ pub const SETTINGS: &[Setting] = &[
         doc: "Prefixes of the keys that are never evicted, under any policy and in all databases.",
         more: "Such keys still expire. Writes are answered OOM when nothing else is left to \
                evict. A prefix is not a pattern. Give all nodes the same list.",
-        put: |c, v| c.protected_prefixes = v.texts(),
-        get: |c| match c.protected_prefixes.as_slice() {
+        put: |c, v| c.memory.protect = v.texts(),
+        get: |c| match c.memory.protect.as_slice() {
             [] => Value::Nothing,
             prefixes => Value::Texts(prefixes.to_vec()),
         },

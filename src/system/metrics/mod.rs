@@ -11,9 +11,7 @@
 //! | `commands` | those of commands, which the server counts in its own arrays, without handles |
 //! | `rendered` | those that `admin` renders at each scrape, such as the series of each peer |
 //! | `process` | those of the whole process |
-//! | `aliases` | deprecated names |
 
-pub mod aliases;
 pub mod commands;
 mod families;
 mod process;
@@ -196,7 +194,6 @@ impl Metrics {
             TransportMetrics::ROWS,
             commands::ROWS,
             process::ROWS,
-            aliases::ROWS,
         ]
         .into_iter()
         .flatten()

@@ -40,7 +40,6 @@ const LAYERS: &[&str] = &[
     "state",
     "assemble",
     "facade",
-    "aliases",
     "serve",
 ];
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use chickadee::command::Runs;
-use chickadee::command::table::ROWS;
+use chickadee_command::Runs;
+use chickadee_command::table::ROWS;
 
 use super::source::{Source, is_word, word_positions};
 use super::{assert_tidy, product};

@@ -17,7 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use chickadee::config::settings::SETTINGS;
+use chickadee_system::config::settings::SETTINGS;
 use source::{Source, is_word, word_positions};
 
 mod cluster;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use chickadee::persist::{MemoryStorage, SnapshotHead, SnapshotWriter, Storage};
-use chickadee::types::{BodyRef, NodeId, RecordRef, Version, WallMillis};
 use chickadee_base::hlc::reading_at;
+use chickadee_base::types::{BodyRef, NodeId, RecordRef, Version, WallMillis};
+use chickadee_node::persist::{MemoryStorage, SnapshotHead, SnapshotWriter, Storage};
 use chickadee_peer::wire::snapshot::put_record;
 use tempfile::NamedTempFile;
 

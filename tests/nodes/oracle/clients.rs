@@ -1,6 +1,6 @@
 //! `CLIENT` commands, compared with Redis.
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::{Pair, Side};
 

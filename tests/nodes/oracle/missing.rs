@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::{Pair, Side, request, words};
 use crate::support::manual_page;

@@ -20,8 +20,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use chickadee::command::table;
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
+use chickadee_command::table;
 use embedded::EmbeddedNode;
 use modes::{BATCH, Mode, in_each_mode, run};
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use chickadee::command::{CommandSpec, Runs, table};
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
+use chickadee_command::{CommandSpec, Runs, table};
 
 use super::embedded::EmbeddedNode;
 use super::watchers::Watchers;

@@ -1,6 +1,6 @@
 //! Commands and replies that Redis 7.0 lacks, compared with Redis 8 and Valkey.
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::modes::{in_each_mode, run_with};
 use super::{Pair, SeededRng, Side, request, words};

@@ -1,6 +1,6 @@
 //! The keyspace notifications of the write commands of Redis 7.0.
 
-use chickadee::command::{Flags, table};
+use chickadee_command::{Flags, table};
 
 use super::newer::notifications;
 use super::{Pair, Side};

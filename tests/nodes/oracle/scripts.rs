@@ -115,7 +115,7 @@ fn each_server_restores_the_functions_of_the_other() {
         format!("#!lua name=a\n{padding}redis.register_function('f', function() return 1 end)");
     pair.same(&[b"function", b"load", code.as_bytes()], "");
     for payload in pair.replies(&[b"function", b"dump"]) {
-        let chickadee::resp::Reply::Bulk(payload) = payload else { panic!("{payload:?}") };
+        let chickadee_base::resp::Reply::Bulk(payload) = payload else { panic!("{payload:?}") };
         pair.script("function flush\nfcall f 0");
         for policy in [&b"append"[..], b"replace", b"flush"] {
             pair.same(&[b"function", b"restore", &payload, policy], "");

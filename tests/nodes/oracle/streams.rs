@@ -1,6 +1,6 @@
 //! Streams and consumer groups, compared with Redis.
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::modes::{in_each_mode, run, run_with};
 use super::{SeededRng, words};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use chickadee::command::table;
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
+use chickadee_command::table;
 
 use super::{Pair, words};
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::{Side, decode, request};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chickadee::resp::Reply;
+use chickadee_base::resp::Reply;
 
 use super::{Pair, Side, request, words};
 use crate::support::servers::Server;

@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use causes::MonitoredCluster;
-use chickadee::metrics::{Metrics, rendered};
+use chickadee_system::metrics::{Metrics, rendered};
 use server::Prometheus;
 
 use crate::support::resp::{Client, bulk, ok};

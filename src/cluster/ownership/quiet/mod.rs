@@ -47,7 +47,7 @@ pub(crate) mod schedule;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use chickadee_base::types::{MemberState, NodeId, Phase, SLOTS, SlotSet, Trailer};
+use chickadee_base::types::{MemberState, NodeId, Phase, SLOTS, SlotSet};
 use chickadee_peer::wire::message::{Request, RoundNotice, SlotReport};
 use chickadee_system::runtime::tasks::lock;
 use futures_util::StreamExt;
@@ -173,7 +173,7 @@ impl Reconciler {
             let request = Request::SlotReport {
                 known: reports.known(node),
                 heard: view.live_fingerprint(),
-                notice: Trailer(notice.clone()),
+                notice: notice.clone(),
             };
             let call = self.calls.peers.call(node, request.encode(), timeout);
             async move { (node, call.await) }

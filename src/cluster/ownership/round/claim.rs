@@ -68,7 +68,7 @@ impl Claim {
             };
             copies.extend(slots.iter().zip(&answer.held).filter_map(copy));
             self.give_up(&answer.taken);
-            let remembered = answer.remembered.0.unwrap_or_default();
+            let remembered = answer.remembered.unwrap_or_default();
             let floors = answer.floors.iter().filter(|floor| self.promotes.contains(floor.slot));
             self.attempt.floors.extend(floors);
             self.attempt.remembered = self.attempt.remembered.max(remembered);

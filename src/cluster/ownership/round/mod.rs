@@ -32,9 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{
-    Generation, NodeId, Phase, Quorum, SLOTS, Slot, SlotSet, Trailer, WallMillis,
-};
+use chickadee_base::types::{Generation, NodeId, Phase, Quorum, SLOTS, Slot, SlotSet, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{Request, Response, RoundNotice, Terms};
 use claim::Claim;
@@ -371,7 +369,7 @@ impl Round {
         self.step = Step::Reports(now);
         self.outstanding = known.len();
         for (node, known) in known {
-            let notice = Trailer(self.notice.clone());
+            let notice = self.notice.clone();
             let request =
                 Request::SlotReport { known, heard: self.view.live_fingerprint(), notice };
             self.ask(node, Subject::Report, &request, REPORT_TIMEOUT);

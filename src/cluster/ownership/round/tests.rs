@@ -335,12 +335,7 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
         let term = Term { counter: 2, node: 9 };
         let held =
             digests.map(|digest| Some(CopyDescription { term, digest, writes: 0, is_stale: true }));
-        Terms {
-            held: held.to_vec(),
-            taken: SlotSet::new(),
-            floors: Vec::new(),
-            remembered: Trailer(None),
-        }
+        Terms { held: held.to_vec(), taken: SlotSet::new(), floors: Vec::new(), remembered: None }
     };
     let mut claim = Claim::new(state.ownership.attempt(), claimed, SlotSet::new());
     let copies = claim.handle_terms(&[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());

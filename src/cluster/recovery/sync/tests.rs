@@ -190,7 +190,7 @@ async fn one_compared_sync_drops_evicted_keys_and_keeps_only_valid_writes() {
         put(&target.state, SLOT, b"\0unseen", at(10));
         put(&target.state, SLOT, b"\0key", at(11));
         if is_void {
-            target.state.roles.begin_loading_outdated();
+            target.state.roles.void_kept_copies();
         } else {
             store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::STALE;
         }

@@ -23,8 +23,8 @@ use std::sync::{Arc, Mutex};
 use chickadee_base::hlc;
 use chickadee_base::log;
 use chickadee_base::ring::Placement;
-use chickadee_base::types::{NodeId, Slot, SlotSet, StatId, Trailer};
-use chickadee_peer::wire::split::{DataState, QuorumReport, Resumption, VoterReport};
+use chickadee_base::types::{NodeId, Slot, SlotSet, StatId};
+use chickadee_peer::wire::split::{QuorumReport, Resumption, VoterReport};
 use chickadee_system::runtime::tasks::lock;
 
 use crate::limits::LATE_MEMBERS_MAX;
@@ -125,21 +125,13 @@ impl Roles {
     }
 
     pub(crate) fn quorum_report(&self, voters: VoterReport) -> QuorumReport {
-        let late_members = Trailer(Some(self.late_members()).filter(|it| !it.is_empty()));
-        QuorumReport {
-            voters,
-            gaps: Vec::new(),
-            has_gaps: false,
-            is_restoring: false,
-            data: DataState::Partial,
-            late_members,
-        }
+        QuorumReport { voters, late_members: self.late_members() }
     }
 
     /// Merges the records of a peer whose slot report has just been stored.
     pub(crate) fn record_quorum_report(&self, node: NodeId, report: Option<QuorumReport>) {
         self.adopt_loss_of(node);
-        let mut theirs = report.and_then(|it| it.late_members.0).unwrap_or_default();
+        let mut theirs = report.map(|it| it.late_members).unwrap_or_default();
         let own = theirs.remove(&self.context.options.me);
         let view = self.context.view();
         let is_serving =

@@ -11,7 +11,6 @@
 //! - `late_members`: the records of the slots that have started without a member.
 //! - `last_loss`: the same for the hosts that the cluster no longer knows.
 //! - `left_out`: the records of the running members that have missed this node's writes.
-//! - `released`: the library's items for outdated snapshots.
 
 pub(crate) mod activation;
 pub(crate) mod decision;
@@ -19,7 +18,6 @@ mod evidence;
 pub(crate) mod last_loss;
 pub(crate) mod late_members;
 pub(crate) mod left_out;
-pub(crate) mod released;
 #[cfg(test)]
 mod tests;
 pub(crate) mod wait;

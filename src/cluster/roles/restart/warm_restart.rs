@@ -358,6 +358,11 @@ impl Roles {
         self.warm_restart.end_review();
     }
 
+    #[cfg(test)]
+    pub(crate) fn void_kept_copies(&self) {
+        lock(&self.warm_restart.state).is_void = true;
+    }
+
     /// Records that this node needs no kept copy any more, unless its snapshot is being set aside.
     pub(crate) fn confirm_kept_copies(&self) {
         let mut state = lock(&self.warm_restart.state);

@@ -1,10 +1,13 @@
 //! Scenarios in which a write gets no answer. Each returns whether the write ran exactly once.
 
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+
 use futures_util::future::join_all;
 
 use super::*;
 use crate::call::StartResult;
-use crate::call::bundle::{BundleReply, Bundles};
+use crate::call::bundle::{BundlePosition, BundleReply, Bundles};
 
 const REPLICA: usize = HOME + TO_REPLICA;
 
@@ -62,15 +65,18 @@ impl Cluster {
             let call = CommandCall { bundles: Some(&bundles), ..alone };
             assert!(matches!(handle.start(&call, &mut Vec::new()), StartResult::Bundled(_)));
         }
-        let replies =
-            join_all(handle.send_bundles(&bundles).into_iter().map(|it| it.replies)).await;
+        let mut replies = BTreeMap::new();
+        let mut sink = |at: BundlePosition, reply| {
+            replies.insert((at.bundle, at.index), reply);
+        };
+        poll_fn(|context| handle.poll_bundles(&bundles, context, &mut sink)).await;
         let finish = |reply| async {
             match reply {
                 BundleReply::Reply(reply) => reply,
                 BundleReply::Retry(retry) => retry.await,
             }
         };
-        join_all(replies.into_iter().flatten().map(finish)).await
+        join_all(replies.into_values().map(finish)).await
     }
 }
 

@@ -27,7 +27,7 @@ async fn time_advances_between_the_scripts_of_a_key_whichever_node_runs_them() {
     // Node 0 reads the time as if its clock were 200 ms ahead.
     let programs = &cluster.nodes[0].state.programs;
     let ahead = programs.context.clock.wall_micros() + 200_000;
-    programs.observe_reading(&chickadee_base::types::Trailer(Some(ahead)));
+    programs.observe_reading(&Some(ahead));
     for (node, other) in [(0, "B"), (4, "B"), (0, "A"), (3, "B"), (PARTICIPANT, "B")] {
         assert_eq!(cluster.run(node, &["eval", script, "2", "A", other]).await, ":1\r\n", "{node}");
     }

@@ -35,14 +35,6 @@ struct RestoreOptions {
     is_instant: bool,
 }
 
-/// Converts a payload of cluster level 1 to the format of Redis. Returns `None` if the payload is
-/// not in the format of level 1.
-pub fn convert_level_one(payload: &[u8]) -> Option<Vec<u8>> {
-    // Use time 0, at which no field has expired. The hash seed does not matter, because the value
-    // is not stored.
-    payload_of(&level_one::decode(payload, 0, WallMillis(0))?, 0)
-}
-
 /// Returns the payload of a value that was built with the hash seed `seed`. It includes the fields
 /// that have expired.
 pub fn payload_of(owned: &OwnedEntry, seed: u64) -> Option<Vec<u8>> {

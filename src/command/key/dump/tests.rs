@@ -109,7 +109,7 @@ fn level_one_payload(kind: u8, items: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn a_payload_of_level_one_converts_to_the_same_value() {
+fn a_payload_of_level_one_restores_the_same_value() {
     let written_by = |lines: &[&str]| {
         let mut entries = OwnedEntries::new();
         for line in lines {
@@ -132,9 +132,10 @@ fn a_payload_of_level_one_converts_to_the_same_value() {
         ),
         (&stream, level_one_payload(Kind::Stream.number(), &records)),
     ] {
-        let new = convert_level_one(&old).unwrap();
-        assert_eq!(convert_level_one(&new), None);
-        assert_eq!(run(&mut written_by(lines), &[b"dump", b"k"]), Reply::Bulk(new), "{lines:?}");
+        let mut restored = written_by(&[]);
+        assert_eq!(run(&mut restored, &[b"restore", b"k", b"0", &old]), Reply::ok(), "{lines:?}");
+        let expected = run(&mut written_by(lines), &[b"dump", b"k"]);
+        assert_eq!(run(&mut restored, &[b"dump", b"k"]), expected, "{lines:?}");
     }
 }
 
@@ -142,7 +143,8 @@ fn a_payload_of_level_one_converts_to_the_same_value() {
 fn a_payload_of_level_one_with_a_nan_score_is_refused() {
     let with_score =
         |score: f64| level_one_payload(Kind::Sorted.number(), &[b"a", &score.to_le_bytes()]);
-    assert!(convert_level_one(&with_score(f64::INFINITY)).is_some());
+    let restore = [&b"restore"[..], b"k", b"0", &with_score(f64::INFINITY)];
+    assert_eq!(run(&mut OwnedEntries::new(), &restore), Reply::ok());
     assert!(refusal(&with_score(f64::NAN)).starts_with("ERR "));
 }
 

@@ -229,10 +229,6 @@ async fn explain(State(node): Node, RawQuery(query): RawQuery, request: Parts) -
     Json(node.source.explain(db, Bytes::from(key)).await).into_response()
 }
 
-/// A deprecated value of `role`. It selects the slots of which the node is the preferred primary,
-/// whichever role it has in them now.
-const OWNER: &[u8] = b"owner";
-
 async fn slots(State(node): Node, RawQuery(query): RawQuery, request: Parts) -> Response {
     if let Some(refused) = refuse_access(&node, &request, KeyScope::All).await {
         return refused;
@@ -242,10 +238,7 @@ async fn slots(State(node): Node, RawQuery(query): RawQuery, request: Parts) -> 
     match query.slots() {
         Ok(filter) => {
             let make = || {
-                let mut slots = Slots { slots: node.source.slots(filter) };
-                if query.bytes("role") == Some(OWNER) {
-                    slots.slots.retain(|row| row.preferred);
-                }
+                let slots = Slots { slots: node.source.slots(filter) };
                 serde_json::to_vec(&slots).expect("slots have names and numbers only")
             };
             large(node.all_slots.get(&query_text, &node.clock, make), "application/json")
@@ -305,7 +298,7 @@ impl Query {
 
     fn slots(&self) -> Result<SlotFilter, String> {
         let role = match self.bytes("role") {
-            None | Some(b"" | OWNER) => None,
+            None | Some(b"") => None,
             Some(b"primary") => Some(Role::Primary),
             Some(b"replica") => Some(Role::Replica),
             Some(_) => return Err("role is primary or replica".to_owned()),

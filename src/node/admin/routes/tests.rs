@@ -139,7 +139,6 @@ impl AdminSource for FakeNode {
         Box::pin(async { Explained { key, slot: 0, copies: Vec::new() } })
     }
 
-    #[expect(deprecated, reason = "fills the aliases")]
     fn slots(&self, filter: SlotFilter) -> Vec<SlotRow> {
         let row = |slot| SlotRow {
             slot,
@@ -149,8 +148,6 @@ impl AdminSource for FakeNode {
             keys: 0,
             digest: "00".into(),
             as_of: Some(Stamp(WallMillis(1))),
-            complete: true,
-            acting: true,
         };
         vec![row(filter.from), row(filter.to)]
     }
@@ -288,13 +285,6 @@ async fn answers_have_the_agreed_fields() {
     let slots: serde_json::Value =
         serde_json::from_str(&read("/v1/slots?from=5&to=9&role=primary").await.1).unwrap();
     assert_eq!(slots["slots"][1]["slot"], 9);
-}
-
-#[tokio::test]
-async fn the_role_owner_selects_the_slots_of_the_preferred_primary() {
-    let (_, body) = read("/v1/slots?from=5&to=9&role=owner").await;
-    let slots: Slots = serde_json::from_str(&body).unwrap();
-    assert_eq!(slots.slots.iter().map(|row| row.slot).collect::<Vec<_>>(), [9]);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::Encoder;
-use chickadee_base::types::{Instant, Trailer};
+use chickadee_base::types::Instant;
 use chickadee_cluster::{ClientAnswer, ClientRequest, RemoteClients, await_notifications};
 use chickadee_command::number::parse_integer;
 use chickadee_command::visibility::Visibility;
@@ -171,7 +171,7 @@ impl Server {
                 return Box::pin(reading.map(|_| ClientAnswer::default()));
             }
             ClientRequest::SlowLog(count) => {
-                Ok(ClientAnswer { slow: Trailer(Some(self.slow_commands(*count))), ..counted(0) })
+                Ok(ClientAnswer { slow: self.slow_commands(*count), ..counted(0) })
             }
             ClientRequest::Invalidate { client, messages } => {
                 let Some(client) = self.clients.get(*client) else {

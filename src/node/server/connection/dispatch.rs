@@ -169,7 +169,6 @@ impl<B: Backend> RequestContext<'_, B> {
             order: self.shared,
             place: self.key_position,
             bundles: Some(self.bundles),
-            may_redirect: false,
         };
         if spec.runs == Runs::Script {
             return (self.run_script(&call, target), AfterCommand::Continue);

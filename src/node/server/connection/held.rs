@@ -137,7 +137,6 @@ impl<B: Backend> WaveStarter<'_, B> {
             order: self.shared,
             place: None,
             bundles: Some(self.bundles),
-            may_redirect: false,
         };
         let began = self.server.clock.roughly();
         let mut out = Vec::new();

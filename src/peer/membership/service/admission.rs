@@ -9,7 +9,6 @@ use chickadee_base::types::{
 
 use crate::membership::service::level::LevelState;
 use crate::membership::service::push_pull::MetadataTable;
-use crate::membership::service::upgrade::levels_of_join;
 use crate::membership::swim::{Member, Membership};
 use crate::wire::member::{Join, JoinRefusal, Levels};
 
@@ -27,7 +26,7 @@ pub(super) fn same_cluster(
             yours: join.cluster.clone(),
         });
     }
-    LevelState::check_join(ours, &levels_of_join(join))
+    LevelState::check_join(ours, &join.levels.clone())
 }
 
 /// Returns the phase in which a starter enters the cluster that has these `records`.
@@ -53,7 +52,7 @@ pub(super) fn admit(
     let restarted =
         |member: &Identity| member.phase == Phase::Paused && member.generation < joiner.generation;
     // The node file of an older release has no node name, so a copy cannot recognise itself.
-    let is_copy = join.affiliation.0.is_some_and(|it| !it.is_to_seed)
+    let is_copy = !join.affiliation.is_to_seed
         && metas
             .get(joiner.node)
             .is_some_and(|it| it.name != join.meta.name && it.peer != join.meta.peer);

@@ -46,7 +46,7 @@ impl MembershipTask {
             return;
         }
         let mut records = state.records;
-        let names = state.names.0.unwrap_or_default();
+        let names = state.names;
         for record in &mut records {
             let node = record.identity.node;
             if let Some(meta) = record.meta.take().filter(|meta| meta.node == node)
@@ -59,15 +59,12 @@ impl MembershipTask {
         if state.facts.supersedes(&self.facts) {
             self.adopt_facts(now, state.facts);
         }
-        let theirs = state.ancestry.0.unwrap_or_default();
-        let has_new_id = self.lineage.merge(state.id.0);
-        if self.ancestry.note_abandoned(&theirs.abandoned) || has_new_id {
+        let has_new_id = self.lineage.merge(state.id);
+        if self.ancestry.note_abandoned(&state.ancestry.abandoned) || has_new_id {
             self.changed = true;
             self.push_pull_with_some();
         }
-        if let Some(levels) = state.levels.0 {
-            self.merge_levels(&levels);
-        }
+        self.merge_levels(&state.levels);
     }
 
     pub(super) fn adopt_facts(&mut self, now: Instant, facts: ClusterFacts) {

@@ -17,9 +17,6 @@ use crate::membership::service::peer_calls::{JoinRoute, Outcome, SeedReport};
 use crate::membership::service::task::MembershipTask;
 use crate::wire::member::{Affiliation, Ancestry, Attachment, Join, JoinRefusal, MemberAnswer};
 
-/// The released target, which log filters may name.
-const LOG_TARGET: &str = "chickadee::membership::service::strangers";
-
 /// The id and origin of this node's cluster, and the ids of the clusters that it keeps out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterIds {
@@ -84,7 +81,7 @@ impl MembershipTask {
     /// Returns the refusal of a `Join` whose sender neither has nor has chosen this cluster's id.
     pub(super) fn refuse_foreign_node(&mut self, now: Instant, join: &Join) -> Option<JoinRefusal> {
         self.update_lineage(now);
-        let theirs = join.affiliation.0?;
+        let theirs = join.affiliation;
         let id = self.lineage.id()?;
         let node = join.identity.node;
         let is_known = self.knows(node);
@@ -109,10 +106,10 @@ impl MembershipTask {
     /// Returns whether the member that sent `join` is looking for this starter, rather than for an
     /// earlier owner of its address. `join` must have passed [`Self::refuse_foreign_node`].
     pub(super) fn is_sought_by(&self, join: &Join) -> bool {
-        let Some(theirs) = join.affiliation.0.filter(|it| it.id.is_some()) else { return true };
+        let theirs = join.affiliation;
         let is_new_seed = theirs.is_to_seed && self.facts.revision == 0;
         let was_member = self.lineage.id().is_some() || self.knows(join.identity.node);
-        is_new_seed || (was_member && !self.is_renamed)
+        theirs.id.is_none() || is_new_seed || (was_member && !self.is_renamed)
     }
 
     /// Handles the answer that the node at `peer` is in `cluster`. Returns how that delays the
@@ -176,14 +173,13 @@ impl MembershipTask {
         for ForeignNode { node, peer, cluster, .. } in self.lineage.foreign_nodes() {
             if ids.foreign.insert(cluster) && !before.foreign.contains(&cluster) {
                 log::warn!(
-                    target: LOG_TARGET,
                     id = %cluster, %peer, %node,
                     "another cluster of this name was kept out"
                 );
             }
         }
         if let Some(id) = ids.own.filter(|_| ids.own != before.own) {
-            log::info!(target: LOG_TARGET, %id, "cluster id adopted");
+            log::info!( %id, "cluster id adopted");
         }
         if ids != before {
             self.parts.metrics.foreign_clusters.set(level(ids.foreign.len()));
@@ -197,7 +193,7 @@ impl MembershipTask {
             let _caller_may_have_gone = reply.send(Err(MergeError::Unknown(id)));
             return;
         };
-        log::info!(target: LOG_TARGET, %id, %peer, "merge with another cluster requested");
+        log::info!( %id, %peer, "merge with another cluster requested");
         let affiliation = Affiliation { choice: Some(id), ..self.lineage.affiliation(true) };
         let request = self.join_request(affiliation, true);
         let asking = self.client.clone().ask_seed(peer.to_string(), request, Arc::default());

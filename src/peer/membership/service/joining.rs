@@ -10,7 +10,6 @@ use chickadee_base::audit;
 use chickadee_base::log;
 use chickadee_base::types::{
     ClusterId, HostNames, Identity, Instant, MemberRecord, MemberState, NodeId, NodeMeta, Phase,
-    Trailer,
 };
 
 use crate::limits::{MEMBER_CALLS_MAX, MEMBERS_MAX};
@@ -25,8 +24,6 @@ use crate::membership::service::peer_calls::{
     JoinRoute, Outcome, PING_TIMEOUT, SeedReport, Target,
 };
 use crate::membership::service::task::MembershipTask;
-use crate::membership::service::upgrade::levels_of_join;
-use crate::membership::service::yielding::stake_of_join;
 use crate::membership::swim::Member;
 use crate::wire::hello::is_answer_of_older_release;
 use crate::wire::member::{
@@ -125,11 +122,11 @@ impl MembershipTask {
             meta: self.own.clone(),
             formed: self.is_formed(),
             first: self.forming.as_ref().is_some_and(ClusterSearch::claims_priority),
-            levels: Trailer(Some(self.levels())),
-            affiliation: Trailer(Some(affiliation)),
-            heritage: Trailer(Some(self.heritage())),
-            names: Trailer(Some(self.metas.names().of(self.own.node).clone())),
-            stake: Trailer(Some(Stake { is_answer, ..self.stake(self.now()) })),
+            levels: self.levels(),
+            affiliation,
+            heritage: self.heritage(),
+            names: self.metas.names().of(self.own.node).clone(),
+            stake: Stake { is_answer, ..self.stake(self.now()) },
         };
         (self.client.codec.encode)(MemberRequest::Join(Box::new(join)))
     }
@@ -300,7 +297,7 @@ impl MembershipTask {
             log::warn!(%seed, "answer of a seed is not usable");
             return Err("its answer is not usable");
         }
-        self.lineage.note_joined(cluster.id.0, !self.is_formed());
+        self.lineage.note_joined(cluster.id, !self.is_formed());
         if self.is_formed() {
             self.merge(now, cluster);
             let state = self.state();
@@ -538,12 +535,11 @@ impl MembershipTask {
 
     /// Lets two starters learn of each other's cluster, because either of them may form it.
     fn meet_starter(&mut self, now: Instant, join: &Join) {
-        self.level.note_starter(&levels_of_join(join), join.identity.phase);
+        self.level.note_starter(&join.levels.clone(), join.identity.phase);
         self.lineage.note_starter(now, join);
-        let is_new = join.identity.phase == Phase::Joining
-            && join.affiliation.0.is_some_and(|it| it.id.is_none());
-        let voters = join.heritage.0.as_ref().map_or(0, |it| it.voters.len());
-        let rank = Rank::new(stake_of_join(join).has_data, voters);
+        let is_new = join.identity.phase == Phase::Joining && join.affiliation.id.is_none();
+        let voters = join.heritage.voters.len();
+        let rank = Rank::new(join.stake.has_data, voters);
         let mut stored = self.stored_ring.iter().filter_map(|record| record.meta.as_ref());
         let replaces = stored.find(|meta| meta.name == join.meta.name).map(|meta| meta.node);
         let Some(search) = &mut self.forming else { return };
@@ -552,10 +548,7 @@ impl MembershipTask {
             self.ids.send_if_modified(|ids| !std::mem::replace(&mut ids.has_met_snapshot, true));
         }
         let is_unequal = rank != search.rank();
-        if is_new
-            && self.lineage.id().is_some()
-            && join.affiliation.0.is_some_and(|it| it.is_to_seed)
-        {
+        if is_new && self.lineage.id().is_some() && join.affiliation.is_to_seed {
             self.ask_back(join);
         } else if is_unequal {
             self.answer_with_stake(join);
@@ -570,16 +563,16 @@ impl MembershipTask {
                 if let Some(dead) = replaced.filter(|dead| !self.core.awaits_room(*dead)) {
                     self.core.forget(now, dead);
                 }
-                self.lineage.note_admission(join.affiliation.0);
+                self.lineage.note_admission(join.affiliation);
                 let before = self.state();
                 // Any starter with a node file claims to return. Its next request would find that
                 // claim in the answer, and take it for a place on the ring.
                 if !join.formed && join.identity.phase == Phase::Returning {
                     join.identity.phase = first_phase(join.identity.node, &before.records);
                 }
-                self.merge_levels(&levels_of_join(&join));
+                self.merge_levels(&join.levels.clone());
                 self.mismatch.take_if(|mismatch| mismatch.peer == join.meta.peer);
-                self.metas.merge(join.meta, &join.names.0.unwrap_or(HostNames::NONE));
+                self.metas.merge(join.meta, &join.names);
                 self.core.apply_records(
                     now,
                     &[MemberRecord {

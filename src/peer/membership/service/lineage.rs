@@ -194,18 +194,17 @@ impl Lineage {
 
     /// Records the cluster of another starter. One that this node forms must admit that starter.
     pub(super) fn note_starter(&mut self, now: Instant, join: &Join) {
-        let Some(Affiliation { id: Some(id), is_to_seed: true, .. }) = join.affiliation.0 else {
+        let Affiliation { id: Some(id), is_to_seed: true, .. } = join.affiliation else {
             return;
         };
         let earlier = self.stopped.take().filter(|it| it.id == id);
         let (mut voters, mut heritage) =
             earlier.map(|it| (it.voters, it.heritage)).unwrap_or_default();
         voters.insert(join.identity.node);
-        if let Some(theirs) = &join.heritage.0 {
-            voters.extend(theirs.voters.iter().take(MEMBERS_MAX.saturating_sub(voters.len())));
-            if heritage.as_ref().is_none_or(|it| theirs.facts.supersedes(&it.facts)) {
-                heritage = Some(theirs.clone());
-            }
+        let theirs = &join.heritage;
+        voters.extend(theirs.voters.iter().take(MEMBERS_MAX.saturating_sub(voters.len())));
+        if heritage.as_ref().is_none_or(|it| theirs.facts.supersedes(&it.facts)) {
+            heritage = Some(theirs.clone());
         }
         self.stopped = Some(StoppedCluster { id, asked_at: now, voters, heritage });
     }
@@ -253,8 +252,8 @@ impl Lineage {
     }
 
     /// Records that this node has admitted another one.
-    pub(super) fn note_admission(&mut self, theirs: Option<Affiliation>) {
-        if let Some(theirs) = theirs.filter(|it| self.id.is_none() || self.adopts_id_of(*it)) {
+    pub(super) fn note_admission(&mut self, theirs: Affiliation) {
+        if self.id.is_none() || self.adopts_id_of(theirs) {
             self.id = theirs.id;
         }
         self.attach();
@@ -311,7 +310,7 @@ impl Lineage {
     pub(super) fn note_stake(&mut self, now: Instant, join: &Join, stake: Stake) {
         let contact = self.contacts.get_mut(&join.meta.peer);
         if let Some(contact) = contact.filter(|it| it.with.node == join.identity.node) {
-            contact.has_this_as_seed |= join.affiliation.0.is_some_and(|it| it.is_to_seed);
+            contact.has_this_as_seed |= join.affiliation.is_to_seed;
             contact.claim = Some(ForeignClaim { stake, is_running: join.formed, at: now });
         }
     }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use chickadee_base::types::{
     ClusterFacts, ClusterId, HostNameTable, HostNames, MemberRecord, MemberState, NodeId, NodeMeta,
-    Trailer,
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -29,16 +28,13 @@ pub(super) struct MetadataTable {
 impl MetadataTable {
     /// Stores a node's metadata if it is newer than the stored one, or if the node is new and the
     /// table has room. Returns whether the table changed.
-    ///
-    /// An older release passes metadata on without its host names, so those may arrive later.
     pub(super) fn merge(&mut self, meta: NodeMeta, names: &HostNames) -> bool {
         let order = |meta: &NodeMeta| (meta.generation, meta.revision);
         let has_names = *names != HostNames::NONE;
-        let had_names = self.names.0.contains_key(&meta.node);
-        let newer =
-            self.by_node.get(&meta.node).map_or(self.by_node.len() < MEMBERS_MAX, |known| {
-                (order(&meta), has_names) > (order(known), had_names)
-            });
+        let newer = self
+            .by_node
+            .get(&meta.node)
+            .map_or(self.by_node.len() < MEMBERS_MAX, |known| order(&meta) > order(known));
         if newer {
             self.names.0.remove(&meta.node);
             self.names.0.extend(has_names.then(|| (meta.node, names.clone())));
@@ -80,10 +76,10 @@ pub(super) fn state_of(
     MembershipState {
         records,
         facts: facts.clone(),
-        levels: Trailer(Some(levels)),
-        id: Trailer(id),
-        ancestry: Trailer(id.map(|_| ancestry.clone())),
-        names: Trailer((id.is_some() && !metas.names.0.is_empty()).then(|| metas.names.clone())),
+        levels,
+        id,
+        ancestry: ancestry.clone(),
+        names: metas.names.clone(),
     }
 }
 
@@ -107,23 +103,22 @@ pub(super) fn fingerprint(state: &MembershipState) -> u64 {
             record.meta.as_ref().map_or((0, 0), |meta| (meta.generation.0, meta.revision));
         hash.update(&generation.to_le_bytes());
         hash.update(&revision.to_le_bytes());
-        if state.names.0.as_ref().is_some_and(|names| names.0.contains_key(&identity.node)) {
+        if state.names.0.contains_key(&identity.node) {
             hash.update(b"named");
         }
     }
     hash.update(&state.facts.revision.to_le_bytes());
     hash.update(&state.facts.origin.to_le_bytes());
-    if let Some(levels) = &state.levels.0 {
-        hash.update(&levels.level.to_le_bytes());
-        for support in &levels.supports {
-            hash.update(&support.node.0.to_le_bytes());
-            hash.update(&support.generation.0.to_le_bytes());
-        }
+    let levels = &state.levels;
+    hash.update(&levels.level.to_le_bytes());
+    for support in &levels.supports {
+        hash.update(&support.node.0.to_le_bytes());
+        hash.update(&support.generation.0.to_le_bytes());
     }
-    if let Some(id) = state.id.0 {
+    if let Some(id) = state.id {
         hash.update(&id.0.to_le_bytes());
     }
-    for id in state.ancestry.0.iter().flat_map(|it| it.abandoned.keys()) {
+    for id in state.ancestry.abandoned.keys() {
         hash.update(&id.0.to_le_bytes());
     }
     hash.digest()

@@ -66,11 +66,6 @@ pub(super) struct Mismatch {
     until: Instant,
 }
 
-/// Returns the levels in a join request. Every release that passes the hello sends them.
-pub(super) fn levels_of_join(join: &Join) -> Levels {
-    join.levels.0.clone().unwrap_or_default()
-}
-
 impl MembershipTask {
     /// Returns the level, and the ranges of this node and of all members that have not left.
     pub(super) fn levels(&self) -> Levels {
@@ -101,7 +96,7 @@ impl MembershipTask {
     pub(super) fn yield_to_older_cluster(&mut self, now: Instant, join: &Join) {
         let is_alone = self.core.members().next().is_none();
         let is_member = join.formed && join.cluster == self.facts.name;
-        if is_alone && is_member && self.level.step_down(now, levels_of_join(join).level) {
+        if is_alone && is_member && self.level.step_down(now, join.levels.clone().level) {
             log::info!(level = self.level.current(), "adopted the level of an older cluster");
             self.changed = true;
             self.rounds.level = Some(now);

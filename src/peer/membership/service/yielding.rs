@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use chickadee_base::log;
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, Instant, MemberState, NodeId, Phase, Trailer,
+    ClusterFacts, ClusterId, HostNameTable, Instant, MemberState, NodeId, Phase,
 };
 
 use crate::limits::PUSH_PULL_FANOUT;
@@ -31,11 +31,6 @@ use crate::wire::member::{
 /// The stake of a cluster whose own description does not count. It never yields.
 const UNKNOWN_STAKE: Stake =
     Stake { has_held_keys: true, has_data: true, is_alone: false, is_answer: false };
-
-/// Returns the stake in a join request. Every release that passes the hello sends it.
-pub(super) fn stake_of_join(join: &Join) -> Stake {
-    join.stake.0.unwrap_or_default()
-}
 
 impl MembershipTask {
     pub(super) fn is_stopping(&self) -> bool {
@@ -74,26 +69,25 @@ impl MembershipTask {
 
     /// Returns whether the cluster of the sender of `join` has a node that has abandoned this one.
     fn is_abandoned_by(&self, join: &Join) -> bool {
-        join.heritage.0.as_ref().is_some_and(|it| it.ancestry.has_abandoned(self.lineage.id()))
+        join.heritage.ancestry.has_abandoned(self.lineage.id())
     }
 
     /// Returns whether a node has abandoned one of the two clusters for the other.
     pub(super) fn is_estranged(&self, join: &Join) -> bool {
-        self.is_abandoned_by(join)
-            || self.ancestry.has_abandoned(join.affiliation.0.and_then(|it| it.id))
+        self.is_abandoned_by(join) || self.ancestry.has_abandoned(join.affiliation.id)
     }
 
     /// Records the stake of a refused foreign node, and tells it this node's.
     pub(super) fn exchange_stakes(&mut self, now: Instant, join: &Join) {
         // Such a cluster never joins this one, however little it has to lose.
-        let stake = if self.is_abandoned_by(join) { UNKNOWN_STAKE } else { stake_of_join(join) };
+        let stake = if self.is_abandoned_by(join) { UNKNOWN_STAKE } else { join.stake };
         self.lineage.note_stake(now, join, stake);
         self.answer_with_stake(join);
     }
 
     /// Sends a `Join` to the sender of `join`, unless that was such an answer itself.
     pub(super) fn answer_with_stake(&mut self, join: &Join) {
-        if !stake_of_join(join).is_answer {
+        if !join.stake.is_answer {
             self.send_join(JoinRoute { seed: None, seed_rank: None }, join.meta.peer.to_string());
         }
     }
@@ -163,7 +157,7 @@ impl MembershipTask {
     /// Starts over if this node's cluster is empty, and is abandoned or has only just formed. Tells
     /// the sender of `join` if that must start over. Returns whether either is so.
     pub(super) fn settle_yielding(&mut self, now: Instant, join: &Join) -> bool {
-        let Some(theirs) = join.affiliation.0 else { return false };
+        let theirs = join.affiliation;
         let is_related = join.cluster == self.facts.name && join.identity.node != self.own.node;
         if !is_related || theirs.id == self.lineage.id() {
             return false;
@@ -172,7 +166,7 @@ impl MembershipTask {
             return self.handle_abandonment(now, join.identity.node, Some(join.meta.peer));
         }
         if self.ancestry.has_abandoned(theirs.id) {
-            let must_follow = !stake_of_join(join).has_held_keys;
+            let must_follow = !join.stake.has_held_keys;
             if must_follow {
                 self.ask_back(join);
             }
@@ -182,7 +176,7 @@ impl MembershipTask {
             && theirs.id.is_some()
             && self.level.own().speak(join.protocol)
             && self.lineage.is_found_alone(theirs)
-            && (stake_of_join(join).has_data || !(self.parts.has_held_keys)());
+            && (join.stake.has_data || !(self.parts.has_held_keys)());
         if is_found {
             self.start_over(now, Some(join.meta.peer));
         }
@@ -203,11 +197,11 @@ impl MembershipTask {
         from: NodeId,
         state: &MembershipState,
     ) -> bool {
-        if state.ancestry.0.as_ref().is_some_and(|it| it.has_abandoned(self.lineage.id())) {
+        if state.ancestry.has_abandoned(self.lineage.id()) {
             self.handle_abandonment(now, from, self.metas.get(from).map(|meta| meta.peer));
             return false;
         }
-        !self.ancestry.has_abandoned(state.id.0)
+        !self.ancestry.has_abandoned(state.id)
     }
 
     /// Returns whether a caller may be in an abandoned cluster without knowing it.
@@ -220,10 +214,10 @@ impl MembershipTask {
         Box::new(MembershipState {
             records: Vec::new(),
             facts: ClusterFacts { revision: 0, ..self.facts.clone() },
-            levels: Trailer(Some(Levels::default())),
-            id: Trailer(Some(ClusterId(u64::MAX))),
-            ancestry: Trailer(Some(self.ancestry.clone())),
-            names: Trailer(None),
+            levels: Levels::default(),
+            id: Some(ClusterId(u64::MAX)),
+            ancestry: self.ancestry.clone(),
+            names: HostNameTable::default(),
         })
     }
 

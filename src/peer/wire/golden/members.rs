@@ -1,17 +1,21 @@
-//! Pins the encodings of the hello (the first message on a peer connection), and of the enums
-//! within the messages about membership. The tests of `wire::member` pin the messages themselves.
+//! Pins the encodings of the hello (the first message on a peer connection), and of the messages
+//! about membership.
 
 use std::time::Duration;
 
 use chickadee_base::golden::Golden;
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, Generation, Identity, MemberRecord, MemberState, NodeId, NodeMeta,
-    Phase, Trailer, Weight,
+    ClusterFacts, ClusterId, Generation, HostNameTable, HostNames, Identity, MemberRecord,
+    MemberState, NodeId, NodeMeta, OptionalPorts, Phase, WallMillis, Weight,
 };
 
 use super::{NODE, OTHER_NODE};
 use crate::wire::hello::{self, Hello, HelloAck, Protocols, Purpose};
-use crate::wire::member::{Attachment, JoinRefusal, MembershipState};
+use crate::wire::keys::{KeyBytes, KeyRingRecord};
+use crate::wire::member::{
+    Affiliation, Ancestry, Attachment, Founding, Heritage, Join, JoinRefusal, LevelSupport, Levels,
+    MemberAnswer, MemberRequest, MembershipState, NameHolder, Stake,
+};
 
 #[test]
 fn the_hello_and_its_acknowledgement_keep_their_bytes() {
@@ -76,11 +80,78 @@ fn state() -> MembershipState {
     MembershipState {
         records: vec![record, bare],
         facts,
-        levels: Trailer(None),
-        id: Trailer(None),
-        ancestry: Trailer(None),
-        names: Trailer(None),
+        levels: levels(),
+        id: Some(ClusterId(7)),
+        ancestry: ancestry(),
+        names: HostNameTable([(NODE, names())].into()),
     }
+}
+
+fn levels() -> Levels {
+    let support = LevelSupport {
+        node: NODE,
+        generation: Generation(1000),
+        levels: Protocols { oldest: 8, newest: 9 },
+        ports: OptionalPorts { sentinel: "10.0.0.5:9".parse().ok(), ..OptionalPorts::NONE },
+    };
+    Levels { level: 8, supports: vec![support] }
+}
+
+fn ancestry() -> Ancestry {
+    let founding = Some(Founding { founder: "f".parse().unwrap(), at: WallMillis(2) });
+    let holder = NameHolder { node: NodeId(3), is_live: true, last_seen: WallMillis(4) };
+    let holders = [("h".parse().unwrap(), holder)].into();
+    Ancestry { founding, holders, abandoned: [(ClusterId(5), WallMillis(6))].into() }
+}
+
+fn names() -> HostNames {
+    HostNames { client: "a:9".parse().ok(), cluster: None }
+}
+
+fn join() -> Join {
+    let MembershipState { mut records, facts, id, .. } = state();
+    let record = records.remove(0);
+    let choice = Some(ClusterId(9));
+    Join {
+        protocol: 8,
+        cluster: facts.name.clone(),
+        identity: record.identity,
+        incarnation: 3,
+        meta: record.meta.unwrap(),
+        formed: true,
+        first: false,
+        levels: levels(),
+        affiliation: Affiliation { id, attachment: Attachment::Founder, choice, is_to_seed: true },
+        heritage: Heritage { ancestry: ancestry(), facts, voters: [NodeId(8)].into() },
+        names: names(),
+        stake: Stake { has_data: true, ..Stake::default() },
+    }
+}
+
+fn check_requests_and_answers(golden: &mut Golden) {
+    let keys = vec![(1, KeyBytes([7; 32]))];
+    let ring = Box::new(KeyRingRecord { revision: 300, origin: 9, primary: 1, keys });
+    let requests = [
+        MemberRequest::Join(Box::new(join())),
+        MemberRequest::PushPull { fingerprint: 300 },
+        MemberRequest::Push(Box::new(state())),
+        MemberRequest::Ping { suspected: Some((Generation(1), 2)) },
+        MemberRequest::Renew { above: Generation(128) },
+        MemberRequest::Keys(ring.clone()),
+    ];
+    golden.check_enum("MemberRequest", &requests);
+    let answers = [
+        MemberAnswer::Joined(Box::new(state())),
+        MemberAnswer::Starter { node: NodeId(5), first: true },
+        MemberAnswer::Refused(JoinRefusal::Leaving),
+        MemberAnswer::Same,
+        MemberAnswer::State(Box::new(state())),
+        MemberAnswer::Pong { generation: Generation(1), incarnation: 2 },
+        MemberAnswer::Done,
+        MemberAnswer::Busy,
+        MemberAnswer::Keys(ring),
+    ];
+    golden.check_enum("MemberAnswer", &answers);
 }
 
 #[test]
@@ -93,7 +164,6 @@ fn membership_messages_keep_their_bytes() {
             theirs: "one".parse().unwrap(),
             yours: "other".parse().unwrap(),
         },
-        JoinRefusal::OtherProtocol { theirs: 300, yours: 301 },
         JoinRefusal::NameTaken { name: "ada".parse().unwrap(), holder, yours },
         JoinRefusal::IdInUse { node: NODE, holder, yours },
         JoinRefusal::ZoneClash {
@@ -111,6 +181,6 @@ fn membership_messages_keep_their_bytes() {
     let phases = [Phase::Joining, Phase::Returning, Phase::Active, Phase::Paused, Phase::Leaving];
     golden.check_enum("Phase", &phases);
     golden.check_enum("MemberState", &MemberState::ALL);
-    golden.check_postcard("ClusterState", &state());
+    check_requests_and_answers(&mut golden);
     golden.finish();
 }

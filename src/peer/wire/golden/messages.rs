@@ -6,9 +6,7 @@ use std::time::Duration;
 use chickadee_base::golden::{Golden, SampleNames, assert_all_variants};
 use chickadee_base::types::channel::ChannelKind;
 use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
-use chickadee_base::types::{
-    Generation, Key, NodeId, NodeStats, SlotSet, Span, Trailer, WallMillis,
-};
+use chickadee_base::types::{Generation, Key, NodeId, NodeStats, SlotSet, Span, WallMillis};
 
 use super::operations::{full_context, full_details};
 use super::transactions::{ID, lock_request};
@@ -31,8 +29,8 @@ use crate::wire::registry::{
 };
 use crate::wire::sizes::{CopySize, CopySizes};
 use crate::wire::split::{
-    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, DataState, ExclusionNotice, QuorumReport,
-    Rival, Severity, Voter, VoterReport,
+    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, QuorumReport, Rival,
+    Severity, Voter, VoterReport,
 };
 use crate::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::wire::transaction::{Round, SlotRequest, SlotResponse, TransactionId};
@@ -133,7 +131,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
             marks: Args::Borrowed(&[b"1-2", b"ggroup"]),
         }),
         Request::Leave(slot(308), TICKET),
-        Request::Round(round(), Trailer(None)),
+        Request::Round(round(), Some(300)),
         Request::WaitForLock { id: ID, slot: slot(391), request: lock_request() },
         Request::Collect(392),
         Request::Failover(slot(393)),
@@ -193,15 +191,7 @@ fn a_compressed_payload_keeps_its_meaning() {
     assert_eq!(decompress(compressed).unwrap(), b"ababababababcdefg");
 }
 
-/// Checks that a retired variant without fields keeps the position that its released line has.
-fn check_retired(golden: &mut Golden, name: &str, encoded: &[u8]) -> Vec<u8> {
-    let released = golden.stored(name);
-    assert_eq!(Some(encoded), released.get(..1), "{name}");
-    released
-}
-
-#[test]
-fn the_quorum_report_follows_the_released_bytes_of_a_report() {
+fn quorum_report() -> QuorumReport {
     let ids = || (7..).map(NodeId);
     let voters = VoterReport {
         revision: 5,
@@ -210,24 +200,7 @@ fn the_quorum_report_follows_the_released_bytes_of_a_report() {
         absent: ids().zip([Voter::Counted, Voter::Stopped, Voter::Discounted]).collect(),
         rivals: ids().zip([Rival::Outnumbered, Rival::GivenUp]).collect(),
     };
-    let data = DataState::CompleteSince(WallMillis(9));
-    let report = QuorumReport {
-        voters,
-        gaps: Vec::new(),
-        has_gaps: true,
-        is_restoring: false,
-        data,
-        late_members: Trailer(None),
-    };
-    let mut extras = report_extras();
-    extras.stats.more.0.get_or_insert_default();
-    let released = Response::Unchanged(extras.clone()).encode();
-    let grown =
-        Response::Unchanged(ReportExtras { quorum_report: Trailer(Some(report.into())), ..extras });
-    let trailer = [0xe1, 5, 6, 1, 3, 7, 0, 8, 1, 9, 2, 2, 7, 0, 8, 1, 0, 1, 0, 2, 9];
-    let bytes = [&released[..], &trailer].concat();
-    assert_eq!(grown.encode(), bytes);
-    assert_eq!(Response::decode(bytes.leak()), Some(grown));
+    QuorumReport { voters, late_members: BTreeMap::new() }
 }
 
 fn compare_request() -> Request<'static> {
@@ -255,19 +228,18 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         Request::SlotReport {
             known: Some((Generation(310), 311)),
             heard: u64::MAX - 1,
-            notice: Trailer(None),
+            notice: None,
         },
-        Request::SlotReport { known: None, heard: 312, notice: Trailer(None) },
-        Request::SlotReport { known: None, heard: 312, notice: Trailer(Some(RoundNotice::Alarm)) },
+        Request::SlotReport { known: None, heard: 312, notice: None },
+        Request::SlotReport { known: None, heard: 312, notice: Some(RoundNotice::Alarm) },
         Request::SlotReport {
             known: None,
             heard: 312,
-            notice: Trailer(Some(RoundNotice::Stats(Box::new(NodeStats {
+            notice: Some(RoundNotice::Stats(Box::new(NodeStats {
                 keys: 7,
                 ..NodeStats::default()
-            })))),
+            }))),
         },
-        Request::Handover { slots: slots(30) },
         Request::HandoverWithEvents { slots: slots(30), paused_at: WallMillis(420) },
         Request::Clients(ClientRequest::List(vec!["id".into(), "1".into()])),
         Request::Clients(ClientRequest::Kill(vec!["id".into(), "2".into()])),
@@ -293,7 +265,6 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         },
         Request::Digests { slots: slots(40) },
         compare_request(),
-        Request::List { slot: slot(313), from: 314 },
         Request::Fetch { slot: slot(315), hashes: vec![316, u64::MAX] },
         Request::Member(MemberRequest::PushPull { fingerprint: 317 }),
         Request::Present,
@@ -345,7 +316,6 @@ fn requests_keep_their_bytes() {
         assert_eq!(Request::decode(pinned.clone().leak()).as_ref(), Some(&request));
         all.push(pinned);
     }
-    all.push(check_retired(&mut golden, "Request.Restore", &Request::Restore.encode()));
     assert_all_variants::<Request<'_>>(&all);
     golden
         .check_enum("ChannelKind", &[ChannelKind::Plain, ChannelKind::Pattern, ChannelKind::Shard]);
@@ -390,7 +360,7 @@ fn report_extras() -> ReportExtras {
         lost: 345,
         databases: vec![(db(1), 346, 347), (db(15), 348, 349)],
         last,
-        more: Trailer(None),
+        more: BTreeMap::new(),
     };
     ReportExtras {
         wall: WallMillis(1_795_000_000_002),
@@ -398,7 +368,7 @@ fn report_extras() -> ReportExtras {
         heard: vec![NODE, OTHER_NODE],
         lagging: slots(60),
         stats,
-        quorum_report: Trailer(None),
+        quorum_report: Some(Box::new(quorum_report())),
     }
 }
 
@@ -439,13 +409,13 @@ fn responses_to_clients() -> Vec<Response<'static>> {
         Response::Listeners(vec![367, 0]),
         Response::Names(names()),
         Response::Script(Some(Raw(b"return 1"))),
-        Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned(), slow: Trailer(None) }),
+        Response::Clients(ClientAnswer { count: 1, lines: "id=1".to_owned(), slow: Vec::new() }),
         Response::Clients(slow_commands()),
         Response::Losses { report: LOSS_REPORT, now: Duration::from_secs(9) },
         Response::Script(None),
         Response::Long,
         Response::Events { next, is_whole: true, events: Raw(b"events") },
-        Response::Round(vec![SlotResponse::Done, SlotResponse::Busy], Trailer(None)),
+        Response::Round(vec![SlotResponse::Done, SlotResponse::Busy], None),
         Response::Parked(394),
         Response::Forwarded(ForwardAnswer::Declined),
         Response::Registry(RegistryAnswer { entries: Some(registry_entries()), is_saved: true }),
@@ -469,7 +439,7 @@ fn slow_commands() -> ClientAnswer {
         client: "c".to_owned(),
         client_name: b"n".to_vec(),
     };
-    ClientAnswer { slow: Trailer(Some(vec![command])), ..ClientAnswer::default() }
+    ClientAnswer { slow: vec![command], ..ClientAnswer::default() }
 }
 
 fn event_handover() -> EventHandover {
@@ -501,10 +471,9 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         held: vec![Some(held), None],
         taken: slots(140),
         floors: Vec::new(),
-        remembered: Trailer(None),
+        remembered: None,
     };
     let version = chickadee_base::types::Version { term: 3, clock: 4, origin: 5 };
-    let floors = vec![(None, VERSION), (Some(db(8)), VERSION)];
     vec![
         Response::Replicated(outcomes()),
         Response::Replicated(Vec::new()),
@@ -513,9 +482,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::HandedOver(vec![handed_over]),
         Response::HandedOverWithEvents(Vec::new(), event_handover()),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
-        Response::Listed(vec![(380, VERSION, true), (381, VERSION, false)], Some(382), floors, 383),
         compare_answer(),
-        Response::Listed(Vec::new(), None, Vec::new(), 384),
         Response::Fetched(Raw(b"records")),
         Response::Member(MemberAnswer::Starter { node: NODE, first: true }),
         Response::Unsupported,
@@ -531,7 +498,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::FlushLogged(FlushLogged::Failed("a".to_owned())),
         Response::Floors(vec![SlotFloor { slot: slot(1), db: Some(db(2)), version }]),
         Response::Terms(terms.clone()),
-        Response::Terms(Terms { remembered: Trailer(Some(TERM)), ..terms }),
+        Response::Terms(Terms { remembered: Some(TERM), ..terms }),
     ]
 }
 
@@ -662,7 +629,6 @@ fn responses_keep_their_bytes() {
         assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));
         all.push(pinned);
     }
-    all.push(check_retired(&mut golden, "Response.Restored", &Response::Restored.encode()));
     assert_all_variants::<Response<'_>>(&all);
     golden.check_enum("Applied", &outcomes());
     golden.check_enum("ForwardAnswer", &forward_answers());
@@ -671,15 +637,4 @@ fn responses_keep_their_bytes() {
 
 fn round() -> Round {
     Round { id: ID, requests: vec![(slot(390), SlotRequest::Renew)] }
-}
-
-#[test]
-fn the_last_reading_follows_the_released_bytes_of_a_round() {
-    let encode = |reading| {
-        let request = Request::Round(round(), Trailer(reading));
-        [request.encode(), Response::Round(Vec::new(), Trailer(reading)).encode()]
-    };
-    for (released, grown) in encode(None).into_iter().zip(encode(Some(300))) {
-        assert_eq!(grown.strip_prefix(&*released), Some(b"\xe1\xac\x02".as_slice()));
-    }
 }

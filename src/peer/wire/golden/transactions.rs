@@ -63,7 +63,6 @@ fn the_messages_of_transactions_keep_their_bytes() {
     let value = Some(ValueHead { kind: 4, expires_at: Some(TIME), count: 409, bytes: 410, first });
     let responses = [
         SlotResponse::Done,
-        SlotResponse::Values(vec![StoredValue { version: VERSION, value }, StoredValue::default()]),
         SlotResponse::Blocks(vec![(411, "block".into())]),
         SlotResponse::Outcome { is_committed: true },
         SlotResponse::Busy,
@@ -74,7 +73,7 @@ fn the_messages_of_transactions_keep_their_bytes() {
         SlotResponse::Receipt { reply: Some(":1".into()), horizon: Duration::from_millis(2_420) },
         SlotResponse::Contended,
         SlotResponse::Granted(vec![LockedValue {
-            stored: StoredValue::default(),
+            stored: StoredValue { version: VERSION, value },
             last_change: Some(VERSION),
         }]),
     ];

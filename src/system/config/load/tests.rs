@@ -314,7 +314,7 @@ fn from_each_source(key: &str, text: &str) -> [Result<Loaded, String>; 3] {
 }
 
 fn protected(loaded: &Loaded) -> Vec<String> {
-    spelling::exact_prefixes(&loaded.config.protected_prefixes)
+    spelling::exact_prefixes(&loaded.config.memory.protect)
 }
 
 #[test]
@@ -412,6 +412,6 @@ fn an_unusual_prefix_or_path_can_be_written_and_is_shown_so_that_it_loads_again(
 #[test]
 fn a_program_cannot_protect_a_pattern_either() {
     let mut config = file("").unwrap().config;
-    config.protected_prefixes = vec!["session:*".to_owned()];
+    config.memory.protect = vec!["session:*".to_owned()];
     assert!(config.validate().is_err_and(|it| it.to_string().starts_with("memory.protect")));
 }

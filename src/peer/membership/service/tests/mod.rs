@@ -8,14 +8,21 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use chickadee_base::types::{ClusterName, Generation, NodeName, Trailer, Weight};
+use chickadee_base::types::{ClusterName, Generation, NodeName, Weight};
 use chickadee_system::runtime::clock::SimulatedClock;
 
 use super::*;
 use crate::membership::swim::{GossipKey, KeyRing, KeyRingError};
 use crate::memory::MemoryNetwork;
-use crate::wire::member::{Join, JoinRefusal, Levels};
+use crate::wire::member::{Affiliation, Attachment, Heritage, Join, JoinRefusal, Levels, Stake};
 use crate::{BulkStream, Serve, ServerAnswer};
+
+const NEW_NODE: Affiliation =
+    Affiliation { id: None, attachment: Attachment::Unattached, choice: None, is_to_seed: true };
+
+fn no_heritage(table: &MemberTable) -> Heritage {
+    Heritage { ancestry: Ancestry::default(), facts: table.facts.clone(), voters: BTreeSet::new() }
+}
 
 type Datagram = (SocketAddr, Vec<u8>);
 
@@ -491,11 +498,11 @@ async fn a_starter_refuses_a_copy_of_itself() {
         meta: NodeMeta::clone(own.meta.as_ref().unwrap()),
         formed: false,
         first: false,
-        levels: Trailer(Some(Levels::default())),
-        affiliation: Trailer(None),
-        heritage: Trailer(None),
-        names: Trailer(None),
-        stake: Trailer(None),
+        levels: Levels::default(),
+        affiliation: NEW_NODE,
+        heritage: no_heritage(&table),
+        names: HostNames::NONE,
+        stake: Stake::default(),
     };
     let caller = Caller { node: node.id, generation: own.identity.generation };
     let ask =
@@ -525,11 +532,11 @@ async fn a_node_id_at_a_second_address_is_refused() {
         meta: NodeMeta::clone(other.meta.as_ref().unwrap()),
         formed: false,
         first: false,
-        levels: Trailer(Some(Levels::default())),
-        affiliation: Trailer(None),
-        heritage: Trailer(None),
-        names: Trailer(None),
-        stake: Trailer(None),
+        levels: Levels::default(),
+        affiliation: NEW_NODE,
+        heritage: no_heritage(&table),
+        names: HostNames::NONE,
+        stake: Stake::default(),
     };
     let caller = Caller { node: nodes[1].id, generation: Generation(1) };
     let answer = nodes[0].members.serve(caller, MemberRequest::Join(Box::new(join.clone()))).await;

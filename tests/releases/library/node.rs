@@ -1,20 +1,13 @@
-//! The API for embedding a node that both builds of release 0.1.0 offer: commits cc93d0a and
-//! 83c2581.
+//! Starts, inspects and stops a node, and runs commands at it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee::clock::SystemClock;
 use chickadee::config::{Acks, AcksShortfall, GossipProfile, LogFormat, MemoryPolicy};
-use chickadee::net::Net;
-use chickadee::persist::DirectoryStorage;
-use chickadee::rng::Randomness;
 use chickadee::types::{ByteSize, MemberState, Phase, Weight};
-use chickadee::wire::hello::Protocols;
 use chickadee::{
-    Addresses, Cache, Config, Db, Error, Member, Node, NodeName, Reply, Seams, Stats, Status,
+    Addresses, Cache, Config, Db, Error, LoadError, Member, Node, NodeName, Reply, Stats, Status,
 };
 
 pub(super) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
@@ -138,19 +131,16 @@ async fn a_node_is_configured_watched_and_stopped() -> Outcome {
     let node = Node::start(config.clone()).await?;
     tokio::time::timeout(MINUTE, node.ready()).await??;
     assert_eq!(node.reasons(), Vec::<String>::new());
-    assert!(node.pulse(MINUTE).await.is_ok());
     let status: Status = node.status();
     check_status(&status, node.addresses());
     let members: Vec<Member> = node.members();
     check_member(&members[0], &status);
     assert_eq!(serde_json::from_value::<Status>(serde_json::to_value(&status)?)?, status);
     node.reload(&config)?;
-    node.note_reload(true);
-    assert!(node.metrics().contains("chickadee_config_last_reload_successful 1"));
+    assert!(node.metrics().contains("chickadee_ready 1"));
     node.cache().set("key", "value").await?;
-    assert!(!node.is_stopping() && !node.has_nothing_to_lose());
+    assert!(!node.is_stopping());
     node.shutdown().await;
-    node.told_to_stop().await;
     node.stopped().await;
     assert!(node.is_stopping());
     Ok(())
@@ -169,6 +159,12 @@ async fn keys_are_written_and_read() -> Outcome {
     assert_eq!(cache.increment("count", -3).await?, -3);
     assert!(matches!(cache.increment("bird", 1).await, Err(Error::Command(_))));
 
+    cache.set_many([("a", "1"), ("b", "2")], None).await?;
+    assert_eq!(cache.get_many(["a", "none"]).await?, [Some("1".into()), None]);
+    let failed = cache.get_or_load("c", MINUTE, || async { Err::<String, _>("down") }).await;
+    assert!(matches!(failed, Err(LoadError::Loader("down"))));
+    assert!(cache.delete("a").await? && cache.delete("b").await?);
+
     let last = Db::new(Db::COUNT - 1).ok_or("there are sixteen databases")?;
     assert_eq!((Db::all().last(), Db::default().get()), (Some(last), 0));
     assert_eq!(cache.in_database(last).get("bird").await?, None);
@@ -184,17 +180,10 @@ async fn keys_are_written_and_read() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_node_with_seams_of_its_own_is_joined_and_left() -> Outcome {
+async fn a_node_is_joined_and_left() -> Outcome {
     let (first_folder, second_folder) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let seams = Seams {
-        net: Net::Os,
-        clock: Arc::new(SystemClock::new()),
-        rng: Randomness::from_system(),
-        storage: Arc::new(DirectoryStorage::open(first_folder.path())?),
-        protocols: Protocols { oldest: 1, newest: 1 },
-    };
     let config = Config::on_loopback("ada".parse()?, first_folder.path());
-    let first = Node::start_in(config, seams).await?;
+    let first = Node::start(config).await?;
     let name: NodeName = "bob".parse()?;
     assert_eq!(name.as_str(), name.to_string());
     let mut config = Config::on_loopback(name, second_folder.path());

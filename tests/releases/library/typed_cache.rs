@@ -1,5 +1,4 @@
-//! The library API that release 0.6.0 (commit 3a20b70) offers to a program that embeds a node, and
-//! that release 0.5.0 lacks.
+//! Typed caches, locks, and the loading of settings.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -7,7 +6,7 @@ use std::time::Duration;
 use chickadee::config::ConfigError;
 use chickadee::{Bytes, Config, Db, Error, Node, TypedCache};
 
-use super::both::{Outcome, started};
+use super::node::{Outcome, started};
 
 const MINUTE: Duration = Duration::from_mins(1);
 
