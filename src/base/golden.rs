@@ -12,7 +12,7 @@
 #![expect(clippy::unwrap_used, reason = "only tests use this module")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,10 @@ impl Golden {
         let mut unchecked = BTreeMap::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let (name, hex) = line.split_once(' ').unwrap();
-            assert!(unchecked.insert(name.to_owned(), from_hex(hex)).is_none(), "{name} twice");
+            assert!(
+                unchecked.insert(name.to_owned(), hex::decode(hex).unwrap()).is_none(),
+                "{name} twice"
+            );
         }
         Self { unchecked, faults: Vec::new() }
     }
@@ -40,11 +43,11 @@ impl Golden {
     /// is no such line, records a failure for `finish` to report, and returns `encoded`.
     pub fn check(&mut self, name: &str, encoded: &[u8]) -> Vec<u8> {
         let Some(pinned) = self.unchecked.remove(name) else {
-            self.faults.push(format!("not pinned yet: {name} {}", to_hex(encoded)));
+            self.faults.push(format!("not pinned yet: {name} {}", hex::encode(encoded)));
             return encoded.to_vec();
         };
-        let was = to_hex(&pinned);
-        let is = to_hex(encoded);
+        let was = hex::encode(&pinned);
+        let is = hex::encode(encoded);
         assert!(was == is, "the released bytes of {name} changed\nwas {was}\nis  {is}");
         pinned
     }
@@ -125,18 +128,6 @@ pub fn assert_all_variants<'de, T: Deserialize<'de>>(samples: &[Vec<u8>]) {
     let variants: BTreeSet<u8> = INDEXES.iter().filter(exists).map(|[index]| *index).collect();
     let sampled: BTreeSet<u8> = samples.iter().map(|bytes| bytes[0]).collect();
     assert_eq!(sampled, variants, "each variant of {} needs a sample", std::any::type_name::<T>());
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        write!(hex, "{byte:02x}").unwrap();
-        hex
-    })
-}
-
-fn from_hex(hex: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    (0..hex.len()).step_by(2).map(byte).collect()
 }
 
 #[test]

@@ -50,13 +50,12 @@ use chickadee_peer::membership::service::Members;
 use chickadee_peer::quic::Transport;
 use chickadee_peer::wire::hello::Protocols;
 use chickadee_system::config::Config;
-use chickadee_system::metrics::Metrics;
-use chickadee_system::metrics::commands::{Durations, render};
+use chickadee_system::metrics::commands::Durations;
 use chickadee_system::metrics::striped::StripedMetrics;
+use chickadee_system::metrics::{Metrics, Readings, Series, commands, render};
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::net::Net;
 use chickadee_system::runtime::tasks::{Executor, TaskGroup};
-use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::admin::AdminSource;
 use crate::admin::status::{Addresses, Member, Status};
@@ -161,7 +160,7 @@ pub(crate) struct NodeState {
     snapshots: Arc<Snapshots>,
     node_file: NodeFileWriter,
     metrics: Metrics,
-    recorder: PrometheusHandle,
+    readings: Readings,
     striped_metrics: StripedMetrics,
     addresses: Addresses,
     address_watch: lifecycle::host_address::AddressWatch,
@@ -410,7 +409,8 @@ impl NodeState {
         reasons
     }
 
-    fn render_metrics(&self) -> String {
+    /// Returns the current values of the node's counters and gauges.
+    fn metric_series(&self) -> Vec<Series> {
         self.cluster_state.show_gauges();
         let view = self.cluster_state.view();
         let mut counts = [0usize; 4];
@@ -428,14 +428,11 @@ impl NodeState {
             hot_spots(&self.cluster_state.health_input()).iter().any(|member| member.is_self);
         gauges.hot_spot.set(if is_hot { 1.0 } else { 0.0 });
         self.striped_metrics.publish();
-        self.recorder.run_upkeep();
-        let mut text = self.recorder.render();
-        text.push_str(&self.render_commands());
-        text
+        let stats = self.server.stats();
+        self.readings.series().chain(commands::series(stats.calls(), stats.errors())).collect()
     }
 
-    /// Renders the server's command metrics as Prometheus text.
-    fn render_commands(&self) -> String {
+    fn render_metrics(&self) -> String {
         let stats = self.server.stats();
         let bounds = BUCKETS.iter().copied().map(Some).chain([None]);
         let durations = stats.durations().map(|kind| Durations {
@@ -444,6 +441,6 @@ impl NodeState {
             buckets: bounds.clone().zip(kind.buckets).collect(),
             total: kind.total,
         });
-        render(stats.calls(), stats.errors(), durations)
+        render(self.metric_series()) + &commands::render_durations(durations)
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use chickadee_base::types::{SLOTS, WallMillis};
-use time::OffsetDateTime;
 
 use super::health_input::Member;
 
@@ -55,10 +54,7 @@ pub(super) fn named(members: &[&Member]) -> String {
 /// Formats a time as RFC 3339, to the second. All sentences must use this form, because the status
 /// page and the command line search for it to reformat it.
 pub(super) fn time(at: WallMillis) -> String {
-    let seconds = i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX);
-    let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (hour, minute, second) = at.to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
+    at.rfc3339_seconds().to_string()
 }
 
 /// Formats a duration exactly, in the largest unit that divides it.

@@ -22,7 +22,7 @@ use chickadee_node::admin::status::{
 use chickadee_node::admin::{
     Actions, AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions,
 };
-use chickadee_system::metrics::Metrics;
+use chickadee_system::metrics::{Metrics, Series, render};
 use chickadee_system::runtime::tasks::{BoxFuture, Executor, TaskGroup};
 use serde_json::json;
 use tokio::sync::watch;
@@ -376,7 +376,11 @@ impl AdminSource for FakeNode {
     }
 
     fn metrics(&self) -> String {
-        Metrics::new().1.render()
+        render(self.series())
+    }
+
+    fn series(&self) -> Vec<Series> {
+        Metrics::new().1.series().collect()
     }
 
     fn facts(&self) -> Facts {

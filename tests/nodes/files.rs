@@ -146,26 +146,24 @@ fn the_checks_name_a_file_of_the_data_folder_that_cannot_be_read() {
 }
 
 #[test]
-fn files_in_utf16_are_read_and_a_secret_keeps_its_bytes() {
+fn files_in_utf16_are_read() {
     let setup = Setup::new();
     for name in "settings password users peer.pem peer.key ca.pem ca.key clients.pem".split(' ') {
         setup.write(name, utf16(&setup.read(name)));
     }
     assert_eq!(setup.run("config check settings").output, "settings are good\n");
     assert_eq!(setup.run("cert issue other --cluster c --ca . --out .").code, 0);
-    setup.write("secret", utf16(&setup.read("secret")));
-    setup.assert_warned("it is in UTF-16, and that encoding is part of the secret");
 
     let setting = format!("client.password_file={}", setup.path("password").display());
     assert_eq!(Cluster::started(1, &[&setting]).client(0).run(&["AUTH", "secret"]), ok());
 }
 
 #[test]
-fn a_certificate_that_is_skipped_is_named() {
+fn a_certificate_that_would_be_skipped_is_refused() {
     let setup = Setup::new();
     let one = setup.read("ca.pem");
     setup.write("clients.pem", one.replace("CERTIFICATE", "TRUSTED CERTIFICATE") + &one);
-    setup.assert_warned("clients.pem:1: a certificate is not used: a TRUSTED CERTIFICATE");
+    setup.assert_refused("clients.pem: has a certificate that cannot be read");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Points in time: monotonic for timers, wall for expiry and versions.
 
+use std::fmt::Display;
 use std::ops::{Add, AddAssign, Sub};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +65,23 @@ impl Sub<Duration> for Instant {
 pub struct WallMillis(pub u64);
 
 impl WallMillis {
+    /// The last time that RFC 3339 can express: the end of the year 9999.
+    const DATE_MAX: Self = Self(253_402_300_799_999);
+
+    /// Formats the time as RFC 3339, to the millisecond.
+    pub fn rfc3339_millis(self) -> impl Display {
+        humantime::format_rfc3339_millis(UNIX_EPOCH + self.since_epoch())
+    }
+
+    /// Formats the time as RFC 3339, to the second.
+    pub fn rfc3339_seconds(self) -> impl Display {
+        humantime::format_rfc3339_seconds(UNIX_EPOCH + self.since_epoch())
+    }
+
+    fn since_epoch(self) -> Duration {
+        Duration::from_millis(self.min(Self::DATE_MAX).0)
+    }
+
     /// Adds `millis`, saturating at the largest representable time.
     #[must_use]
     #[inline]

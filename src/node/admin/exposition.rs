@@ -3,11 +3,10 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
 use std::time::Duration;
 
 use chickadee_base::types::MemberState;
-use chickadee_system::metrics::{Kind, ProcessMetrics, Row, rendered};
+use chickadee_system::metrics::{Series, render, render_process, rendered};
 
 use crate::admin::AdminSource;
 use crate::admin::status::{Peer, Status};
@@ -18,25 +17,25 @@ use crate::admin::usage::PrefixMetrics;
 const NO_ZONE: &str = "none";
 
 /// Returns the body of `GET /metrics`.
-pub(crate) fn exposition(source: &dyn AdminSource, process: &ProcessMetrics) -> String {
-    let mut out = source.metrics();
-    if !out.is_empty() && !out.ends_with('\n') {
-        out.push('\n');
-    }
+pub(crate) fn exposition(source: &dyn AdminSource) -> String {
     let status = source.status();
-    let peers = one_per_name(source.peers(), &status.node.name);
-    let certificates = source.certificate_ends();
+    let mut series = node_series(&status);
     let waits = source.replication_waits();
-    let rendered =
-        StatusSeries { status: &status, peers: &peers, waits: &waits, certificates: &certificates };
-    write!(out, "{rendered}").expect("writing to a string succeeds");
-    write!(out, "{}", PrefixSeries(&source.prefix_metrics()))
-        .expect("writing to a string succeeds");
-    let settings =
-        SettingSeries { own_name: &status.node.name, differing: source.differing_settings() };
-    write!(out, "{settings}").expect("writing to a string succeeds");
-    out.push_str(&process.render());
-    out
+    for peer in one_per_name(source.peers(), &status.node.name) {
+        series.extend(peer_series(&peer, waits.get(&peer.id).copied().unwrap_or(0.0)));
+    }
+    for (used_for, end) in source.certificate_ends() {
+        series.push(rendered::CERTIFICATE_END.series(&[used_for], end));
+    }
+    for (key, names) in source.differing_settings() {
+        let mut differs = BTreeMap::from([(&status.node.name, 0.0)]);
+        differs.extend(names.iter().map(|name| (name, 1.0)));
+        for (name, value) in differs {
+            series.push(rendered::SETTING_DIFFERS.series(&[key, name], value));
+        }
+    }
+    series.extend(source.prefix_metrics().iter().flat_map(prefix_series));
+    source.metrics() + &render(series) + &render_process()
 }
 
 /// Keeps one peer of each name, because the name is the label of its series. Names can repeat: a
@@ -51,171 +50,57 @@ fn one_per_name(mut peers: Vec<Peer>, own_name: &str) -> Vec<Peer> {
     peers
 }
 
-/// A writer of the metrics that `metrics::rendered` declares.
-struct StatusSeries<'a> {
-    status: &'a Status,
-    peers: &'a [Peer],
-    waits: &'a BTreeMap<String, f64>,
-    certificates: &'a [(&'static str, f64)],
+fn node_series(status: &Status) -> Vec<Series> {
+    let node = &status.node;
+    let revision = option_env!("GIT_REVISION").unwrap_or("unknown");
+    let zone = node.zone.as_deref().unwrap_or(NO_ZONE);
+    let fence = status.fenced.as_deref();
+    vec![
+        rendered::BUILD_INFO.count(&[&node.version, revision], 1),
+        rendered::NODE_INFO.count(&[&node.name, zone, &node.protocol.to_string()], 1),
+        rendered::PLACEMENT_INFO.count(&[&status.ring.placement_id], 1),
+        rendered::FENCED.count(&[fence.unwrap_or("none")], fence.is_some().into()),
+    ]
 }
 
-impl fmt::Display for StatusSeries<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let version = self.status.node.version.as_str();
-        let revision = option_env!("GIT_REVISION").unwrap_or("unknown");
-        family(f, &rendered::BUILD_INFO, [(&[version, revision], 1.0)])?;
-        self.node(f)?;
-        let placement = self.status.ring.placement_id.as_str();
-        family(f, &rendered::PLACEMENT_INFO, [(&[placement], 1.0)])?;
-        let fence = match &self.status.fenced {
-            Some(reason) => (&[reason.as_str()], 1.0),
-            None => (&["none"], 0.0),
-        };
-        family(f, &rendered::FENCED, [fence])?;
-        self.peer_info(f)?;
-        self.states(f)?;
-        let ends: Vec<([&str; 1], f64)> =
-            self.certificates.iter().map(|(used_for, end)| ([*used_for], *end)).collect();
-        family(f, &rendered::CERTIFICATE_END, ends.iter().map(|(used_for, end)| (used_for, *end)))?;
-        let of = |value: fn(&Peer) -> Option<f64>| {
-            let series = move |peer| Some((label(peer), value(peer)?));
-            self.peers.iter().filter_map(series).collect::<Vec<_>>()
-        };
-        let up = of(|peer| Some(if peer.connected { 1.0 } else { 0.0 }));
-        family(f, &rendered::PEER_UP, up.iter().map(|(name, v)| (name, *v)))?;
-        let rtt = of(|peer| peer.rtt_seconds);
-        family(f, &rendered::PEER_RTT, rtt.iter().map(|(name, v)| (name, *v)))?;
-        #[expect(clippy::cast_precision_loss, reason = "a queue is far below 2^53 bytes")]
-        let queue = of(|peer| Some(peer.queue_bytes as f64));
-        family(f, &rendered::QUEUE_BYTES, queue.iter().map(|(name, v)| (name, *v)))?;
-        let wait = |peer: &Peer| self.waits.get(&peer.id).copied().unwrap_or(0.0);
-        let waits: Vec<_> = self.peers.iter().map(|peer| (label(peer), wait(peer))).collect();
-        family(f, &rendered::REPLICATION_WAIT, waits.iter().map(|(name, v)| (name, *v)))?;
-        let dirty = of(|peer| Some(f64::from(peer.dirty_slots)));
-        family(f, &rendered::DIRTY_SLOTS, dirty.iter().map(|(name, v)| (name, *v)))?;
-        let seen = of(|peer| Some(Duration::from_millis(peer.last_seen?.0.0).as_secs_f64()));
-        family(f, &rendered::LAST_SEEN, seen.iter().map(|(name, v)| (name, *v)))?;
-        let offset = of(|peer| peer.clock_offset_seconds);
-        family(f, &rendered::CLOCK_OFFSET, offset.iter().map(|(name, v)| (name, *v)))
+/// Returns the series of a peer, which took `wait` seconds to confirm writes.
+fn peer_series(peer: &Peer, wait: f64) -> Vec<Series> {
+    let name = peer.name.as_str();
+    let address = peer.address.map(|address| address.to_string()).unwrap_or_default();
+    let zone = peer.zone.as_deref().unwrap_or(NO_ZONE);
+    let version = peer.version.as_deref().unwrap_or_default();
+    let mut series = vec![
+        rendered::PEER_INFO.count(&[name, &address, zone, version], 1),
+        rendered::PEER_UP.count(&[name], peer.connected.into()),
+        rendered::QUEUE_BYTES.count(&[name], peer.queue_bytes),
+        rendered::REPLICATION_WAIT.series(&[name], wait),
+        rendered::DIRTY_SLOTS.count(&[name], peer.dirty_slots.into()),
+    ];
+    for state in MemberState::ALL {
+        let is_in_state = peer.state == state;
+        series.push(rendered::PEER_STATE.count(&[name, state.as_str()], is_in_state.into()));
     }
+    let last_seen = peer.last_seen.map(|at| Duration::from_millis(at.0.0).as_secs_f64());
+    for (row, value) in [
+        (rendered::PEER_RTT, peer.rtt_seconds),
+        (rendered::LAST_SEEN, last_seen),
+        (rendered::CLOCK_OFFSET, peer.clock_offset_seconds),
+    ] {
+        series.extend(value.map(|value| row.series(&[name], value)));
+    }
+    series
 }
 
-impl StatusSeries<'_> {
-    fn node(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let node = &self.status.node;
-        let zone = node.zone.as_deref().unwrap_or(NO_ZONE);
-        let protocol = node.protocol.to_string();
-        let info = [node.name.as_str(), zone, protocol.as_str()];
-        family(f, &rendered::NODE_INFO, [(&info, 1.0)])
-    }
-
-    fn peer_info(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let infos: Vec<[String; 4]> = self
-            .peers
-            .iter()
-            .map(|peer| {
-                let address = peer.address.map(|address| address.to_string());
-                let zone = peer.zone.clone().unwrap_or_else(|| NO_ZONE.to_owned());
-                [peer.name.clone(), text(&address), zone, text(&peer.version)]
-            })
-            .collect();
-        let infos: Vec<[&str; 4]> =
-            infos.iter().map(|info| info.each_ref().map(String::as_str)).collect();
-        family(f, &rendered::PEER_INFO, infos.iter().map(|info| (info, 1.0)))
-    }
-
-    fn states(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let series: Vec<([&str; 2], f64)> = self
-            .peers
-            .iter()
-            .flat_map(|peer| {
-                MemberState::ALL.map(|state| {
-                    let value = if peer.state == state { 1.0 } else { 0.0 };
-                    ([peer.name.as_str(), state.as_str()], value)
-                })
-            })
-            .collect();
-        family(f, &rendered::PEER_STATE, series.iter().map(|(labels, v)| (labels, *v)))
-    }
-}
-
-/// The series of the settings that should be equal on all nodes.
-struct SettingSeries<'a> {
-    own_name: &'a str,
-    differing: BTreeMap<&'static str, Vec<String>>,
-}
-
-impl fmt::Display for SettingSeries<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut series = BTreeMap::new();
-        for (key, names) in &self.differing {
-            series.insert([*key, self.own_name], 0.0);
-            series.extend(names.iter().map(|name| ([*key, name.as_str()], 1.0)));
-        }
-        family(f, &rendered::SETTING_DIFFERS, series.iter().map(|(labels, v)| (labels, *v)))
-    }
-}
-
-/// The series of the prefixes in `admin.metric_prefixes`.
-struct PrefixSeries<'a>(&'a [PrefixMetrics]);
-
-impl fmt::Display for PrefixSeries<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let labels: Vec<[&str; 1]> = self.0.iter().map(|it| [it.prefix.as_str()]).collect();
-        let of = |value: fn(&PrefixMetrics) -> f64| labels.iter().zip(self.0.iter().map(value));
-        family(f, &rendered::PREFIX_KEYS, of(|it| it.keys))?;
-        family(f, &rendered::PREFIX_BYTES, of(|it| it.bytes))?;
-        family(f, &rendered::PREFIX_KEYS_WITHOUT_EXPIRY, of(|it| it.keys_without_expiry))?;
-        family(f, &rendered::PREFIX_EVICTIONS, of(|it| it.evictions))?;
-        let reads: Vec<([&str; 2], f64)> = self
-            .0
-            .iter()
-            .flat_map(|it| [([&*it.prefix, "hit"], it.hits), ([&*it.prefix, "miss"], it.misses)])
-            .collect();
-        family(f, &rendered::PREFIX_READS, reads.iter().map(|(labels, v)| (labels, *v)))
-    }
-}
-
-fn label(peer: &Peer) -> [&str; 1] {
-    [peer.name.as_str()]
-}
-
-/// Writes one metric with its help text, its type and its series.
-fn family<'a, const N: usize>(
-    f: &mut fmt::Formatter<'_>,
-    row: &Row,
-    series: impl IntoIterator<Item = (&'a [&'a str; N], f64)>,
-) -> fmt::Result {
-    let mut series = series.into_iter().peekable();
-    if series.peek().is_none() {
-        return Ok(());
-    }
-    let kind = if row.kind == Kind::Counter { "counter" } else { "gauge" };
-    writeln!(f, "# HELP {} {}\n# TYPE {0} {kind}", row.name, row.help)?;
-    for (values, value) in series {
-        f.write_str(row.name)?;
-        for (place, ((name, _), text)) in row.labels.iter().zip(values).enumerate() {
-            let open = if place == 0 { '{' } else { ',' };
-            write!(f, "{open}{name}=\"{}\"", Escaped(text))?;
-        }
-        writeln!(f, "}} {value}")?;
-    }
-    writeln!(f)
-}
-
-/// A label's value with `\`, `"` and newlines escaped.
-struct Escaped<'a>(&'a str);
-
-impl fmt::Display for Escaped<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.chars().try_for_each(|c| match c {
-            '\\' => f.write_str("\\\\"),
-            '"' => f.write_str("\\\""),
-            '\n' => f.write_str("\\n"),
-            c => f.write_char(c),
-        })
-    }
+fn prefix_series(metrics: &PrefixMetrics) -> [Series; 6] {
+    let prefix = metrics.prefix.as_str();
+    [
+        rendered::PREFIX_KEYS.series(&[prefix], metrics.keys),
+        rendered::PREFIX_BYTES.series(&[prefix], metrics.bytes),
+        rendered::PREFIX_KEYS_WITHOUT_EXPIRY.series(&[prefix], metrics.keys_without_expiry),
+        rendered::PREFIX_EVICTIONS.series(&[prefix], metrics.evictions),
+        rendered::PREFIX_READS.series(&[prefix, "hit"], metrics.hits),
+        rendered::PREFIX_READS.series(&[prefix, "miss"], metrics.misses),
+    ]
 }
 
 #[cfg(test)]
@@ -228,7 +113,7 @@ mod tests {
 
     #[test]
     fn every_metric_is_described_once_and_every_line_is_read() {
-        let text = exposition(&FakeNode::default(), &ProcessMetrics::new());
+        let text = exposition(&FakeNode::default());
         let mut described = BTreeSet::new();
         for line in text.lines().filter(|line| line.starts_with("# TYPE ")) {
             let name = line.split(' ').nth(2).unwrap();
@@ -249,33 +134,12 @@ mod tests {
 
     #[test]
     fn a_peer_has_one_state_and_strange_names_are_escaped() {
-        let status = FakeNode::default().status();
-        let peers = [peer("a\"b\\c\nd")];
-        let text = StatusSeries {
-            status: &status,
-            peers: &peers,
-            waits: &BTreeMap::new(),
-            certificates: &[],
-        }
-        .to_string();
+        let text = render(peer_series(&peer("a\"b\\c\nd\\\\e\\\""), 0.0));
         let ones: Vec<&str> = text
             .lines()
             .filter(|line| line.starts_with("chickadee_peer_state") && line.ends_with(" 1"))
             .collect();
-        assert_eq!(ones, [r#"chickadee_peer_state{peer="a\"b\\c\nd",state="alive"} 1"#]);
-    }
-
-    #[test]
-    fn without_peers_there_is_no_empty_family() {
-        let status = FakeNode::default().status();
-        let text = StatusSeries {
-            status: &status,
-            peers: &[],
-            waits: &BTreeMap::new(),
-            certificates: &[],
-        }
-        .to_string();
-        assert!(!text.contains("chickadee_peer"), "{text}");
+        assert_eq!(ones, [r#"chickadee_peer_state{peer="a\"b\\c\nd\\\\e\\\"",state="alive"} 1"#]);
     }
 
     #[test]

@@ -46,6 +46,7 @@ pub use actions::Actions;
 use bytes::Bytes;
 use chickadee_base::types::Db;
 use chickadee_base::types::key_access::{AccessRefusal, KeyAccess};
+use chickadee_system::metrics::Series;
 use chickadee_system::runtime::tasks::BoxFuture;
 pub(crate) use exposition::exposition;
 pub use hosts::AllowedHosts;
@@ -133,6 +134,9 @@ pub trait AdminSource: Actions {
     /// Returns the metrics that the node records, including those of its shard threads, as
     /// Prometheus text, without the series that `exposition` adds.
     fn metrics(&self) -> String;
+
+    /// Returns the counters and gauges among [`Self::metrics`].
+    fn series(&self) -> Vec<Series>;
 
     /// Asks all members for their usage by key prefix. Separators such as `:` divide a key's name
     /// into parts, and a prefix has up to `depth` parts that are not just ids. A prefix that very

@@ -1,8 +1,8 @@
 //! The values that `chickadee stats` shows, derived from a node's metrics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use chickadee_system::metrics::Metrics;
+use chickadee_system::metrics::Series;
 use serde::{Deserialize, Serialize};
 
 /// The value of every counter and gauge in the metric catalog, keyed by the metric's name without
@@ -12,17 +12,14 @@ use serde::{Deserialize, Serialize};
 pub struct Stats(pub BTreeMap<String, f64>);
 
 impl Stats {
-    /// Parses a node's metrics. A series with labels is stored as `name_labelvalue`.
-    pub(crate) fn from_metrics(text: &str) -> Self {
-        let names: BTreeSet<&str> = Metrics::rows().map(|row| row.name).collect();
-        let mut stats = BTreeMap::new();
-        for sample in samples(text).filter(|sample| names.contains(sample.name)) {
-            let (_, short) = sample.name.split_once('_').unwrap_or(("", sample.name));
-            let labels: Vec<&str> = sample.labels.iter().map(|(_, value)| *value).collect();
-            let name = std::iter::once(short).chain(labels).collect::<Vec<_>>().join("_");
-            *stats.entry(name).or_insert(0.0) += sample.value;
-        }
-        Self(stats)
+    /// Collects a node's series. One with labels is stored as `name_labelvalue`.
+    pub(crate) fn of(series: impl IntoIterator<Item = Series>) -> Self {
+        let entry = |Series { row, mut labels, value }| {
+            let (_, name) = row.name.split_once('_').unwrap_or(("", row.name));
+            labels.insert(0, name.to_owned());
+            (labels.join("_"), value)
+        };
+        Self(series.into_iter().map(entry).collect())
     }
 }
 
@@ -37,7 +34,8 @@ pub struct Sample<'a> {
     pub value: f64,
 }
 
-/// Returns the samples of a Prometheus text, and skips all other lines.
+/// Returns the samples of a Prometheus text, and skips all other lines. `doctor` reads those of
+/// another process.
 pub fn samples(text: &str) -> impl Iterator<Item = Sample<'_>> {
     text.lines().filter(|line| !line.starts_with('#')).filter_map(sample)
 }
@@ -86,10 +84,10 @@ mod tests {
 
     #[test]
     fn stats_match_the_metrics() {
-        let (metrics, handle) = Metrics::new();
+        let (metrics, readings) = chickadee_system::metrics::Metrics::new();
         metrics.store.hits.increment(3);
         metrics.store.keys.set(7.0);
-        let stats = Stats::from_metrics(&handle.render()).0;
+        let stats = Stats::of(readings.series()).0;
         let shown = |name: &str| stats[name].to_string();
         assert_eq!(
             [shown("reads_total_hit"), shown("reads_total_miss"), shown("keys")],

@@ -8,12 +8,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::time::UNIX_EPOCH;
 
 use chickadee_base::types::{ByteSize, LevelReport, MemberState, Phase, WallMillis};
 use chickadee_overview::{SecretStatus, Verdict};
 use serde::{Deserialize, Serialize};
-use time::format_description::well_known::Rfc3339;
-use time::{OffsetDateTime, PrimitiveDateTime};
 
 /// A wall-clock time, written as RFC 3339 in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -22,13 +21,7 @@ pub struct Stamp(pub WallMillis);
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.0.0) * 1_000_000);
-        let at = at.unwrap_or(PrimitiveDateTime::MAX.assume_utc());
-        let date = at.date();
-        let time = at.time();
-        write!(f, "{:04}-{:02}-{:02}T", date.year(), u8::from(date.month()), date.day())?;
-        let (hour, minute, second, milli) = time.as_hms_milli();
-        write!(f, "{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
+        self.0.rfc3339_millis().fmt(f)
     }
 }
 
@@ -39,12 +32,12 @@ impl From<Stamp> for String {
 }
 
 impl TryFrom<String> for Stamp {
-    type Error = time::error::Parse;
+    type Error = humantime::TimestampError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let at = OffsetDateTime::parse(&text, &Rfc3339)?;
-        let millis = at.unix_timestamp_nanos() / 1_000_000;
-        Ok(Self(WallMillis(u64::try_from(millis).unwrap_or(0))))
+        let since_epoch = humantime::parse_rfc3339(&text)?.duration_since(UNIX_EPOCH);
+        let millis = since_epoch.unwrap_or_default().as_millis();
+        Ok(Self(WallMillis(u64::try_from(millis).unwrap_or(u64::MAX))))
     }
 }
 

@@ -15,6 +15,7 @@ use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::quic::PeerStats;
 use chickadee_system::config::seed_address;
 use chickadee_system::config::spelling::exact_prefixes;
+use chickadee_system::metrics::Series;
 use chickadee_system::runtime::tasks::{BoxFuture, Executor};
 use chickadee_usage::Audience;
 use tokio::sync::watch;
@@ -431,6 +432,10 @@ impl AdminSource for NodeSource {
 
     fn metrics(&self) -> String {
         self.0.render_metrics()
+    }
+
+    fn series(&self) -> Vec<Series> {
+        self.0.metric_series()
     }
 
     fn usage(&self, depth: u8, shows_rare: bool) -> BoxFuture<'_, Usage> {

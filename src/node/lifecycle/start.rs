@@ -118,7 +118,7 @@ async fn start_parts(
     let secret_file = SecretFile::new(&config);
     let mut bootstrap = Bootstrap::load(config, seams)?;
     let secret_watch = SecretWatch::new(&bootstrap.secret, secret_file);
-    let (mut metrics, recorder) = Metrics::new();
+    let (mut metrics, readings) = Metrics::new();
     let striped_metrics = StripedMetrics::install(&mut metrics);
     let (files, node_file) = bootstrap.files(files, &metrics);
     let disk =
@@ -191,7 +191,7 @@ async fn start_parts(
         clock,
         files,
         node_file,
-        recorder,
+        readings,
         striped_metrics,
         addresses,
         address_watch: AddressWatch::default(),

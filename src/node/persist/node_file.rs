@@ -299,17 +299,9 @@ mod tests {
         }
     }
 
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(digit).collect()
-    }
-
-    fn digit(nibble: u8) -> char {
-        char::from_digit(nibble.into(), 16).unwrap()
-    }
-
     #[test]
     fn the_bytes_of_version_1_stay_as_they_are() {
-        assert_eq!(hex(&sample().encode(None)), GOLDEN);
+        assert_eq!(hex::encode(sample().encode(None)), GOLDEN);
     }
 
     const GOLDEN: &str = "43484b4e4f444531ef9bafcdf8acd1910180bcd9f29e344d010470726f64\
@@ -322,7 +314,7 @@ mod tests {
         let fields = &GOLDEN[16..GOLDEN.len() - 2 * CHECKSUM_BYTES];
         let bytes = file.encode(None);
         assert_eq!(
-            hex(&bytes[..bytes.len() - CHECKSUM_BYTES]),
+            hex::encode(&bytes[..bytes.len() - CHECKSUM_BYTES]),
             format!("43484b4e4f444532{fields}02")
         );
         file.write(&storage).unwrap();
@@ -342,7 +334,7 @@ mod tests {
         };
         for level in [1, 4] {
             let file = NodeFile { level, ..sample() };
-            let body = |bytes: Vec<u8>| hex(&bytes[..bytes.len() - CHECKSUM_BYTES]);
+            let body = |bytes: Vec<u8>| hex::encode(&bytes[..bytes.len() - CHECKSUM_BYTES]);
             assert_eq!(body(file.encode(Some(&owner))), body(file.encode(None)) + "e1016e0107");
             let storage = MemoryStorage::default();
             file.write_with_owner(&storage, Some(&owner)).unwrap();
@@ -360,7 +352,7 @@ mod tests {
         let owner = Owner { name: "n".parse().unwrap(), cluster: Some(ClusterId(7)), history };
         let file = NodeFile { level: 4, ..sample() };
         let bytes = file.encode(Some(&owner));
-        let body = hex(&bytes[..bytes.len() - CHECKSUM_BYTES]);
+        let body = hex::encode(&bytes[..bytes.len() - CHECKSUM_BYTES]);
         assert!(body.ends_with("04e1016e0107e1090000010506"), "{body}");
         assert_eq!(decode(&bytes).ok(), Some((file, Some(owner))));
     }

@@ -1,11 +1,11 @@
 //! The command metrics. The server counts them in its own arrays, because updating a registered
-//! counter or histogram for each series would be too slow on the command path. The arrays are
-//! rendered as text at each scrape.
+//! counter or histogram for each series would be too slow on the command path. The exporter
+//! takes no finished buckets, so this module writes the histogram's text.
 
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::metrics::{Kind, Row};
+use crate::metrics::{Kind, Row, Series};
 
 const CALLS: Row = Row {
     name: "chickadee_commands_total",
@@ -43,22 +43,20 @@ pub struct Durations {
     pub total: Duration,
 }
 
-/// Renders the counts as Prometheus text.
-pub fn render(
+/// Returns the series of the commands that have run, and of the errors.
+pub fn series(
     calls: impl Iterator<Item = (&'static str, u64)>,
     errors: impl Iterator<Item = (&'static str, u64)>,
-    durations: impl Iterator<Item = Durations>,
-) -> String {
-    let mut out = String::new();
-    head(&mut out, &CALLS, "counter");
-    for (command, count) in calls.filter(|(_, count)| *count > 0) {
-        line(&mut out, format_args!("{}{{command=\"{command}\"}} {count}", CALLS.name));
-    }
-    head(&mut out, &ERRORS, "counter");
-    for (reason, count) in errors {
-        line(&mut out, format_args!("{}{{reason=\"{reason}\"}} {count}", ERRORS.name));
-    }
-    head(&mut out, &DURATION, "histogram");
+) -> impl Iterator<Item = Series> {
+    let calls = calls.filter(|(_, count)| *count > 0);
+    let calls = calls.map(|(command, count)| CALLS.count(&[command], count));
+    calls.chain(errors.map(|(reason, count)| ERRORS.count(&[reason], count)))
+}
+
+/// Renders the histogram as Prometheus text.
+pub fn render_durations(durations: impl Iterator<Item = Durations>) -> String {
+    let Row { name, help, .. } = DURATION;
+    let mut out = format!("# HELP {name} {help}\n# TYPE {name} histogram\n");
     for kind in durations {
         histogram(&mut out, &kind);
     }
@@ -80,11 +78,6 @@ fn histogram(out: &mut String, kind: &Durations) {
     let total = kind.total.as_secs_f64();
     line(out, format_args!("{}_sum{{{labels}}} {total}", DURATION.name));
     line(out, format_args!("{}_count{{{labels}}} {below}", DURATION.name));
-}
-
-fn head(out: &mut String, row: &Row, kind: &str) {
-    line(out, format_args!("# HELP {} {}", row.name, row.help));
-    line(out, format_args!("# TYPE {} {kind}", row.name));
 }
 
 fn line(out: &mut String, text: std::fmt::Arguments<'_>) {

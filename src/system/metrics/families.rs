@@ -3,9 +3,8 @@
 
 use chickadee_base::types::MemberState;
 use metrics::{Counter, Gauge};
-use metrics_exporter_prometheus::PrometheusRecorder;
 
-use crate::metrics::{Handle, Kind, Row};
+use crate::metrics::{Kind, Readings, Row};
 
 macro_rules! kind {
     (Counter) => {
@@ -51,10 +50,10 @@ macro_rules! family {
                 Self { $($($field: $kind::noop(),)+)+ }
             }
 
-            pub(super) fn register(recorder: &PrometheusRecorder) -> Self {
+            pub(super) fn register(readings: &mut Readings) -> Self {
                 let mut rows = Self::ROWS.iter();
                 let mut next = || rows.next().expect("a family has one row for each field");
-                Self { $($($field: $kind::registered(recorder, next()),)+)+ }
+                Self { $($($field: $kind::from_arc(readings.register(next())),)+)+ }
             }
         }
     };

@@ -2,7 +2,7 @@
 //!
 //! A *handle* is the `Counter` or `Gauge` through which code updates one series. Each part of a
 //! node holds a struct of handles, so recording a value takes one line. Each node has its own
-//! recorder, so that several nodes can run in one process.
+//! values, so that several nodes can run in one process.
 //!
 //! | file | metrics |
 //! |---|---|
@@ -11,20 +11,25 @@
 //! | `commands` | those of commands, which the server counts in its own arrays, without handles |
 //! | `rendered` | those that `admin` renders at each scrape, such as the series of each peer |
 //! | `process` | those of the whole process |
+//! | `series` | the values of a scrape, and their text |
 
 pub mod commands;
 mod families;
 mod process;
 pub mod rendered;
+mod series;
 pub mod striped;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use families::{
     ClusterMetrics, GossipMetrics, LibraryMetrics, ServerMetrics, StoreMetrics, TransactionMetrics,
     TransportMetrics, ViewMetrics,
 };
-use metrics::{Counter, Gauge, Key, KeyName, Level, Metadata, Recorder, SharedString, Unit};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
-pub use process::{LogMessages, ProcessMetrics};
+use metrics::Gauge;
+pub use process::{LogMessages, render_process};
+pub use series::{Series, render};
 
 /// Converts a count to the floating-point value of a gauge. Exact up to 2^53.
 #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
@@ -97,33 +102,29 @@ impl Row {
     }
 }
 
-/// A handle that can be registered from a row.
-trait Handle: Sized {
-    fn registered(recorder: &PrometheusRecorder, row: &Row) -> Self;
-}
+/// The values behind the handles of one node.
+#[derive(Debug, Default)]
+pub struct Readings(Vec<(Row, Arc<AtomicU64>)>);
 
-const METADATA: Metadata<'static> = Metadata::new(module_path!(), Level::INFO, None);
-
-fn key(row: &Row) -> Key {
-    let labels: Vec<metrics::Label> = row.labels.iter().map(metrics::Label::from).collect();
-    Key::from_parts(row.name, labels)
-}
-
-impl Handle for Counter {
-    fn registered(recorder: &PrometheusRecorder, row: &Row) -> Self {
-        let name = KeyName::from_const_str(row.name);
-        let help = SharedString::const_str(row.help);
-        recorder.describe_counter(name, None::<Unit>, help);
-        recorder.register_counter(&key(row), &METADATA)
+impl Readings {
+    /// Returns the cell of a new series. That of a gauge has the bits of an `f64`.
+    fn register(&mut self, row: &Row) -> Arc<AtomicU64> {
+        let cell = Arc::default();
+        self.0.push((*row, Arc::clone(&cell)));
+        cell
     }
-}
 
-impl Handle for Gauge {
-    fn registered(recorder: &PrometheusRecorder, row: &Row) -> Self {
-        let name = KeyName::from_const_str(row.name);
-        let help = SharedString::const_str(row.help);
-        recorder.describe_gauge(name, None::<Unit>, help);
-        recorder.register_gauge(&key(row), &METADATA)
+    /// Returns the current values.
+    pub fn series(&self) -> impl Iterator<Item = Series> {
+        self.0.iter().map(|(row, cell)| {
+            let labels: Vec<&str> = row.labels.iter().map(|(_, value)| *value).collect();
+            let bits = cell.load(Ordering::Relaxed);
+            if row.kind == Kind::Counter {
+                row.count(&labels, bits)
+            } else {
+                row.series(&labels, f64::from_bits(bits))
+            }
+        })
     }
 }
 
@@ -150,21 +151,20 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers every metric on a new recorder. The returned `PrometheusHandle` renders them.
-    pub fn new() -> (Self, PrometheusHandle) {
-        let recorder = PrometheusBuilder::new().build_recorder();
-        let handle = recorder.handle();
+    /// Creates every handle, and the values behind them.
+    pub fn new() -> (Self, Readings) {
+        let mut readings = Readings::default();
         let metrics = Self {
-            gossip: GossipMetrics::register(&recorder),
-            view: ViewMetrics::register(&recorder),
-            store: StoreMetrics::register(&recorder),
-            server: ServerMetrics::register(&recorder),
-            library: LibraryMetrics::register(&recorder),
-            cluster: ClusterMetrics::register(&recorder),
-            transactions: TransactionMetrics::register(&recorder),
-            transport: TransportMetrics::register(&recorder),
+            gossip: GossipMetrics::register(&mut readings),
+            view: ViewMetrics::register(&mut readings),
+            store: StoreMetrics::register(&mut readings),
+            server: ServerMetrics::register(&mut readings),
+            library: LibraryMetrics::register(&mut readings),
+            cluster: ClusterMetrics::register(&mut readings),
+            transactions: TransactionMetrics::register(&mut readings),
+            transport: TransportMetrics::register(&mut readings),
         };
-        (metrics, handle)
+        (metrics, readings)
     }
 
     /// Returns handles that discard all values.

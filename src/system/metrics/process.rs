@@ -1,13 +1,12 @@
 //! Metrics of the whole process, which may run several nodes.
 
-use std::fmt::Write;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use chickadee_base::types::WallMillis;
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+use metrics_exporter_prometheus::PrometheusBuilder;
 
-use crate::metrics::{Kind, Row};
+use crate::metrics::{Kind, Row, Series, render};
 
 const MESSAGES: Row = Row {
     name: "chickadee_log_messages_total",
@@ -113,71 +112,45 @@ impl LogMessages {
             || age(&self.dropped_at).is_some_and(|age| age < DROP_WARNING_MILLIS)
     }
 
-    fn render(&self) -> String {
-        let mut out = String::new();
-        let Row { name, help, .. } = MESSAGES;
-        writeln!(out, "# HELP {name} {help}\n# TYPE {name} counter")
-            .expect("writing to a string succeeds");
-        for (level, counter) in
-            [("error", &self.errors), ("warn", &self.warnings), ("info", &self.infos)]
-        {
-            let count = counter.load(Ordering::Relaxed);
-            writeln!(out, "{name}{{level=\"{level}\"}} {count}")
-                .expect("writing to a string succeeds");
-        }
-        for (Row { name, help, .. }, kind, value) in
-            [(DROPPED, "counter", &self.dropped), (QUEUED, "gauge", &self.queued_bytes)]
-        {
-            let value = value.load(Ordering::Relaxed);
-            writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
-                .expect("writing to a string succeeds");
-        }
-        out
+    fn series(&self) -> [Series; 5] {
+        let read = |value: &AtomicU64| value.load(Ordering::Relaxed);
+        [
+            MESSAGES.count(&["error"], read(&self.errors)),
+            MESSAGES.count(&["warn"], read(&self.warnings)),
+            MESSAGES.count(&["info"], read(&self.infos)),
+            DROPPED.count(&[], read(&self.dropped)),
+            QUEUED.count(&[], read(&self.queued_bytes)),
+        ]
     }
 }
 
-/// The `process_*` metrics of the running process, gathered at each scrape.
-#[derive(Clone)]
-pub struct ProcessMetrics {
-    recorder: Arc<PrometheusRecorder>,
-    collector: metrics_process::Collector,
-}
-
-impl ProcessMetrics {
-    /// Creates a collector with its own recorder.
-    pub fn new() -> Self {
-        let recorder = Arc::new(PrometheusBuilder::new().build_recorder());
-        let collector = metrics_process::Collector::default();
-        metrics::with_local_recorder(&*recorder, || collector.describe());
-        Self { recorder, collector }
-    }
-
-    /// Renders the metrics as Prometheus text.
-    pub fn render(&self) -> String {
-        metrics::with_local_recorder(&*self.recorder, || self.collector.collect());
-        let mut text = self.recorder.handle().render();
-        if let Some(messages) = LogMessages::if_started() {
-            text.push_str(&messages.render());
-        }
-        text
-    }
-}
-
-impl Default for ProcessMetrics {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl std::fmt::Debug for ProcessMetrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ProcessMetrics").finish_non_exhaustive()
-    }
+/// Returns the Prometheus text of the `process_*` metrics, and of those of the log.
+pub fn render_process() -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let collector = metrics_process::Collector::default();
+    metrics::with_local_recorder(&recorder, || {
+        collector.describe();
+        collector.collect();
+    });
+    // Only a gauge of the exporter can have fractions.
+    let text = recorder.handle().render().replace("_total gauge\n", "_total counter\n");
+    text + &render(LogMessages::if_started().into_iter().flat_map(LogMessages::series))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cpu_time_is_a_counter_with_fractions() {
+        const NAME: &str = "process_cpu_seconds_total";
+        let has_fraction = |text: String| {
+            assert!(text.contains(&format!("# TYPE {NAME} counter\n")), "{text}");
+            text.lines().any(|line| line.starts_with(NAME) && line.contains('.'))
+        };
+        // The scrapes themselves take CPU time.
+        assert!((0..100_000).any(|_| has_fraction(render_process())));
+    }
 
     #[test]
     fn the_log_is_blocked_during_a_stalled_write_and_for_a_while_after_a_drop() {

@@ -1,7 +1,5 @@
-//! Series whose labels name members, builds or key prefixes. They are rendered as text at each
-//! scrape and never registered, because the metrics recorder cannot remove the series of a departed
-//! member. The metric definitions (`Row`) in this module declare only the label names; the values
-//! are filled in at each scrape.
+//! Series whose labels name members, builds or key prefixes. They have no handles. Their rows
+//! declare only the names of the labels, and each scrape fills in the values.
 
 use crate::metrics::{Kind, Row};
 

@@ -28,7 +28,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, write_hex};
+use super::secret::Secret;
 
 /// The years in which the authority and all leaves are valid.
 const VALID_YEARS: Range<i32> = 2020..2120;
@@ -78,8 +78,7 @@ fn node_uri_prefix(cluster: &ClusterName) -> String {
 
 /// Returns the first `digits` hex digits of `bytes`.
 fn hex(bytes: &[u8], digits: usize) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    write_hex(bytes, &mut text);
+    let mut text = hex::encode(bytes);
     text.truncate(digits);
     text
 }

@@ -38,7 +38,6 @@ mod expiry;
 pub mod identity;
 pub mod outgoing;
 pub mod pem;
-mod pem_layout;
 pub(crate) mod possession;
 mod rotation;
 pub(crate) mod sealed;

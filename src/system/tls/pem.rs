@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 use chickadee_base::limits::{CERTIFICATE_FILE_MAX, CERTIFICATES_MAX};
 use chickadee_base::log;
 use chickadee_base::types::WallMillis;
-use chickadee_base::types::text_file::{self, BYTE_ORDER_MARK};
-use memchr::memmem;
+use chickadee_base::types::text_file;
 use rustls::pki_types::pem::{Error as FormError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -21,7 +20,6 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 use zeroize::Zeroizing;
 
-use super::pem_layout::{PemLayout, SkippedCertificate};
 use super::secret::FORBIDDEN_MODE;
 use crate::runtime::input_file::{InputFile, ReadError};
 
@@ -101,7 +99,10 @@ pub enum PemError {
     },
 }
 
-const WITHOUT_END: &str = "a BEGIN line has no matching END line";
+const MALFORMED: &str = "is not valid PEM: BEGIN and END each need a line of their own, without \
+                         indentation, and only base64 may be between them";
+const SKIPPED: &str = "has a certificate that cannot be read: each needs the lines BEGIN CERTIFICATE \
+                       and END CERTIFICATE, without indentation";
 const VERSION_1: &str = "is an X.509 version 1 certificate, and version 3 is needed: issue it with \
                          an extension such as subjectAltName (`openssl x509 -extfile`)";
 
@@ -123,27 +124,17 @@ impl PemFile<'_> {
 
     /// Reads the certificates in the file, in order. There is at least one.
     pub(crate) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
-        let bytes = self.read(false)?;
-        let layout = PemLayout::of(&bytes);
-        if let Some(line) = layout.unclosed_begin {
-            return Err(self.at_line(Some(line), WITHOUT_END));
-        }
+        let text = self.read(false)?;
         let found: Result<Vec<_>, FormError> =
-            CertificateDer::pem_slice_iter(&bytes).take(CERTIFICATES_MAX + 1).collect();
-        let found = found.map_err(|error| self.malformed(&error, &bytes))?;
-        if let Some(SkippedCertificate { line, cause }) = layout.skipped {
-            if found.is_empty() {
-                return Err(self.at_line(Some(line), cause));
-            }
-            // The parser skips a certificate of this file. Only warn, because deployed nodes
-            // already have such files: an error would keep them from starting, and reading the
-            // certificate would make them trust an additional authority.
-            log::warn!(file = %self.path.display(), line, cause, "a certificate is not used");
-        }
+            CertificateDer::pem_slice_iter(text.as_bytes()).take(CERTIFICATES_MAX + 1).collect();
+        let found = found.map_err(|_| self.unusable(&MALFORMED))?;
+        // The parser skips what it does not recognize, which would drop an authority in silence.
+        let markers = text_file::entries(&text).filter(|(_, it)| it.contains("CERTIFICATE-----"));
         match found.len() {
+            count if count > CERTIFICATES_MAX => Err(self.too_large()),
+            count if markers.count() != 2 * count => Err(self.unusable(&SKIPPED)),
             0 => Err(self.nothing("certificate")),
-            1..=CERTIFICATES_MAX => Ok(found),
-            _ => Err(self.too_large()),
+            _ => Ok(found),
         }
     }
 
@@ -171,14 +162,14 @@ impl PemFile<'_> {
     /// Reads the private key. The file is refused if its group can write to it, or if other users
     /// have any access.
     pub(crate) fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
-        let bytes = self.read(true)?;
+        let text = self.read(true)?;
         let without_passphrase = || self.nothing("private key without a passphrase");
-        if memmem::find(&bytes, b"Proc-Type: 4,ENCRYPTED").is_some() {
+        if text.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(without_passphrase());
         }
-        PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
+        PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
             FormError::NoItemsFound => without_passphrase(),
-            other => self.malformed(&other, &bytes),
+            _ => self.unusable(&MALFORMED),
         })
     }
 
@@ -190,27 +181,6 @@ impl PemFile<'_> {
         ))
     }
 
-    fn malformed(self, error: &FormError, bytes: &[u8]) -> PemError {
-        let layout = PemLayout::of(bytes);
-        match error {
-            FormError::MissingSectionEnd { .. } => self.at_line(layout.unclosed_begin, WITHOUT_END),
-            FormError::IllegalSectionStart { .. } => {
-                self.unusable(&"a BEGIN line does not end with five dashes")
-            }
-            FormError::Base64Decode(_) => {
-                self.at_line(layout.not_base64, "the text between BEGIN and END is not base64")
-            }
-            _ => self.unusable(&"is not in PEM form"),
-        }
-    }
-
-    fn at_line(self, line: Option<usize>, cause: &str) -> PemError {
-        match line {
-            Some(line) => self.unusable(&format_args!("line {line}: {cause}")),
-            None => self.unusable(&cause),
-        }
-    }
-
     fn nothing(self, content: &'static str) -> PemError {
         PemError::Nothing { setting: self.setting, path: self.path.to_owned(), content }
     }
@@ -219,7 +189,7 @@ impl PemFile<'_> {
         PemError::TooLarge { setting: self.setting, path: self.path.to_owned() }
     }
 
-    fn read(self, secret: bool) -> Result<Zeroizing<Vec<u8>>, PemError> {
+    fn read(self, secret: bool) -> Result<Zeroizing<String>, PemError> {
         let Self { setting, path } = self;
         let file = InputFile::read(path, CERTIFICATE_FILE_MAX).map_err(|error| match error {
             ReadError::Io(source) => PemError::Read { setting, path: path.to_owned(), source },
@@ -229,33 +199,9 @@ impl PemFile<'_> {
         if secret && mode & FORBIDDEN_MODE != 0 {
             return Err(PemError::Exposed { setting, path: path.to_owned(), mode });
         }
-        // Decode UTF-16 and refuse UTF-32. Other files need not be valid UTF-8, because the text
-        // outside the BEGIN/END sections may be in any single-byte encoding.
-        let mut bytes = Zeroizing::new(if text_file::is_wide(file.bytes()) {
-            file.text().map_err(|error| self.unusable(&error))?.as_bytes().to_vec()
-        } else {
-            file.bytes().to_vec()
-        });
-        remove_byte_order_marks(&mut bytes);
-        if let line @ Some(_) = PemLayout::of(&bytes).misplaced_begin {
-            let cause = "BEGIN and END each need a line of their own, without indentation";
-            return Err(self.at_line(line, cause));
-        }
-        if matches!(**bytes, [0x30, 0x81 | 0x82, ..]) && memmem::find(&bytes, b"-----").is_none() {
-            return Err(self.unusable(&"is in DER or PKCS#12 form: convert it to PEM"));
-        }
-        Ok(bytes)
-    }
-}
-
-/// Removes byte-order marks in place, so that no second buffer holds a private key. The parser
-/// would skip the section after each mark, and a concatenated file may have many.
-fn remove_byte_order_marks(bytes: &mut Vec<u8>) {
-    let mark = BYTE_ORDER_MARK.as_bytes();
-    let mut from = 0;
-    while let Some(found) = memmem::find(&bytes[from..], mark) {
-        from += found;
-        bytes.drain(from..from + mark.len());
+        // The text between the sections may have any encoding, and a joined file many marks.
+        let text = Zeroizing::new(text_file::decode_lossy(file.bytes()));
+        Ok(Zeroizing::new(text.replace('\u{feff}', "")))
     }
 }
 
@@ -367,27 +313,20 @@ mod tests {
     fn the_error_for_a_damaged_key_names_the_cause_and_quotes_nothing() {
         let (_, key) = identity();
         let body = key.lines().nth(2).unwrap();
-        let alone = "line 1: BEGIN and END each need a line of their own, without indentation";
-        for (damaged, cause) in [
-            (key.replace('\n', " "), alone),
-            (key.replace('\n', ""), alone),
-            (key.replace('\n', "\\n"), alone),
-            (key.replacen('\n', "", 1), alone),
-            (key.replacen("-----\n", "", 1), alone),
-            (format!("  {key}"), alone),
-            (
-                key.replace("-----END PRIVATE KEY-----", ""),
-                "line 1: a BEGIN line has no matching END line",
-            ),
-            (
-                key.replace(body, &format!("{body}!")),
-                "line 3: the text between BEGIN and END is not base64",
-            ),
+        for damaged in [
+            key.replace('\n', " "),
+            key.replace('\n', ""),
+            key.replace('\n', "\\n"),
+            key.replacen('\n', "", 1),
+            key.replacen("-----\n", "", 1),
+            format!("  {key}"),
+            key.replace("-----END PRIVATE KEY-----", ""),
+            key.replace(body, &format!("{body}!")),
         ] {
             let (as_certificate, as_key) = read(&damaged);
             for error in [as_certificate.unwrap_err(), as_key.unwrap_err()] {
-                let PemError::Unusable { why, .. } = &error else { panic!("{error}") };
-                assert_eq!(why, cause);
+                let text = error.to_string();
+                assert!(text.ends_with(MALFORMED) || text.ends_with("in PEM form"), "{text}");
             }
         }
     }
@@ -399,18 +338,23 @@ mod tests {
         assert_eq!(count(format!("\u{feff}{one}\u{feff}{one}").as_bytes()), Ok(2));
         assert_eq!(count(format!("subject=a\n{one}").replace('\n', "\r\n").as_bytes()), Ok(1));
         assert_eq!(count(format!("# -----BEGIN CERTIFICATE-----\n{one}").as_bytes()), Ok(1));
-        let joined = count(format!("{}{one}", one.trim_end()).as_bytes()).unwrap_err();
-        assert!(joined.contains(&format!("line {}:", one.lines().count())), "{joined}");
         let wide = format!("\u{feff}{one}{one}");
         let wide: Vec<u8> = wide.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(count(&wide), Ok(2));
-        assert!(count(&wide[2..]).unwrap_err().contains("UTF-16"));
         assert_eq!(count(&[b"subject=Gr\xf6\xdfe\n", one.as_bytes()].concat()), Ok(1));
-        let unclosed = one.replace("-----END CERTIFICATE-----\n", "") + &one;
-        assert!(count(unclosed.as_bytes()).unwrap_err().contains("line 1: a BEGIN line has no"));
-        let trusted = one.replace("CERTIFICATE", "TRUSTED CERTIFICATE");
-        assert!(count(trusted.as_bytes()).unwrap_err().contains("line 1: a TRUSTED"));
-        assert!(count(b"\x30\x82\x01\x0a").unwrap_err().contains("DER"));
+        for first in [
+            one.trim_end().to_owned(),
+            format!("  {one}"),
+            one.replace("-----END CERTIFICATE-----\n", ""),
+            one.replace("-----BEGIN CERTIFICATE-----\n", ""),
+            one.replace("CERTIFICATE", "TRUSTED CERTIFICATE"),
+        ] {
+            let error = count(format!("{first}{one}").as_bytes()).unwrap_err();
+            assert!(error.ends_with(SKIPPED) || error.ends_with(MALFORMED), "{error}");
+        }
+        for other in [&wide[2..], b"\x30\x82\x01\x0a"] {
+            assert!(count(other).unwrap_err().ends_with("holds no certificate in PEM form"));
+        }
         assert!(read(format!("\u{feff}{key}")).1.is_ok());
     }
 }

@@ -23,9 +23,7 @@ use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::secret::{
-    DerivedKey, LastingKey, Rotation, SECRET_MIN, Secret, SecretError, from_hex, write_hex,
-};
+use super::secret::{DerivedKey, LastingKey, Rotation, SECRET_MIN, Secret, SecretError, from_hex};
 
 const MARKER: &str = "chickadee-secrets-1:";
 
@@ -49,8 +47,8 @@ impl Contents<'_> {
         let bytes = Zeroizing::new(bytes.expect("plain fields can be encoded"));
         let mut text = Zeroizing::new(String::with_capacity(FILE_MAX));
         text.push_str(MARKER);
-        write_hex(&bytes, &mut text);
-        write_hex(digest(&SHA256, &bytes).as_ref(), &mut text);
+        text.push_str(&Zeroizing::new(hex::encode(&*bytes)));
+        text.push_str(&hex::encode(digest(&SHA256, &bytes)));
         text.push('\n');
         text
     }

@@ -152,7 +152,7 @@ impl Secret {
     /// Returns a secret file with only the secret in use: hex digits and a newline.
     pub fn to_file_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(self.bytes.len() * 2 + 1));
-        write_hex(&self.bytes, &mut text);
+        text.push_str(&Zeroizing::new(hex::encode(&*self.bytes)));
         text.push('\n');
         text
     }
@@ -226,26 +226,10 @@ fn first_word(key: &DerivedKey) -> u64 {
     key.first_chunk().map_or(0, |word| u64::from_le_bytes(*word))
 }
 
-/// Appends `bytes` as lower-case hex digits.
-pub(super) fn write_hex(bytes: &[u8], text: &mut String) {
-    for byte in bytes {
-        for digit in [byte >> 4, byte & 15] {
-            text.push(char::from_digit(u32::from(digit), 16).unwrap_or('0'));
-        }
-    }
-}
-
 /// Decodes hex digits; `None` if there is anything else or an odd number of them.
 pub(super) fn from_hex(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    if text.is_empty() || !text.len().is_multiple_of(2) {
-        return None;
-    }
-    let mut bytes = Zeroizing::new(Vec::with_capacity(text.len() / 2));
-    for pair in text.chunks_exact(2) {
-        let [high, low] = pair else { return None };
-        let digit = |c: u8| char::from(c).to_digit(16).and_then(|d| u8::try_from(d).ok());
-        bytes.push(digit(*high)? << 4 | digit(*low)?);
-    }
+    let mut bytes = Zeroizing::new(vec![0; text.len() / 2]);
+    hex::decode_to_slice(text, &mut bytes).ok()?;
     Some(bytes)
 }
 
@@ -254,7 +238,6 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::tls::secret_file::incidental_bytes;
 
     fn secret() -> Secret {
         Secret::from_random([7; SECRET_MIN])
@@ -309,20 +292,8 @@ mod tests {
     /// Running clusters may have derived their keys from a file with a byte-order mark, so removing
     /// the mark would change those keys.
     #[test]
-    fn a_byte_order_mark_is_noticed_and_stays_part_of_the_secret() {
+    fn a_byte_order_mark_stays_part_of_the_secret() {
         let text = format!("\u{feff}{}", "07".repeat(SECRET_MIN));
-        assert!(incidental_bytes(text.as_bytes()).unwrap().contains("byte-order mark"));
         assert_eq!(*Secret::parse(text.as_bytes()).unwrap().bytes, text.as_bytes());
-        for (text, cause) in [
-            ("a\0b\0", "UTF-16"),
-            ("# ours\nab", "comment"),
-            ("a\r\nb", "carriage"),
-            ("'a'", "quotes"),
-        ] {
-            assert!(incidental_bytes(text.as_bytes()).unwrap().contains(cause), "{text:?}");
-        }
-        for plain in ["0707 \r\n", "YWJj\nZGVm\n", "#a"] {
-            assert_eq!(incidental_bytes(plain.as_bytes()), None, "{plain:?}");
-        }
     }
 }

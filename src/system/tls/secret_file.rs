@@ -8,8 +8,6 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use chickadee_base::log;
-use chickadee_base::types::text_file;
 use zeroize::Zeroizing;
 
 use super::rotation;
@@ -31,16 +29,6 @@ impl Secret {
         if mode & FORBIDDEN_MODE != 0 {
             return Err(SecretError::Exposed { path: path.to_owned(), mode });
         }
-        // Warn about bytes that an editor has probably added, but keep them in the secret. Removing
-        // them here would change the derived keys, so nodes that already run with this file would
-        // reject this node.
-        if let Some(cause) = incidental_bytes(file.bytes()) {
-            log::warn!(
-                file = %path.display(),
-                cause,
-                "only nodes with the very same secret file can connect"
-            );
-        }
         Self::parse(file.bytes())
     }
 
@@ -58,26 +46,5 @@ impl Secret {
             return Err(SecretError::TooShort(bytes.len()));
         }
         Ok(Self::of(&bytes))
-    }
-}
-
-/// Describes the bytes of a secret file that an editor or a shell has probably added.
-pub(super) fn incidental_bytes(contents: &[u8]) -> Option<&'static str> {
-    if text_file::is_wide(contents) {
-        return Some("it is in UTF-16, and that encoding is part of the secret");
-    }
-    let text = str::from_utf8(contents.trim_ascii()).ok()?;
-    if text.contains(text_file::BYTE_ORDER_MARK) {
-        Some("its byte-order mark is part of the secret")
-    } else if text.contains('\n') && text.lines().any(|line| line.starts_with('#')) {
-        Some("its comment is part of the secret")
-    } else if text.contains('\r') {
-        Some("the carriage returns between its lines are part of the secret")
-    } else if text.starts_with(['"', '\'']) && text.ends_with(['"', '\'']) {
-        Some("its quotes are part of the secret")
-    } else if text.lines().any(|line| text_file::hidden_character(line).is_some()) {
-        Some("an invisible character is part of the secret")
-    } else {
-        None
     }
 }

@@ -43,7 +43,6 @@ use chickadee_base::types::key_access::KeyScope;
 use chickadee_base::types::units::parse_span;
 use chickadee_base::types::{Db, SLOTS};
 use chickadee_system::config::keys;
-use chickadee_system::metrics::ProcessMetrics;
 use chickadee_system::runtime::clock::SystemClock;
 pub(super) use login::CallerAddress;
 use login::refuse_access;
@@ -60,7 +59,6 @@ use crate::limits;
 /// The state that the handlers share.
 struct RouterState {
     source: Arc<dyn AdminSource>,
-    process: ProcessMetrics,
     /// A single permit for querying all members, so that concurrent requests do not multiply the
     /// load on the cluster.
     convergence_permit: Semaphore,
@@ -79,7 +77,6 @@ type Node = State<Arc<RouterState>>;
 pub(super) fn router(source: Arc<dyn AdminSource>, allow_actions: bool) -> Router {
     let shared = Arc::new(RouterState {
         source,
-        process: ProcessMetrics::new(),
         convergence_permit: Semaphore::new(1),
         surveys: SurveyPacer::new(),
         is_socket: allow_actions,
@@ -158,7 +155,7 @@ async fn overview(State(node): Node) -> Response {
 }
 
 async fn metrics(State(node): Node) -> Response {
-    let make = || exposition(node.source.as_ref(), &node.process).into_bytes();
+    let make = || exposition(node.source.as_ref()).into_bytes();
     large(node.all_metrics.get("", &node.clock, make), "text/plain; version=0.0.4; charset=utf-8")
 }
 
@@ -195,7 +192,7 @@ async fn readyz(State(node): Node, RawQuery(query): RawQuery) -> Response {
 }
 
 async fn stats(State(node): Node) -> Json<Stats> {
-    Json(Stats::from_metrics(&node.source.metrics()))
+    Json(Stats::of(node.source.series()))
 }
 
 async fn sd(State(node): Node) -> impl IntoResponse {
@@ -320,29 +317,7 @@ impl Query {
 
 /// Decodes percent escapes such as `%41`, and `+` as a space. An invalid escape is kept as it is.
 fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, after)) = rest.split_first() {
-        let escape = after.first_chunk::<2>().and_then(|digits| {
-            let digits = std::str::from_utf8(digits).ok().filter(|it| !it.starts_with('+'))?;
-            u8::from_str_radix(digits, 16).ok()
-        });
-        match (first, escape) {
-            (b'%', Some(byte)) => {
-                decoded.push(byte);
-                rest = after.get(2..).unwrap_or_default();
-            }
-            (b'+', _) => {
-                decoded.push(b' ');
-                rest = after;
-            }
-            (byte, _) => {
-                decoded.push(byte);
-                rest = after;
-            }
-        }
-    }
-    decoded
+    percent_encoding::percent_decode_str(&text.replace('+', " ")).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::{Method, Request};
 use chickadee_base::types::{MemberState, Phase, WallMillis};
 use chickadee_overview::Verdict;
-use chickadee_system::metrics::Metrics;
+use chickadee_system::metrics::{Metrics, Series, render};
 use chickadee_system::runtime::tasks::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::service::Service;
@@ -168,7 +168,11 @@ impl AdminSource for FakeNode {
     }
 
     fn metrics(&self) -> String {
-        Metrics::new().1.render()
+        render(self.series())
+    }
+
+    fn series(&self) -> Vec<Series> {
+        Metrics::new().1.series().collect()
     }
 
     fn prefix_metrics(&self) -> Vec<PrefixMetrics> {

@@ -21,29 +21,14 @@ impl PasswordHash {
 
     /// Parses 64 lowercase hex digits, the format of ACL files.
     pub(in crate::server) fn from_hex(text: &str) -> Option<Self> {
-        let digit = |byte: u8| match byte {
-            b'0'..=b'9' => Some(byte - b'0'),
-            b'a'..=b'f' => Some(byte - b'a' + 10),
-            _ => None,
-        };
-        let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-        if pairs.len() != SHA256_OUTPUT_LEN || !rest.is_empty() {
-            return None;
-        }
         let mut hash = [0; SHA256_OUTPUT_LEN];
-        for (byte, [high, low]) in hash.iter_mut().zip(pairs) {
-            *byte = digit(*high)? << 4 | digit(*low)?;
-        }
-        Some(Self(hash))
+        hex::decode_to_slice(text, &mut hash).ok()?;
+        (!text.contains(char::is_uppercase)).then_some(Self(hash))
     }
 
     /// Returns the digest as 64 hex digits.
     pub(in crate::server) fn to_hex(&self) -> String {
-        use std::fmt::Write;
-        self.0.iter().fold(String::with_capacity(64), |mut text, byte| {
-            let _writing_to_a_string_works = write!(text, "{byte:02x}");
-            text
-        })
+        hex::encode(self.0)
     }
 
     /// Returns whether the digest is in `known`. Always compares all of them, in constant time.
@@ -97,32 +82,6 @@ impl Passwords {
     }
 }
 
-/// Returns the lines of a password file that might be parsed differently than their author
-/// intended: the number of each, and an explanation of how it is parsed.
-pub(in crate::server) fn ambiguous_lines(
-    text: &str,
-) -> impl Iterator<Item = (usize, &'static str)> {
-    text_file::lines(text).filter_map(|(number, line)| {
-        let word = line.trim();
-        let reading = match word.strip_prefix('#') {
-            Some(rest) if rest.starts_with(|next: char| next != '#' && !next.is_whitespace()) => {
-                "it begins with #, so it is a comment and not a password"
-            }
-            None if !word.is_empty() && word != line => {
-                "the spaces around it are part of the password"
-            }
-            None if word.starts_with(['"', '\'']) && word.ends_with(['"', '\'']) => {
-                "the quotes are part of the password"
-            }
-            None if word.starts_with("requirepass ") => "`requirepass` is part of the password",
-            None if word.contains(" # ") => "the comment behind it is part of the password",
-            Some(_) => return None,
-            None => text_file::hidden_character(line)?,
-        };
-        Some((number, reading))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -163,15 +122,6 @@ mod tests {
         assert_eq!(passwords.0, [PasswordHash::of(b"se#cret")]);
         for none in ["\u{feff}", "# only this\n", "\u{feff}# only this\n"] {
             assert_eq!(Passwords::from_lines(none).unwrap_err(), PasswordsError::Empty);
-        }
-    }
-
-    #[test]
-    fn lines_that_may_be_misread_are_reported() {
-        let text = "# a comment\n#word\nplain\r\nspaced \n \n###\n";
-        assert_eq!(ambiguous_lines(text).map(|(line, _)| line).collect::<Vec<_>>(), [2, 4]);
-        for line in ["'pw'", "requirepass pw", "pw # ours", "pw\u{200b}"] {
-            assert_eq!(ambiguous_lines(line).count(), 1, "{line:?}");
         }
     }
 }

@@ -541,27 +541,10 @@ fn unknown(name: &str, origin: &Origin) -> ConfigError {
 fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     let worst = name.chars().count() / 3 + 1;
     candidates
-        .map(|candidate| (edit_distance(name, &candidate), candidate))
+        .map(|candidate| (strsim::levenshtein(name, &candidate), candidate))
         .filter(|(edit_distance, _)| *edit_distance <= worst)
         .min()
         .map(|(_, candidate)| candidate)
-}
-
-/// Returns the Levenshtein distance between `a` and `b`.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.chars().enumerate() {
-        let mut next = vec![i + 1];
-        for (j, to) in b.iter().enumerate() {
-            let changed = row.get(j).copied().unwrap_or(0) + usize::from(from != *to);
-            let taken = row.get(j + 1).copied().unwrap_or(0) + 1;
-            let put = next.get(j).copied().unwrap_or(0) + 1;
-            next.push(changed.min(taken).min(put));
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 #[cfg(test)]

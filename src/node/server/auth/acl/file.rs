@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::limits::{ACL_FILE_MAX, USERS_MAX};
 use crate::server::auth::acl::Users;
 use crate::server::auth::acl::user::{DEFAULT, User};
-use crate::server::auth::password::{Passwords, PasswordsError, ambiguous_lines};
+use crate::server::auth::password::{Passwords, PasswordsError};
 
 /// An error in reading the users. At startup it is fatal. On a reload, the node keeps its current
 /// users.
@@ -84,10 +84,6 @@ impl Users {
         let passwords = match &config.password_file {
             Some(path) => {
                 let text = read(keys::PASSWORD_FILE, path)?;
-                for (line, reading) in ambiguous_lines(&text) {
-                    let file = path.display();
-                    log::warn!(%file, line, reading, "password file has an ambiguous line");
-                }
                 let passwords = Passwords::from_lines(&text);
                 let wrong = |source| UsersError::Passwords { path: path.clone(), source };
                 Some(passwords.map_err(wrong)?)
@@ -98,10 +94,6 @@ impl Users {
             return Ok(Self::with_passwords(passwords));
         };
         let text = read(keys::ACL_FILE, path)?;
-        for (line, reading) in ambiguous_rules(&text) {
-            let file = path.display();
-            log::warn!(%file, line, reading, "ACL file has an ambiguous line");
-        }
         let users = parse(&text).map_err(|(line, message)| UsersError::Line {
             path: path.clone(),
             line,
@@ -139,13 +131,6 @@ fn read(setting: &'static str, path: &Path) -> Result<Zeroizing<String>, UsersEr
         log::warn!(%file, mode, "a file of passwords is open to other users: run chmod 600");
     }
     file.text().map_err(|source| UsersError::Encoding { setting, path: path.to_owned(), source })
-}
-
-/// Returns the line number and the cause for each line of an ACL file that may be parsed
-/// differently from how it looks.
-pub(super) fn ambiguous_rules(text: &str) -> impl Iterator<Item = (usize, &'static str)> {
-    let lines = text_file::entries(text);
-    lines.filter_map(|(number, line)| Some((number, text_file::hidden_character(line)?)))
 }
 
 /// Parses an ACL file. The error is a line number and a message. The message never quotes the

@@ -4,7 +4,7 @@ use chickadee_base::types::Db;
 use chickadee_command::rights::AclDenial;
 use chickadee_command::table::parse::resolve;
 
-use super::file::{ambiguous_rules, parse};
+use super::file::parse;
 use super::*;
 
 fn users(text: &str) -> Users {
@@ -241,10 +241,4 @@ fn databases_are_checked_wherever_a_request_reaches_one() {
 fn rules_for_modules_change_nothing() {
     let plain = user("~* +@all -@json -FT.SEARCH -ft.config|set -get +json.get +@search");
     assert_eq!((may(&plain, "set a b"), may(&plain, "get a")), (Ok(()), Err(AclDenial::Command)));
-}
-
-#[test]
-fn a_line_that_hides_something_is_reported() {
-    let text = "# a\u{a0}b\n# users\ruser default off\nuser a on >x\u{a0}~*\nuser b\ton\r\n";
-    assert_eq!(ambiguous_rules(text).map(|(line, _)| line).collect::<Vec<_>>(), [4]);
 }
