@@ -17,7 +17,7 @@ use chickadee_command::CommandError;
 use chickadee_overview::{HealthInput, Minority};
 use chickadee_peer::membership::service::MemberTable;
 use chickadee_peer::wire::message::Request;
-use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
+use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply};
 use chickadee_peer::wire::snapshot::DecodeError;
 use chickadee_peer::wire::split::Resumption;
 use chickadee_peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
@@ -29,7 +29,7 @@ use chickadee_system::runtime::tasks::{BoxFuture, Executor, Stop};
 use crate::call::bundle::{Bundles, ReplySink};
 use crate::call::outcome::{finish, unknown_outcome};
 use crate::call::plan::Port;
-use crate::call::{CommandCall, StartResult};
+use crate::call::{CommandCall, LaterReply, ReplyPlace, StartResult};
 use crate::coordinator::lookup::KeyLookup;
 use crate::coordinator::multi::Transaction;
 use crate::coordinator::watch::WatchedKey;
@@ -1141,10 +1141,28 @@ impl ClusterHandle {
         self.services.coordinator.watch(port, db, proto, names)
     }
 
-    /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
-    /// `StartResult` says.
-    pub fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
-        self.services.dispatcher.start(call, out)
+    /// Starts a command or a script of a connection, after the requests in its backlog. The reply
+    /// is written to `reply` or delivered later, as the returned `StartResult` says.
+    #[inline]
+    pub fn start<R: LaterReply>(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        reply: ReplyPlace<'_>,
+    ) -> StartResult<R> {
+        let ReplyPlace { out, lent, details } = reply;
+        let dispatcher = &self.services.dispatcher;
+        match details {
+            Some(details) => {
+                R::of_script(dispatcher.start_script_in_order(call, context, out, details))
+            }
+            None => R::of_command(dispatcher.start_in_order(call, context, out, lent)),
+        }
+    }
+
+    /// Starts a command that comes from no connection.
+    pub fn start_standalone(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
+        self.services.dispatcher.start(call, &NO_CONTEXT, out)
     }
 
     /// Answers a lookup from this node's copy, if possible. Any thread may call this; `thread` is
@@ -1152,42 +1170,6 @@ impl ClusterHandle {
     #[doc(hidden)]
     pub fn answer_here(&self, lookup: KeyLookup<'_>, thread: &Executor, out: &mut Vec<u8>) -> bool {
         self.services.coordinator.answer_here(lookup, thread, out)
-    }
-
-    /// Like [`Self::start`], for a command with a context.
-    #[doc(hidden)]
-    pub fn start_with(
-        &self,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        self.services.dispatcher.start_in_order(call, context, out, None)
-    }
-
-    /// Like [`Self::start_with`], for a `GET` that may borrow its value.
-    #[doc(hidden)]
-    pub fn start_get(
-        &self,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-        lent: &mut Option<Bytes>,
-    ) -> StartResult {
-        self.services.dispatcher.start_in_order(call, context, out, Some(lent))
-    }
-
-    /// Starts `EVAL`, `EVALSHA`, `FCALL`, or one of their read-only variants. If the reply is
-    /// appended to `out`, its details are stored in `details`.
-    #[doc(hidden)]
-    pub fn start_script(
-        &self,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-        details: &mut ReplyDetails,
-    ) -> StartResult<OperationReply> {
-        self.services.dispatcher.start_script_in_order(call, context, out, details)
     }
 
     /// Prefetches into the CPU cache the entries of commands that are about to start. `names` has
@@ -1213,18 +1195,13 @@ impl ClusterHandle {
         self.services.dispatcher.wait_for_memory(args)
     }
 
-    /// Runs a transaction, and returns the whole reply.
-    pub fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
-        self.services.dispatcher.transact(transaction)
-    }
-
-    /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
-    #[doc(hidden)]
-    pub fn transact_with(
+    /// Runs a transaction, and returns the whole reply. `contexts` has those of its commands that
+    /// have one, by position.
+    pub fn transact(
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
     ) -> BoxFuture<'static, OperationReply> {
-        self.services.dispatcher.transact_with(transaction, contexts)
+        self.services.dispatcher.transact(transaction, contexts)
     }
 }

@@ -96,7 +96,7 @@ pub enum Rule {
     /// An operation that is pipelined with a write on its slot gets a receipt.
     ChainedReceipts,
     /// A replica gets an intent only after the values that the intent changes.
-    LedgerAfterParts,
+    IntentTableAfterParts,
     /// A sync removes the deleted keys whose tombstones are gone, before the copy is in sync.
     SyncIsVerified,
     /// A replica reads only until its lease ends.
@@ -212,7 +212,7 @@ impl Rule {
         Self::LateCalls,
         Self::LostWritesStayLost,
         Self::ChainedReceipts,
-        Self::LedgerAfterParts,
+        Self::IntentTableAfterParts,
     ];
 
     /// Returns whether the rule is broken on this thread.

@@ -418,7 +418,7 @@ async fn the_eviction_watermark_in_a_snapshot_keeps_its_bytes() {
 async fn typed_operations_and_their_answers_keep_their_bytes() {
     let counted = OperationContext::plain(true);
     let traced = OperationContext { trace: Some(256), ..NO_CONTEXT.clone() };
-    let aged = OperationContext { wants_ledger_age: true, ..counted.clone() };
+    let aged = OperationContext { wants_intent_age: true, ..counted.clone() };
     let samples = [
         ("miss", &counted, "get k"),
         ("watch-missing", &counted, "watch k"),

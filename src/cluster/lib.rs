@@ -136,10 +136,10 @@ pub use call::class::RequestClass;
 pub use call::connection::{ConnectionState, LockWait, ReadScope};
 pub use call::plan::Port;
 pub use call::waves::{WavePosition, Waves, plan_waves};
-pub use call::{CommandCall, StartResult};
+pub use call::{CommandCall, LaterReply, ReplyPlace, StartResult};
 pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, PauseSpans, SlowCommand};
 pub use chickadee_peer::wire::operation::{
-    OperationContext, OperationOutcome, OperationReply, ReplyDetails, outcome_of,
+    NO_CONTEXT, OperationContext, OperationOutcome, OperationReply, ReplyDetails, outcome_of,
 };
 pub use chickadee_peer::wire::registry::MasterAssignment;
 pub use chickadee_peer::wire::users::{StoredUser, UserChange};

@@ -25,7 +25,7 @@ pub struct Placed {
     /// The member's id.
     pub node: NodeId,
     /// The member's liveness.
-    pub standing: Liveness,
+    pub liveness: Liveness,
     /// The replication link to the member; `None` for this node itself.
     pub(super) link: Option<Arc<Link>>,
     pub(super) handles: ThreadHandles,
@@ -37,7 +37,7 @@ impl Placed {
     #[inline]
     pub(super) fn is_serving_peer(&self) -> bool {
         self.is_active
-            && self.standing != Liveness::Gone
+            && self.liveness != Liveness::Gone
             && self.link.as_ref().is_some_and(|link| !link.health.is_unresponsive())
     }
 }
@@ -201,7 +201,7 @@ impl View {
             .iter()
             .map(|member| Placed {
                 node: member.node,
-                standing: table.get(member.node).map_or(Liveness::Gone, liveness_of),
+                liveness: table.get(member.node).map_or(Liveness::Gone, liveness_of),
                 link: links.get(&member.node).cloned(),
                 handles: ThreadHandles::default(),
                 is_active: table

@@ -39,7 +39,7 @@ pub trait Keyspace {
 
     /// Returns the milliseconds since a transaction over several slots last changed the slot, or
     /// `None` if none did so recently.
-    fn ledger_age(&self) -> Option<u64> {
+    fn intent_age(&self) -> Option<u64> {
         None
     }
 

@@ -80,7 +80,7 @@ pub(crate) fn has_value_only_in_an_intent_table(fixture: &str, contents: &Conten
 fn the_committed_intents_in_a_snapshot_of_every_release_are_applied() {
     let all = recorded_releases().into_iter().map(|release| format!("{release}/{FOLDER}"));
     let recorded: Vec<_> = all.filter(|fixture| fixtures(fixture).exists()).collect();
-    assert!(!recorded.is_empty(), "no snapshot with a ledger is recorded");
+    assert!(!recorded.is_empty(), "no snapshot with an intent table is recorded");
     for fixture in recorded {
         let contents = contents(&fixture);
         assert!(has_value_only_in_an_intent_table(&fixture, &contents), "{fixture}");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use chickadee_base::ring::slot_of;
-use chickadee_base::types::intent_table_key as ledger_key;
+use chickadee_base::types::intent_table_key;
 
 use crate::release::{OLDEST_LEVEL, cluster_level, fixtures};
 use crate::stored::{opened, read};
@@ -15,7 +15,7 @@ const KEY: &str = "retired";
 
 /// Returns the clock of the watermark of the key's slot, from the snapshot in a data folder.
 fn saved_watermark(data: &Path) -> Option<Vec<u8>> {
-    let key = ledger_key(slot_of(KEY.as_bytes()));
+    let key = intent_table_key(slot_of(KEY.as_bytes()));
     // The record is a tombstone of the slot's intent table, with term and origin 0.
     let before = [3, 0, 0];
     let after = [&[0; 4][..], &u32::try_from(key.len()).unwrap().to_le_bytes(), &key].concat();

@@ -58,7 +58,7 @@ enum Outcome {
     Unknown,
 }
 
-/// The outcomes that were reported to the clients. Unrelated to the ledger of a slot's intents.
+/// The outcomes that were reported to the clients.
 #[derive(Default)]
 struct Ledger {
     /// Maps the text of each entry to its outcome and the number of journals that it belongs in.

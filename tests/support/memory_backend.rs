@@ -6,30 +6,42 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot set up has failed")]
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee::config::{ClientConfig, Config, MemoryPolicy};
+use chickadee::types::Notices;
 use chickadee::types::{ByteSize, Db, MemberState, NodeName};
+use chickadee_base::resp::errors;
 use chickadee_base::resp::{Encoder, Proto};
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{Instant, NodeId, Slot, Version};
+use chickadee_cluster::{
+    Bundles, LaterReply, OperationContext, OperationReply, PendingWrite, RemoteClients, ReplyPlace,
+    ReplySink, SaveMode, UserExchange,
+};
+use chickadee_command::CommandError;
 use chickadee_command::key::scan::{Scan, keys_reply};
 use chickadee_command::table::parse;
 use chickadee_command::{
     ChannelCommand, KeyspaceCommand, MemoryKeyspace, OwnedEntries, Runs, WatchedState, execute,
     glob,
 };
+use chickadee_node::server::backend::SnapshotFacts;
 use chickadee_node::server::{
     Admission, Availability, Backend, CommandCall, DatabaseFacts, ListenerKind, Passwords, Port,
     Queued, SentinelNode, SentinelView, Server, ServerFacts, SlotRange, StartResult, Topology,
     TopologyNode, Transaction, Users, WatchedKey,
 };
+use chickadee_node::server::{ClientBucket, Masters};
 use chickadee_pubsub::Channels;
 use chickadee_store::{Access, KeyPlace};
+use chickadee_system::config::tunables;
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::clock::{SharedClock, SystemClock};
 use chickadee_system::runtime::net::Net;
@@ -83,7 +95,7 @@ impl Memory {
 
     fn run_over_keyspace(&self, call: &CommandCall<'_>, reply: &mut Encoder<'_>) {
         let keys = self.keys(call.db);
-        match KeyspaceCommand::parse(call.row, call.args) {
+        match KeyspaceCommand::parse(call.spec, call.args) {
             Err(error) => error.encode(reply),
             Ok(KeyspaceCommand::Scan(scan)) => {
                 let from = usize::try_from(scan.cursor).unwrap();
@@ -117,31 +129,31 @@ fn delay_of(key: &[u8]) -> Option<Duration> {
     rest.split(':').next()?.parse().ok().map(Duration::from_millis)
 }
 
-impl Backend for Memory {
-    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
-        if call.row.runs == Runs::Nodes {
+impl Memory {
+    fn start_command(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
+        if call.spec.runs == Runs::Nodes {
             let mut reply = Encoder::new(out, call.proto);
-            match ChannelCommand::parse(call.row, call.args) {
+            match ChannelCommand::parse(call.spec, call.args) {
                 Ok(command) => self.channels.answer(&command).write(&command, &mut reply),
                 Err(error) => error.encode(&mut reply),
             }
             return StartResult::Done;
         }
-        if call.row.runs == Runs::Keyspace {
+        if call.spec.runs == Runs::Keyspace {
             self.run_over_keyspace(call, &mut Encoder::new(out, call.proto));
             return StartResult::Done;
         }
-        let key = parse::first_key(call.row, call.args);
+        let key = parse::first_key(call.spec, call.args);
         if key == Some(b"stop") {
             self.stops.fetch_add(1, Ordering::Relaxed);
         }
         let late = key.and_then(delay_of);
         let Some(late) = late else {
-            self.run(call.row, call.args, call.db, call.proto, out);
+            self.run(call.spec, call.args, call.db, call.proto, out);
             return StartResult::Done;
         };
         let memory = self.clone();
-        let spec = call.row;
+        let spec = call.spec;
         let db = call.db;
         let proto = call.proto;
         let args: Vec<Vec<u8>> = call.args.iter().map(|arg| arg.to_vec()).collect();
@@ -152,6 +164,17 @@ impl Backend for Memory {
             memory.run(spec, &args, db, proto, &mut out);
             Bytes::from(out)
         }))
+    }
+}
+
+impl Backend for Memory {
+    fn start<R: LaterReply>(
+        &self,
+        call: &CommandCall<'_>,
+        _context: &OperationContext,
+        reply: ReplyPlace<'_>,
+    ) -> StartResult<R> {
+        R::of_command(self.start_command(call, reply.out))
     }
 
     /// Notices only keys that appear or disappear, because this backend has no versions.
@@ -171,7 +194,11 @@ impl Backend for Memory {
         Box::pin(async move { Ok(seen) })
     }
 
-    fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
+    fn transact(
+        &self,
+        transaction: Transaction,
+        _contexts: BTreeMap<usize, OperationContext>,
+    ) -> BoxFuture<'static, OperationReply> {
         let Transaction { commands, watched, proto, port, reply_limit: room, .. } = transaction;
         let memory = self.clone();
         Box::pin(async move {
@@ -183,7 +210,7 @@ impl Backend for Memory {
             };
             if watched.iter().any(has_changed) {
                 Encoder::new(&mut out, proto).null_array();
-                return out.into();
+                return Bytes::from(out).into();
             }
             Encoder::new(&mut out, proto).array(commands.len());
             for command in commands {
@@ -192,20 +219,20 @@ impl Backend for Memory {
                         out.extend_from_slice(&reply);
                         continue;
                     }
-                    Queued::Command { row: spec, db, args } => (spec, db, args),
+                    Queued::Command { spec, db, args } => (spec, db, args),
                 };
                 let started = {
                     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
                     let now = memory.clock.wall();
                     let alone = CommandCall::standalone(spec, &args, &turns, now);
                     let call = CommandCall { db, proto, port, reply_limit: room, ..alone };
-                    memory.start(&call, &mut out)
+                    memory.start_command(&call, &mut out)
                 };
                 if let StartResult::Waiting(reply) = started {
                     out.extend_from_slice(&reply.await);
                 }
             }
-            out.into()
+            Bytes::from(out).into()
         })
     }
 
@@ -271,6 +298,118 @@ impl Backend for Memory {
             expired: 0,
             evicted: 0,
         }
+    }
+
+    fn poll_bundles(
+        &self,
+        _bundles: &Bundles,
+        _context: &mut Context<'_>,
+        _sink: ReplySink<'_>,
+    ) -> Poll<()> {
+        Poll::Ready(())
+    }
+
+    fn unknown_outcome(&self, _awaited: &PendingWrite, _proto: Proto) -> Option<Bytes> {
+        None
+    }
+
+    fn is_busy(&self) -> bool {
+        false
+    }
+
+    fn wait_for_memory(&self, _args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    fn user_exchange(&self) -> Option<UserExchange> {
+        None
+    }
+
+    fn remote_clients(&self) -> Option<RemoteClients> {
+        None
+    }
+
+    fn has_joined(&self) -> bool {
+        true
+    }
+
+    fn is_refusing(&self) -> bool {
+        false
+    }
+
+    fn zone(&self) -> Option<&str> {
+        None
+    }
+
+    fn database(&self, number: i64) -> Result<Db, CommandError> {
+        u8::try_from(number).ok().and_then(Db::new).ok_or(CommandError::NO_SUCH_DATABASE)
+    }
+
+    fn level(&self) -> u16 {
+        u16::MAX
+    }
+
+    fn acked_replicas(&self) -> usize {
+        0
+    }
+
+    fn set_parameters(
+        &self,
+        _port: Port,
+        values: &BTreeMap<&'static str, String>,
+    ) -> Result<BoxFuture<'static, ()>, String> {
+        if let Some(name) = values.keys().find(|name| **name != tunables::NOTICES) {
+            return Err(errors::config_set_failed(name, "it cannot be changed here"));
+        }
+        let invalid = || errors::config_set_failed(tunables::NOTICES, tunables::INVALID_NOTICES);
+        if let Some(text) = values.get(tunables::NOTICES) {
+            self.channels().set_notices(Notices::parse(text).ok_or_else(invalid)?);
+        }
+        Ok(Box::pin(async {}))
+    }
+
+    fn script_time_limit(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn save_snapshots(
+        &self,
+        _port: Port,
+        _mode: SaveMode,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async { Err("ERR this server has no snapshots".to_owned()) })
+    }
+
+    fn snapshots(&self) -> SnapshotFacts {
+        SnapshotFacts::default()
+    }
+
+    fn check_topology(&self) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
+    fn redirect(&self, _slot: Slot, _tls: bool) -> Option<Arc<str>> {
+        None
+    }
+
+    fn sentinel_masters(&self) -> Masters {
+        Masters::unassigned(self.sentinel_view())
+    }
+
+    fn confirm_masters(&self, _buckets: Vec<ClientBucket>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
+    fn node_id(&self) -> NodeId {
+        self.topology().me
     }
 }
 

@@ -24,6 +24,7 @@ use chickadee_base::resp::{Encoder, Proto};
 use chickadee_base::types::{Db, Slot, WallMillis};
 use chickadee_command::CommandSpec;
 use chickadee_peer::wire::message::SlotOperation;
+use chickadee_peer::wire::operation::{OperationReply, ReplyDetails, ReplyForm};
 use chickadee_peer::wire::raw::Args;
 use chickadee_store::KeyPlace;
 use chickadee_system::runtime::tasks::BoxFuture;
@@ -36,7 +37,7 @@ use crate::link::quorum::PendingWrite;
 #[derive(Clone, Copy)]
 pub struct CommandCall<'a> {
     /// Its entry in the command table.
-    pub row: &'static CommandSpec,
+    pub spec: &'static CommandSpec,
     /// Its name and arguments.
     pub args: &'a [&'a [u8]],
     /// The database of the connection.
@@ -51,7 +52,7 @@ pub struct CommandCall<'a> {
     /// The time at which it runs, if it runs immediately. Many commands share one clock reading.
     pub now: WallMillis,
     /// The in-flight commands of the connection.
-    pub order: &'a Arc<ConnectionState>,
+    pub connection: &'a Arc<ConnectionState>,
     /// The store location of its first key, if that was already computed.
     pub place: Option<&'a KeyPlace>,
     /// The connection's bundles for other nodes; `None` disables bundling. The caller must send
@@ -64,16 +65,21 @@ impl<'a> CommandCall<'a> {
     pub fn standalone(
         spec: &'static CommandSpec,
         args: &'a [&'a [u8]],
-        order: &'a Arc<ConnectionState>,
+        connection: &'a Arc<ConnectionState>,
         now: WallMillis,
     ) -> Self {
-        let db = Db::default();
-        let proto = Proto::Resp2;
-        let port = Port::Client;
-        let room = usize::MAX;
-        let place = None;
-        let bundles = None;
-        Self { row: spec, args, db, proto, port, reply_limit: room, now, order, place, bundles }
+        Self {
+            spec,
+            args,
+            db: Db::default(),
+            proto: Proto::Resp2,
+            port: Port::Client,
+            reply_limit: usize::MAX,
+            now,
+            connection,
+            place: None,
+            bundles: None,
+        }
     }
 
     /// Ends the command with an error reply.
@@ -106,6 +112,54 @@ pub enum StartResult<R = Bytes> {
     Bundled(BundlePosition),
 }
 
+/// The place for a reply that is ready at once.
+#[derive(Debug)]
+pub struct ReplyPlace<'a> {
+    /// The buffer to which it is appended.
+    pub out: &'a mut Vec<u8>,
+    /// The place for a large value of `GET`. If it is filled, `out` has only the value's header.
+    pub lent: Option<&'a mut Option<Bytes>>,
+    /// The place for the details of a script's reply; `None` for any other command.
+    pub details: Option<&'a mut ReplyDetails>,
+}
+
+impl<'a> From<&'a mut Vec<u8>> for ReplyPlace<'a> {
+    fn from(out: &'a mut Vec<u8>) -> Self {
+        Self { out, lent: None, details: None }
+    }
+}
+
+/// The form of a reply that arrives later: its bytes alone, or with the details of a script.
+pub trait LaterReply: ReplyForm {
+    /// Converts the result of a command.
+    fn of_command(started: StartResult) -> StartResult<Self>;
+
+    /// Converts the result of a script.
+    fn of_script(started: StartResult<OperationReply>) -> StartResult<Self>;
+}
+
+impl LaterReply for Bytes {
+    #[inline]
+    fn of_command(started: StartResult) -> StartResult {
+        started
+    }
+
+    fn of_script(started: StartResult<OperationReply>) -> StartResult {
+        started.convert()
+    }
+}
+
+impl LaterReply for OperationReply {
+    fn of_command(started: StartResult) -> StartResult<Self> {
+        started.convert()
+    }
+
+    #[inline]
+    fn of_script(started: StartResult<Self>) -> StartResult<Self> {
+        started
+    }
+}
+
 impl<R: 'static> StartResult<R> {
     /// Changes the form of a reply that arrives later.
     #[doc(hidden)]
@@ -125,7 +179,7 @@ impl<R: 'static> StartResult<R> {
 #[inline]
 pub(super) fn operation_of<'a>(call: &CommandCall<'a>, slot: Slot) -> SlotOperation<'a> {
     SlotOperation {
-        command: call.row.id.wire(),
+        command: call.spec.id.wire(),
         db: call.db,
         resp3: call.proto == Proto::Resp3,
         failover: false,

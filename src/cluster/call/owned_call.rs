@@ -24,12 +24,12 @@ pub(crate) struct OwnedCall {
 impl OwnedCall {
     pub(crate) fn of(call: &CommandCall<'_>, context: &OperationContext) -> Self {
         Self {
-            command: OwnedCommand::copy(call.row, call.db, call.args),
+            command: OwnedCommand::copy(call.spec, call.db, call.args),
             context: context.clone(),
             proto: call.proto,
             port: call.port,
             reply_limit: call.reply_limit,
-            connection: Arc::clone(call.order),
+            connection: Arc::clone(call.connection),
         }
     }
 

@@ -21,9 +21,9 @@ pub(crate) async fn run_standalone(
     start: impl FnOnce(&CommandCall<'_>, &mut Vec<u8>) -> StartResult,
 ) -> Bytes {
     let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-    let order = Arc::default();
+    let connection = Arc::default();
     let mut out = Vec::new();
-    let alone = CommandCall::standalone(spec, &args, &order, context.clock.wall());
+    let alone = CommandCall::standalone(spec, &args, &connection, context.clock.wall());
     let started = start(&CommandCall { db, proto, port, reply_limit: room, ..alone }, &mut out);
     finish(context, started, out, proto).await
 }

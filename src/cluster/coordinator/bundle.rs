@@ -57,10 +57,10 @@ impl Coordinator {
         let bundles = call.bundles?;
         let route = route?;
         let length = slot_op.part_len();
-        if !may_be_bundled(call.row) || length > BUNDLE_PART_MAX {
+        if !may_be_bundled(call.spec) || length > BUNDLE_PART_MAX {
             return None;
         }
-        let turn = call.order.join_as(slot_op.slot, Some(route), call.row.is_write());
+        let turn = call.connection.join_as(slot_op.slot, Some(route), call.spec.is_write());
         let mut gathered = lock(&bundles.0);
         let BundleList { all, next, .. } = &mut *gathered;
         let mut open = all.iter_mut().rfind(|it| it.to == route.node && it.sent.is_none());
@@ -78,7 +78,7 @@ impl Coordinator {
         if bundle.members.len() == 1 {
             bundle.members.reserve_exact(READ_AHEAD_MAX - 1);
         }
-        bundle.members.push(BundledCommand { spec: call.row, turn });
+        bundle.members.push(BundledCommand { spec: call.spec, turn });
         Some(BundlePosition { bundle: bundle.number, index: bundle.members.len() - 1 })
     }
 

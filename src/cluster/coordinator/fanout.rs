@@ -63,7 +63,7 @@ impl Coordinator {
         merge: Merge,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let parts = CommandSplitter::of(call.row, call.args);
+        let parts = CommandSplitter::of(call.spec, call.args);
         if let Some(slot) = parts.only_slot() {
             return self.route_operation(call, context, slot, out.into());
         }
@@ -72,7 +72,7 @@ impl Coordinator {
             self.send_open(earlier);
         }
         let total = parts.total();
-        let wants_ledger_age = call.row.id.has(Property::SnapshotRead) && total > 1;
+        let wants_intent_age = call.spec.id.has(Property::SnapshotRead) && total > 1;
         let nodes = self.context.view.load().placement.members().len();
         let node_share = total.min(FAN_OUT_MAX) / nodes.max(1);
         let mut fan_out = FanOut {
@@ -82,16 +82,16 @@ impl Coordinator {
             in_flight: PendingParts::default(),
             written: Vec::new(),
             node_share: node_share + node_share / 4 + 1,
-            context: OperationContext { wants_ledger_age, ..context.clone() },
-            began: wants_ledger_age.then(|| self.context.clock.now()),
+            context: OperationContext { wants_intent_age, ..context.clone() },
+            began: wants_intent_age.then(|| self.context.clock.now()),
         };
         if !context.wants_lookup {
             fan_out.merged.omit_lookups();
         }
         self.start_step(call, &mut fan_out);
         let FanOut { parts, guards, merged, in_flight, written, began, .. } = &mut fan_out;
-        let slots = parts.slots().filter(|_| !can_skip_rest(call.row, merged));
-        guards.extend(slots.map(|slot| call.order.join(slot, None)));
+        let slots = parts.slots().filter(|_| !can_skip_rest(call.spec, merged));
+        guards.extend(slots.map(|slot| call.connection.join(slot, None)));
         if in_flight.is_empty()
             && written.is_empty()
             && guards.is_empty()
@@ -110,7 +110,7 @@ impl Coordinator {
         let mut next = Vec::with_capacity(READ_AHEAD_MAX);
         let mut args = Vec::new();
         let mut reply = Vec::new();
-        while !can_skip_rest(call.row, &fan_out.merged) {
+        while !can_skip_rest(call.spec, &fan_out.merged) {
             let count = READ_AHEAD_MAX.min(FAN_OUT_MAX - fan_out.in_flight.len());
             next.clear();
             while next.len() < count
@@ -123,7 +123,7 @@ impl Coordinator {
             if next.is_empty() {
                 break;
             }
-            self.warm(next.iter().map(|(place, _)| place), Access::of(call.row.is_write()));
+            self.warm(next.iter().map(|(place, _)| place), Access::of(call.spec.is_write()));
             for (place, part) in &next {
                 fan_out.parts.select(part, call.args, &mut args);
                 let reply_limit = fan_out.merged.reply_limit();
@@ -146,11 +146,12 @@ impl Coordinator {
         fan_out: &mut FanOut,
     ) -> bool {
         let FanOut { parts, guards, merged, context, .. } = fan_out;
-        let CommandCall { row: spec, args: &[_, name], now, place, .. } = *call else {
+        let CommandCall { spec, args: &[_, name], now, place, .. } = *call else {
             return false;
         };
-        let is_unordered = || call.order.commands.predecessors(part.slot) == Predecessors::Nothing;
-        if !context.wants_ledger_age
+        let is_unordered =
+            || call.connection.commands.predecessors(part.slot) == Predecessors::Nothing;
+        if !context.wants_intent_age
             || !self.roles.hints().is_own(part.slot)
             || !guards.front().map_or_else(is_unordered, OrderGuard::is_first)
         {
@@ -158,8 +159,8 @@ impl Coordinator {
         }
         let slot_op = &operation_of(call, part.slot);
         let operation = Operation { spec, slot_op, context, now, place };
-        let has_read = self.executor.primary.read_key(operation, name, |entry, ledger_age| {
-            merged.add_ledger_age(ledger_age);
+        let has_read = self.executor.primary.read_key(operation, name, |entry, intent_age| {
+            merged.add_intent_age(intent_age);
             merged.add_entry(parts.positions(part)[0], entry);
         });
         if has_read && let Some(mut turn) = guards.pop_front() {
@@ -191,11 +192,11 @@ impl Coordinator {
                     in_flight.add_to_node(self, call, (*part, *node_share), operation);
                 } else if let Some(turn) = turn {
                     let command =
-                        self.proxied_command(&Envelope::new(call.row, slot_op, context), |_| turn);
+                        self.proxied_command(&Envelope::new(call.spec, slot_op, context), |_| turn);
                     in_flight.add_single(*part, Box::pin(command.retry(None)));
                 } else {
                     (slot_op.failover, slot_op.term) = (target.failover, target.term);
-                    let envelope = Envelope::new(call.row, slot_op, context);
+                    let envelope = Envelope::new(call.spec, slot_op, context);
                     in_flight
                         .add_single(*part, self.send_alone(call, envelope, target, before, true));
                 }
@@ -215,7 +216,7 @@ impl Coordinator {
             awaited
         };
         written.extend(awaited);
-        merged.add_ledger_age(details.ledger_age);
+        merged.add_intent_age(details.intent_age);
         merged.add_local(parts.positions(part), reply);
     }
 
@@ -229,7 +230,7 @@ impl Coordinator {
         mut turn: OrderGuard,
         reply: ReplyTo<'_>,
     ) -> Result<Option<PendingWrite>, (Target, OrderGuard)> {
-        let CommandCall { row: spec, now, place, .. } = *call;
+        let CommandCall { spec, now, place, .. } = *call;
         let target = if turn.is_first() { self.roles.route(slot) } else { Target::default() };
         if target.node != Some(self.context.options.me) {
             return Err((target, turn));
@@ -247,18 +248,18 @@ impl Coordinator {
     /// Returns whether the parts of a read may have seen only some of a transaction's writes.
     fn is_torn(&self, began: Option<Instant>, merged: &ReplyMerger) -> bool {
         began
-            .zip(merged.ledger_age())
+            .zip(merged.intent_age())
             .is_some_and(|(began, age)| may_be_torn(&self.context.clock, began, age))
     }
 
     /// Starts the remaining parts as earlier ones finish, and waits for all. If the command is a
     /// read that may have seen only some of a transaction's writes, runs it again as a transaction.
     fn end_fan_out(self: &Arc<Self>, call: &CommandCall<'_>, mut fan_out: FanOut) -> StartResult {
-        let (coordinator, CommandCall { row: spec, db, proto, port, reply_limit: room, .. }) =
+        let (coordinator, CommandCall { spec, db, proto, port, reply_limit: room, .. }) =
             (Arc::clone(self), *call);
         let has_steps = !fan_out.guards.is_empty();
         let later = (has_steps || fan_out.began.is_some()).then(|| OwnedArgs::of(call.args));
-        let mut partial = PartialReply::new(Arc::clone(call.order));
+        let mut partial = PartialReply::new(Arc::clone(call.connection));
         partial.set(fan_out.merged.bytes());
         let mut permit =
             later.as_ref().and_then(|_| self.context.transient_memory.charge(args_len(call.args)));

@@ -35,7 +35,7 @@ pub(super) struct ReplyMerger {
     bytes: usize,
     /// The lowest age of an intent table that a part has reported: the milliseconds since a
     /// transaction over several slots last changed the part's slot.
-    ledger_age: Option<u64>,
+    intent_age: Option<u64>,
     /// The hits and misses; `None` once a part has not reported its own.
     lookups: Option<Lookups>,
 }
@@ -79,14 +79,14 @@ impl ReplyMerger {
             short: Vec::new(),
             reply_limit: reply_limit.max(REPLY_LIMIT_MIN),
             bytes: 0,
-            ledger_age: None,
+            intent_age: None,
             lookups: Some(Lookups::default()),
         }
     }
 
     /// Returns the age of the youngest intent table among the slots of the parts.
-    pub(super) fn ledger_age(&self) -> Option<Duration> {
-        self.ledger_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
+    pub(super) fn intent_age(&self) -> Option<Duration> {
+        self.intent_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
     }
 
     /// Returns the bytes still available for the replies of further parts.
@@ -115,7 +115,7 @@ impl ReplyMerger {
 
     /// Like [`Self::add`], for a reply that may report the age of its slot's intent table.
     pub(super) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
-        self.add_ledger_age(reply.details.ledger_age);
+        self.add_intent_age(reply.details.intent_age);
         self.add(positions, reply.bytes);
     }
 
@@ -167,9 +167,9 @@ impl ReplyMerger {
 
     /// Adds the age of the intent table of a part's slot.
     #[inline]
-    pub(super) fn add_ledger_age(&mut self, age: Option<u64>) {
+    pub(super) fn add_intent_age(&mut self, age: Option<u64>) {
         if let Some(age) = age {
-            self.ledger_age = Some(self.ledger_age.map_or(age, |other| other.min(age)));
+            self.intent_age = Some(self.intent_age.map_or(age, |other| other.min(age)));
         }
     }
 

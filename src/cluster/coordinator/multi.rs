@@ -22,7 +22,7 @@ pub enum Queued {
     /// A command that the cluster layer runs, such as a command on keys, a script or `PUBLISH`.
     Command {
         /// Its entry in the command table.
-        row: &'static CommandSpec,
+        spec: &'static CommandSpec,
         /// The database that was selected when it was queued.
         db: Db,
         /// Its name and arguments.
@@ -34,7 +34,7 @@ impl Queued {
     pub(crate) const fn spec(&self) -> Option<&'static CommandSpec> {
         match self {
             Self::Done(_) => None,
-            Self::Command { row: spec, .. } => Some(spec),
+            Self::Command { spec, .. } => Some(spec),
         }
     }
 }
@@ -53,7 +53,7 @@ pub struct Transaction {
     /// Bytes that the reply may have.
     pub reply_limit: usize,
     /// The connection's record of its commands in flight, which keeps them in order.
-    pub order: Arc<ConnectionState>,
+    pub connection: Arc<ConnectionState>,
 }
 
 impl Transaction {
@@ -61,7 +61,7 @@ impl Transaction {
     pub(crate) fn key_span(&self) -> KeySpan {
         let watched = KeySpan::Unbound.with_keys(self.watched.iter().map(|watched| &*watched.key));
         self.commands.iter().fold(watched, |span, command| {
-            let Queued::Command { row: spec, args, .. } = command else { return span };
+            let Queued::Command { spec, args, .. } = command else { return span };
             let args: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
             span.with_keys(keys(spec, &args))
         })

@@ -62,8 +62,8 @@ impl NodePart {
         let is_early = !self.unordered.is_empty();
         let members = &mut self.bundle.members;
         members.reserve_exact(self.unordered.len());
-        call.order.join_all(&self.unordered, call.row.is_write(), |turn| {
-            members.push(BundledCommand { spec: call.row, turn });
+        call.connection.join_all(&self.unordered, call.spec.is_write(), |turn| {
+            members.push(BundledCommand { spec: call.spec, turn });
         });
         coordinator.send_bundle(&mut self.bundle, is_early);
     }
@@ -123,7 +123,7 @@ impl PendingParts {
         key_list::put_entry(&mut node.bundle.request, slot_op);
         node.bundle.has_long_part |= length >= REFERENCED_VALUE_MIN;
         match turn {
-            Some(turn) => node.bundle.members.push(BundledCommand { spec: call.row, turn }),
+            Some(turn) => node.bundle.members.push(BundledCommand { spec: call.spec, turn }),
             None => node.unordered.push((part.slot, route)),
         }
         node.parts.push(part);

@@ -315,7 +315,7 @@ impl ProxiedCommand {
         let mut reply = OperationReply::new(OperationOutcome::Answered, reply);
         // A receipt lacks the intent table's age, so a read over several slots must assume the
         // worst.
-        reply.details.ledger_age = Some(0);
+        reply.details.intent_age = Some(0);
         // It also lacks a script's trace, which names the keys that a caching client has read.
         if Envelope::decode(&self.request)
             .is_some_and(|it| it.context.trace.is_some_and(|bytes| bytes > 0))
@@ -439,7 +439,7 @@ impl ProxiedCommand {
     /// Tries a read on the members of the replica set, except `addressee` and those that are gone.
     async fn try_replicas(&mut self, addressee: NodeId) -> Option<OperationReply> {
         let view = self.coordinator.context.view();
-        let others = view.replica_set(self.slot).filter(|it| it.standing != Liveness::Gone);
+        let others = view.replica_set(self.slot).filter(|it| it.liveness != Liveness::Gone);
         let others: Vec<NodeId> = others.map(|it| it.node).filter(|it| *it != addressee).collect();
         for node in others {
             let target = Target { node: Some(node), term: 0, failover: true };
@@ -670,16 +670,16 @@ mod tests {
         for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
             handle.state.roles.hints().set(slot, primary, 1);
             let args = [&b"get"[..], b"k"];
-            let order = Arc::default();
+            let connection = Arc::default();
             let mut out = Vec::new();
             let call = CommandCall::standalone(
                 resolve(&args).unwrap(),
                 &args,
-                &order,
+                &connection,
                 handle.state.wall(),
             );
-            order.set_watching(watches);
-            let started = handle.start(&call, &mut out);
+            connection.set_watching(watches);
+            let started = handle.start_standalone(&call, &mut out);
             let reply = handle.finish(started, out, Proto::Resp2).await;
             assert!(reply.starts_with(expected.as_bytes()), "{reply:?}");
         }
@@ -714,10 +714,10 @@ mod tests {
             let words = line.split(' ');
             let args: Vec<&[u8]> =
                 words.map(|word| if word == "_" { &key } else { word.as_bytes() }).collect();
-            let order = Arc::default();
+            let connection = Arc::default();
             let spec = resolve(&args).unwrap();
-            let call = CommandCall::standalone(spec, &args, &order, handle.state.wall());
-            let started = handle.start(&call, &mut Vec::new());
+            let call = CommandCall::standalone(spec, &args, &connection, handle.state.wall());
+            let started = handle.start_standalone(&call, &mut Vec::new());
             let reply = handle.finish(started, Vec::new(), Proto::Resp2).await;
             assert!(reply.starts_with(expected.as_bytes()), "{line}: {reply:?}");
         }
@@ -740,11 +740,15 @@ mod tests {
         let key = (0..u8::MAX).map(|byte| [byte]).find(is_theirs).unwrap();
 
         let args = [&b"incr"[..], &key];
-        let order = Arc::default();
+        let connection = Arc::default();
         let began = handle.state.context.clock.now();
-        let call =
-            CommandCall::standalone(resolve(&args).unwrap(), &args, &order, handle.state.wall());
-        let started = handle.start(&call, &mut Vec::new());
+        let call = CommandCall::standalone(
+            resolve(&args).unwrap(),
+            &args,
+            &connection,
+            handle.state.wall(),
+        );
+        let started = handle.start_standalone(&call, &mut Vec::new());
         assert_eq!(handle.finish(started, Vec::new(), Proto::Resp2).await, ":1\r\n");
         assert!(handle.state.context.clock.now() < began + FAILOVER_TIMEOUT / 2);
     }

@@ -98,17 +98,17 @@ impl Coordinator {
     ) -> Routed<T> {
         let me = self.context.options.me;
         let mut slot_op = operation_of(call, slot);
-        let spec = call.row;
+        let spec = call.spec;
         let before = if Rule::CommandOrder.is_broken() {
             Predecessors::Nothing
         } else {
-            call.order.commands.predecessors(slot)
+            call.connection.commands.predecessors(slot)
         };
         let mut target = match before {
             Predecessors::Nothing if self.roles.hints().is_own(slot) => {
                 Target { node: Some(me), ..Target::default() }
             }
-            Predecessors::Nothing if !spec.is_write() && call.order.accepts_replicas() => {
+            Predecessors::Nothing if !spec.is_write() && call.connection.accepts_replicas() => {
                 match self.read_nearby(call, context, &slot_op, reply.reborrow()) {
                     NearbyRead::Answered => return Routed::Ran(None),
                     NearbyRead::AtReplica(replica) => {
@@ -124,7 +124,7 @@ impl Coordinator {
             }
             Predecessors::MustFinish => Target::default(),
         };
-        if target.failover && !spec.is_write() && call.order.is_watching() {
+        if target.failover && !spec.is_write() && call.connection.is_watching() {
             target.failover = false;
         }
         if target.node == Some(me) {
@@ -158,7 +158,7 @@ impl Coordinator {
         slot_op: &SlotOperation<'_>,
         reply: ReplyTo<'_>,
     ) -> NearbyRead {
-        let CommandCall { row: spec, now, place, .. } = *call;
+        let CommandCall { spec, now, place, .. } = *call;
         let reader = &self.executor.replica_reader;
         let operation = Operation { spec, slot_op, context, now, place };
         if reader.read_if_leased(operation, reply) {
@@ -167,7 +167,7 @@ impl Coordinator {
         let view = self.context.view.load();
         reader.request_lease(&view, operation);
         let replica = reader.replica_in_zone(&view, spec, slot_op.slot);
-        match replica.filter(|_| call.order.expects_no_follower()) {
+        match replica.filter(|_| call.connection.expects_no_follower()) {
             Some(replica) => NearbyRead::AtReplica(replica),
             None => NearbyRead::AtPrimary(self.roles.route_in(&view, slot_op.slot)),
         }
@@ -193,9 +193,9 @@ impl Coordinator {
             self.send_open(bundles);
         }
         // The connection pipelines nothing behind a script.
-        let is_chained = (call.bundles.is_some() || call.order.has_backlog())
-            && !matches!(call.row.runs, Runs::Script | Runs::Transaction);
-        let envelope = Envelope::new(call.row, slot_op, context);
+        let is_chained = (call.bundles.is_some() || call.connection.has_backlog())
+            && !matches!(call.spec.runs, Runs::Script | Runs::Transaction);
+        let envelope = Envelope::new(call.spec, slot_op, context);
         StartResult::Waiting(self.send_alone(call, envelope, target, before, is_chained))
     }
 
@@ -209,7 +209,7 @@ impl Coordinator {
         before: Predecessors,
         is_chained: bool,
     ) -> BoxFuture<'static, R> {
-        let (spec, slot) = (call.row, envelope.slot_op.slot);
+        let (spec, slot) = (call.spec, envelope.slot_op.slot);
         let mut goes_now = before == Predecessors::Nothing;
         let needs_receipt = spec.is_write() || before != Predecessors::Nothing;
         let receiver = target.node.filter(|_| !target.failover && needs_receipt);
@@ -224,7 +224,7 @@ impl Coordinator {
             // pipelined behind another command, and none is pipelined behind it.
             let route = target.route().filter(|_| largest <= LANE_PAYLOAD_MAX);
             goes_now |= route.is_some();
-            call.order.join_as(slot, route, spec.is_write())
+            call.connection.join_as(slot, route, spec.is_write())
         });
         // A write that would request a failover is not sent from here. It goes to the retry loop,
         // which first checks that the replica to be asked answers a ping.

@@ -26,22 +26,23 @@ impl Coordinator {
             self.send_open(bundles);
         }
         let mut slots: Vec<Slot> = Vec::new();
-        if !matches!(call.row.runs, Runs::Script | Runs::Transaction) {
-            slots.extend(keys(call.row, call.args).map(slot_of));
+        if !matches!(call.spec.runs, Runs::Script | Runs::Transaction) {
+            slots.extend(keys(call.spec, call.args).map(slot_of));
         }
         slots.sort_unstable();
         slots.dedup();
-        let mut places: Vec<_> = slots.iter().map(|slot| call.order.join(*slot, None)).collect();
-        let program = Program::of(call.row, &operation_of(call, Slot::from_hash(0)), context);
+        let mut places: Vec<_> =
+            slots.iter().map(|slot| call.connection.join(*slot, None)).collect();
+        let program = Program::of(call.spec, &operation_of(call, Slot::from_hash(0)), context);
         let coordinator = Arc::clone(self);
-        let order = Arc::clone(call.order);
+        let connection = Arc::clone(call.connection);
         StartResult::Waiting(Box::pin(async move {
             for place in &places {
                 // The connection's later commands on these slots are not sent until this command
                 // has ended, so none can overtake it. `false` says that no node has run it yet.
                 place.wait_for_turn(Effect::Changes, false).await;
             }
-            let reply = coordinator.transactor.run_transaction(program, &order).await;
+            let reply = coordinator.transactor.run_transaction(program, &connection).await;
             for place in &mut places {
                 place.set_outcome(CommandOutcome::Served);
             }

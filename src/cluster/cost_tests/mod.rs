@@ -147,7 +147,7 @@ impl Cluster {
         let mut out = Vec::new();
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, handle.state.wall());
-        let started = handle.start(&call, &mut out);
+        let started = handle.start_standalone(&call, &mut out);
         handle.finish(started, out, Proto::Resp2).await
     }
 

@@ -73,7 +73,7 @@ impl Dispatcher {
         start: AttemptFn,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let until = match blocking::timeout(call.row, call.args) {
+        let until = match blocking::timeout(call.spec, call.args) {
             Ok(timeout) => timeout.map(|timeout| deadline_of(self.context.clock.now(), timeout)),
             Err(error) => {
                 error.encode(&mut Encoder::new(out, call.proto));
@@ -86,7 +86,7 @@ impl Dispatcher {
         let is_over = until.is_some_and(|until| until <= self.context.clock.now());
         // A stream's last id changes over time, so each `$` id must be replaced by the current id
         // before the first attempt.
-        let is_about_last = !is_over && !blocking::last_ids(call.row, call.args).is_empty();
+        let is_about_last = !is_over && !blocking::last_ids(call.spec, call.args).is_empty();
         if !is_split(&call) && !is_about_last {
             match start(self, &call, context, out) {
                 StartResult::Waiting(reply) => first = Some(reply),
@@ -106,7 +106,7 @@ impl Dispatcher {
                 started => return started,
             }
         }
-        call.order.reset_blocking();
+        call.connection.reset_blocking();
         let ticket = self.next_ticket();
         let owned = OwnedCall::of(&call, context);
         let blocked = BlockingCommand {
@@ -170,7 +170,7 @@ impl BlockingCommand {
     async fn reply_to(&self, spec: &'static CommandSpec, args: &[&[u8]], room: usize) -> Bytes {
         let mut out = Vec::new();
         let call = CommandCall {
-            row: spec,
+            spec,
             reply_limit: room,
             ..self.owned.call(args, &self.dispatcher.context)
         };
@@ -353,8 +353,8 @@ fn merge_stream_replies(replies: Vec<Bytes>, proto: Proto) -> Bytes {
 
 /// Returns whether the keys are in several slots and must be tried one after the other.
 fn is_split(call: &CommandCall<'_>) -> bool {
-    let slots = keys(call.row, call.args).map(slot_of);
-    call.port == Port::Client && blocking::may_split(call.row) && !are_equal(slots)
+    let slots = keys(call.spec, call.args).map(slot_of);
+    call.port == Port::Client && blocking::may_split(call.spec) && !are_equal(slots)
 }
 
 #[cfg(test)]

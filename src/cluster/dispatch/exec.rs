@@ -107,7 +107,7 @@ struct Execution {
     proto: Proto,
     port: Port,
     reply_limit: usize,
-    order: Arc<ConnectionState>,
+    connection: Arc<ConnectionState>,
     guard: BacklogGuard,
     /// Whether the earlier requests of the connection have ended.
     has_turn: bool,
@@ -126,17 +126,9 @@ struct Execution {
 }
 
 impl Dispatcher {
-    /// Runs a transaction, and returns the whole reply.
+    /// Runs a transaction, and returns the whole reply. `contexts` has those of its commands that
+    /// have one, by position.
     pub(crate) fn transact(
-        self: &Arc<Self>,
-        transaction: Transaction,
-    ) -> BoxFuture<'static, Bytes> {
-        let reply = self.transact_with(transaction, BTreeMap::new());
-        Box::pin(async move { reply.await.bytes })
-    }
-
-    /// Like [`Self::transact`], with the contexts of those commands that have one, by position.
-    pub(crate) fn transact_with(
         self: &Arc<Self>,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
@@ -151,16 +143,16 @@ impl Dispatcher {
         // which a script on the cluster port must not use. In that case each script runs alone,
         // outside any piece, and determines its slot when it runs.
         let scripts_split = confined_span == Some(KeySpan::Unbound);
-        let Transaction { commands, watched, proto, port, reply_limit, order } = transaction;
+        let Transaction { commands, watched, proto, port, reply_limit, connection } = transaction;
         let replies = commands.iter().map(|_| Bytes::new()).collect();
         let mut execution = Execution {
             dispatcher: Arc::clone(self),
             proto,
             port,
             reply_limit,
-            guard: self.join_backlog(&order, RequestClass::Program),
+            guard: self.join_backlog(&connection, RequestClass::Program),
             has_turn: false,
-            order,
+            connection,
             contexts,
             scripts_split,
             replies,
@@ -238,10 +230,10 @@ impl Execution {
             let context = self.contexts.get(&position);
             match command {
                 Queued::Done(reply) => self.replies[position] = reply,
-                Queued::Command { row: spec, db, args } if is_message(spec) && defers_messages => {
+                Queued::Command { spec, db, args } if is_message(spec) && defers_messages => {
                     piece.messages.push((position, OwnedCommand { spec, db, args }));
                 }
-                Queued::Command { row: spec, db, mut args }
+                Queued::Command { spec, db, mut args }
                     if spec.runs == Runs::Script && !self.scripts_split =>
                 {
                     match self
@@ -254,12 +246,12 @@ impl Execution {
                         Err(error) => self.replies[position] = error_reply(self.proto, error),
                     }
                 }
-                Queued::Command { row: spec, db, args } if splits(spec) => {
+                Queued::Command { spec, db, args } if splits(spec) => {
                     self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
                     self.run_alone(position, OwnedCommand { spec, db, args }).await;
                     self.has_begun = true;
                 }
-                Queued::Command { row: spec, db, args } => {
+                Queued::Command { spec, db, args } => {
                     piece.push(position, OwnedCommand { spec, db, args }, context);
                 }
             }
@@ -366,7 +358,7 @@ impl Execution {
 
     /// Runs the commands of a piece, and returns their replies as an array.
     async fn reply_of(&self, piece: &mut Piece) -> OperationReply {
-        let Self { dispatcher, proto, port, reply_limit, order, .. } = self;
+        let Self { dispatcher, proto, port, reply_limit, connection, .. } = self;
         let spec = Id::Exec.spec();
         let proto = *proto;
         let port = *port;
@@ -379,7 +371,7 @@ impl Execution {
             // A program that has to wait keeps a copy, so these arguments are freed at once.
             let args = std::mem::take(&mut piece.args);
             let args = args.borrowed();
-            let alone = CommandCall::standalone(spec, &args, order, dispatcher.context.wall());
+            let alone = CommandCall::standalone(spec, &args, connection, dispatcher.context.wall());
             let call = CommandCall { proto, port, reply_limit, ..alone };
             dispatcher.start_planned(piece.span, &call, &piece.context, out, details)
         });
@@ -390,9 +382,8 @@ impl Execution {
     async fn run_alone(&mut self, position: usize, OwnedCommand { spec, db, args }: OwnedCommand) {
         let context = self.contexts.remove(&position).unwrap_or_default();
         let context = OperationContext { trace: None, ..context };
-        let start = |call: &CommandCall<'_>, out: &mut Vec<u8>| {
-            self.dispatcher.start_with(call, &context, out)
-        };
+        let start =
+            |call: &CommandCall<'_>, out: &mut Vec<u8>| self.dispatcher.start(call, &context, out);
         let options =
             ReplyOptions { proto: self.proto, port: self.port, reply_limit: self.reply_limit };
         let mut reply =

@@ -48,15 +48,15 @@ impl Drop for BacklogGuard {
 
 #[inline]
 fn class_of(call: &CommandCall<'_>) -> RequestClass {
-    RequestClass::of(call.row, call.port, || call.args.iter().copied())
+    RequestClass::of(call.spec, call.port, || call.args.iter().copied())
 }
 
 fn span_of(call: &CommandCall<'_>) -> KeySpan {
-    KeySpan::Unbound.with_keys(keys(call.row, call.args))
+    KeySpan::Unbound.with_keys(keys(call.spec, call.args))
 }
 
 impl Dispatcher {
-    /// Like [`Self::start_with`], after the requests in the connection's backlog. A `GET` may
+    /// Like [`Self::start`], after the requests in the connection's backlog. A `GET` may
     /// borrow its value: see [`ReplyTo::lent`].
     #[inline]
     pub(crate) fn start_in_order(
@@ -68,8 +68,8 @@ impl Dispatcher {
     ) -> StartResult {
         // `GET` and `SET` need no plan, and usually no admission.
         if let [_, name, ..] = call.args
-            && call.row.id.has(Property::Plain)
-            && !call.order.has_backlog()
+            && call.spec.id.has(Property::Plain)
+            && !call.connection.has_backlog()
             && !self.is_busy()
         {
             let slot = slot_of_only_key(call, name);
@@ -78,12 +78,12 @@ impl Dispatcher {
         }
         // A command under key locks opens the backlog before it starts, so it can lead a group
         // commit.
-        let is_locked = call.row.runs == Runs::Slot && class_of(call) == RequestClass::Program;
-        if call.order.has_backlog() || is_locked && self.uses_group_commit() {
+        let is_locked = call.spec.runs == Runs::Slot && class_of(call) == RequestClass::Program;
+        if call.connection.has_backlog() || is_locked && self.uses_group_commit() {
             return self.defer(call, context).convert();
         }
-        match self.start_with(call, context, out) {
-            StartResult::Waiting(reply) if is_locked || is_message(call.row) => {
+        match self.start(call, context, out) {
+            StartResult::Waiting(reply) if is_locked || is_message(call.spec) => {
                 self.open_backlog(call, reply)
             }
             started => started,
@@ -98,7 +98,7 @@ impl Dispatcher {
         out: &mut Vec<u8>,
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
-        if call.order.has_backlog()
+        if call.connection.has_backlog()
             || self.uses_group_commit() && span_of(call) == KeySpan::ManySlots
         {
             return self.defer(call, context);
@@ -154,8 +154,8 @@ impl Dispatcher {
         call: &CommandCall<'_>,
         reply: impl Future<Output = R> + Send + 'static,
     ) -> StartResult<R> {
-        let guard = self.join_backlog(call.order, class_of(call));
-        call.order.backlog.note_started(guard.number);
+        let guard = self.join_backlog(call.connection, class_of(call));
+        call.connection.backlog.note_started(guard.number);
         StartResult::Waiting(Box::pin(async move {
             let _guard = guard;
             reply.await
@@ -169,9 +169,9 @@ impl Dispatcher {
         call: &CommandCall<'_>,
         context: &OperationContext,
     ) -> StartResult<OperationReply> {
-        let guard = self.join_backlog(call.order, class_of(call));
-        let deletes = Deletes::of(call.row, call.args, call.now);
-        call.order.backlog.note_command(guard.number, call.row, deletes);
+        let guard = self.join_backlog(call.connection, class_of(call));
+        let deletes = Deletes::of(call.spec, call.args, call.now);
+        call.connection.backlog.note_command(guard.number, call.spec, deletes);
         let span = span_of(call);
         let owned = OwnedCall::of(call, context);
         let dispatcher = Arc::clone(self);
@@ -185,10 +185,10 @@ impl Dispatcher {
                 let owned = owned;
                 let args = owned.command.borrowed_args();
                 let call = owned.call(&args, &dispatcher.context);
-                let started = if call.row.runs == Runs::Script {
+                let started = if call.spec.runs == Runs::Script {
                     dispatcher.start_script(&call, &owned.context, out, details)
                 } else {
-                    dispatcher.start_with(&call, &owned.context, out).convert()
+                    dispatcher.start(&call, &owned.context, out).convert()
                 };
                 owned.connection.backlog.note_started(guard.number);
                 started

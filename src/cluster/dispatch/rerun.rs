@@ -139,7 +139,7 @@ impl Dispatcher {
             return self.start_planned(span, call, context, out, details);
         };
         let args = with_source(call.args, &source);
-        let call = CommandCall { row: spec_with_text(call.row), args: &args, ..*call };
+        let call = CommandCall { spec: spec_with_text(call.spec), args: &args, ..*call };
         self.start_planned(span, &call, context, out, details)
     }
 }

@@ -40,25 +40,15 @@ pub(super) fn slot_of_only_key(call: &CommandCall<'_>, name: &[u8]) -> Slot {
 }
 
 impl Dispatcher {
-    /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
-    /// `StartResult` says.
-    pub(crate) fn start(
-        self: &Arc<Self>,
-        call: &CommandCall<'_>,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        self.start_with(call, &NO_CONTEXT, out)
-    }
-
     /// Checks that a command may start now. The error is the text of its reply.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
     fn admit(&self, call: &CommandCall<'_>) -> Result<(), String> {
-        call.row.check_level(|| self.context.level())?;
+        call.spec.check_level(|| self.context.level())?;
         if self.is_busy() && !self.context.transient_memory.has_capacity(args_len(call.args)) {
             return Err(errors::try_again(MEMORY_BUSY));
         }
-        let may_join_bundle = matches!(call.row.runs, Runs::Slot | Runs::FanOut(_));
+        let may_join_bundle = matches!(call.spec.runs, Runs::Slot | Runs::FanOut(_));
         if let Some(bundles) = call.bundles.filter(|_| !may_join_bundle) {
             // This command cannot join a bundle. Send the open bundles first, so that its requests
             // do not overtake the earlier commands in them.
@@ -67,8 +57,9 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Like [`Self::start`], for a command with a context.
-    pub(crate) fn start_with(
+    /// Starts a command on keys. Its reply is appended to `out` or delivered later, as the returned
+    /// `StartResult` says.
+    pub(crate) fn start(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -77,28 +68,28 @@ impl Dispatcher {
         if let Err(error) = self.admit(call) {
             return call.refuse(&error, out);
         }
-        if let Some(kind) = blocking::awaited_kind(call.row) {
+        if let Some(kind) = blocking::awaited_kind(call.spec) {
             return self.start_blocking(call, context, kind, Self::resolve_slot, out);
         }
-        match call.row.runs {
+        match call.spec.runs {
             Runs::Slot => self.resolve_slot(call, context, out),
             Runs::FanOut(merge) => self.coordinator.start_fan_out(call, context, merge, out),
             Runs::Keyspace | Runs::Nodes if let Some(rights) = context.rights_of(0) => {
                 self.start_restricted(call, rights, out)
             }
-            Runs::Keyspace if call.row.id == Id::DelMatch => {
+            Runs::Keyspace if call.spec.id == Id::DelMatch => {
                 self.coordinator.start_delete_match(call, out)
             }
-            Runs::Keyspace if matches!(call.row.id, Id::DumpScan | Id::DbList) => {
+            Runs::Keyspace if matches!(call.spec.id, Id::DumpScan | Id::DbList) => {
                 self.keyspace.start_backup_command(call, out)
             }
             Runs::Keyspace => self.keyspace.start_keyspace_command(call, out),
             Runs::Nodes
-                if call.row.name.starts_with("function") && call.row.id != Id::FunctionKill =>
+                if call.spec.name.starts_with("function") && call.spec.id != Id::FunctionKill =>
             {
                 self.catalog.start_function_subcommand(call)
             }
-            Runs::Nodes if call.row.group == Group::Scripting => {
+            Runs::Nodes if call.spec.group == Group::Scripting => {
                 self.catalog.start_script_subcommand(call, out)
             }
             Runs::Nodes => self.publisher.start_on_all_nodes(call, out),
@@ -122,9 +113,9 @@ impl Dispatcher {
         let Some(rights) = Rights::decode(rights) else {
             return call.refuse("NOPERM the rights of the user could not be read", out);
         };
-        let spec = call.row;
+        let spec = call.spec;
         let mut reply = Vec::new();
-        match self.start(call, &mut reply) {
+        match self.start(call, &NO_CONTEXT, &mut reply) {
             StartResult::Waiting(reply) => StartResult::Waiting(Box::pin(async move {
                 let reply = reply.await;
                 rights.hide_names(spec, &reply).map_or(reply, Bytes::from)
@@ -145,11 +136,11 @@ impl Dispatcher {
         context: &OperationContext,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        if let Some(name) = call.args.get(1).filter(|_| has_one_key(call.row)) {
+        if let Some(name) = call.args.get(1).filter(|_| has_one_key(call.spec)) {
             let slot = slot_of_only_key(call, name);
             return self.coordinator.route_operation(call, context, slot, out.into());
         }
-        let span = KeySpan::of_command(call.row, call.args);
+        let span = KeySpan::of_command(call.spec, call.args);
         self.start_planned(span, call, context, out, &mut ReplyDetails::default())
     }
 
@@ -165,7 +156,7 @@ impl Dispatcher {
         details: &mut ReplyDetails,
     ) -> StartResult<R> {
         match plan(span, call.port) {
-            Plan::OneSlot(slot) if has_script(call.row, call.args) => {
+            Plan::OneSlot(slot) if has_script(call.spec, call.args) => {
                 let run = SlotRun { slot, withheld_source: None };
                 self.start_at_slot(run, call, context, out, details)
             }
@@ -177,7 +168,7 @@ impl Dispatcher {
             ),
             Plan::Locked => {
                 let reply = ReplyTo::detailed(out, details);
-                if call.order.is_empty()
+                if call.connection.is_empty()
                     && self.coordinator.executor.run_jointly(call, context, reply)
                 {
                     return StartResult::Done;
@@ -250,7 +241,7 @@ impl Dispatcher {
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
         if travels_by_hash(&text)
-            && let KeySpan::OneSlot(slot) = KeySpan::Unbound.with_keys(keys(call.row, call.args))
+            && let KeySpan::OneSlot(slot) = KeySpan::Unbound.with_keys(keys(call.spec, call.args))
             && !self.roles.hints().is_own(slot)
             && let Some(hash) = self.catalog.hash_argument(call)
         {
@@ -272,7 +263,8 @@ impl Dispatcher {
         details: &mut ReplyDetails,
     ) -> StartResult<OperationReply> {
         let args = with_source(call.args, text);
-        let call = CommandCall { row: spec_with_text(call.row), args: &args, place: None, ..*call };
+        let call =
+            CommandCall { spec: spec_with_text(call.spec), args: &args, place: None, ..*call };
         if let Some(probe) = self.catalog.probe_briefly(&call, context) {
             return self.start_probed(probe, &call, context, out, details);
         }

@@ -119,7 +119,7 @@ impl SlotExecutor {
         context: &OperationContext,
         mut out: ReplyTo<'_>,
     ) -> bool {
-        let CommandCall { row: spec, db, args, proto, reply_limit, .. } = *call;
+        let CommandCall { spec, db, args, proto, reply_limit, .. } = *call;
         let program = Step { spec, db, args };
         let Some(commands) = self.joint_commands(program) else { return false };
         let metrics = &self.context.metrics.transactions;

@@ -145,7 +145,7 @@ impl Piggyback for TurnPiggyback {
     }
 
     fn confirm(self: Box<Self>) {
-        self.executor.context.metrics.cluster.shipments_confirmed.increment(1);
+        self.executor.context.metrics.cluster.piggybacks_confirmed.increment(1);
         for (link, message) in self.messages {
             self.executor.replicator.confirm(link, &message);
         }
@@ -153,7 +153,7 @@ impl Piggyback for TurnPiggyback {
 
     fn fall_back(self: Box<Self>) -> Vec<(u64, ServerAnswer)> {
         let Self { executor, messages, answers, .. } = *self;
-        executor.context.metrics.cluster.shipments_resent.increment(1);
+        executor.context.metrics.cluster.piggybacks_resent.increment(1);
         for (link, message) in messages {
             executor.replicator.resume(link, message);
         }

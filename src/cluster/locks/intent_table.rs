@@ -31,7 +31,7 @@ pub(crate) fn value(shard: &Shard, slot: Slot) -> Option<&[u8]> {
 pub(crate) fn records(value: Option<&[u8]>) -> Vec<IntentRecord<'_>> {
     let Some(value) = value else { return Vec::new() };
     decode_intent_table(value).unwrap_or_else(|| {
-        log::error!("a ledger is damaged: its transactions might end up partly applied");
+        log::error!("an intent table is damaged: its transactions might end up partly applied");
         Vec::new()
     })
 }

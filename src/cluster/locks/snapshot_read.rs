@@ -27,7 +27,7 @@ const FOREIGN_MARGIN_MILLIS: u64 = 2_000;
 
 /// Returns the milliseconds since the intent table of a slot changed; `None` if it never did, or so
 /// long ago that its tombstone is gone.
-pub(crate) fn ledger_age(
+pub(crate) fn intent_age(
     options: &ClusterOptions,
     shard: &Shard,
     slot: Slot,
@@ -43,6 +43,6 @@ pub(crate) fn ledger_age(
 
 /// Returns whether a read that began at `began` may have seen only some of a transaction's writes,
 /// given the age of the most recently changed intent table among its slots.
-pub(crate) fn may_be_torn(clock: &SharedClock, began: Instant, ledger_age: Duration) -> bool {
-    ledger_age <= clock.now().saturating_since(began) + CLOCK_MARGIN && !Rule::MgetAge.is_broken()
+pub(crate) fn may_be_torn(clock: &SharedClock, began: Instant, intent_age: Duration) -> bool {
+    intent_age <= clock.now().saturating_since(began) + CLOCK_MARGIN && !Rule::MgetAge.is_broken()
 }

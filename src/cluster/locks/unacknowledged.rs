@@ -9,7 +9,7 @@ use chickadee_store::Shard;
 use chickadee_system::runtime::tasks::lock;
 
 use super::KeyLocks;
-use super::snapshot_read::ledger_age;
+use super::snapshot_read::intent_age;
 use crate::view::View;
 
 /// Slots in which a replica did not acknowledge a write of a transaction.
@@ -40,7 +40,7 @@ impl KeyLocks {
         // A slot enters `UnacknowledgedSlots` only after the wait for the replicas'
         // acknowledgements has ended. To cover a write whose wait has not ended yet, also treat a
         // change of the intent table within the last `op_timeout` as possibly missed.
-        let age = ledger_age(&self.context.options, shard, slot, self.context.clock.wall())
+        let age = intent_age(&self.context.options, shard, slot, self.context.clock.wall())
             .map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.context.options.op_timeout)
             || lock(&self.unacknowledged.0).contains(&slot);

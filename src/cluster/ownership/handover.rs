@@ -356,7 +356,7 @@ fn followers(
 fn comes_before(view: &View, requester: NodeId, slot: Slot) -> bool {
     let mut set = view.replica_set(slot);
     match set.find(|placed| placed.node == requester || placed.node == view.me) {
-        Some(first) if first.node == requester => first.standing != Liveness::Gone,
+        Some(first) if first.node == requester => first.liveness != Liveness::Gone,
         Some(_) => view.phase == Phase::Paused && set.any(|later| later.node == requester),
         None => false,
     }

@@ -91,10 +91,10 @@ impl Primary {
             return obstacle;
         }
         SlotKeyspace::new(self, &mut shard, operation).run(spec, slot_op, reply.reborrow());
-        if operation.context.wants_ledger_age
+        if operation.context.wants_intent_age
             && let Some(details) = &mut reply.details
         {
-            details.ledger_age = SlotKeyspace::new(self, &mut shard, operation).ledger_age();
+            details.intent_age = SlotKeyspace::new(self, &mut shard, operation).intent_age();
         }
         self.usage.observe_operation(&mut shard, operation, reply.len_from(start));
         self.end_without_writes(&mut shard, operation, &reply.out[start..], to_drive)
@@ -118,7 +118,7 @@ impl Primary {
         }
         begin_stage(Stage::Locked);
         let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
-        let age = keyspace.ledger_age();
+        let age = keyspace.intent_age();
         let wants_value = matches!(spec.runs, Runs::FanOut(Merge::Array));
         let entry = if wants_value { keyspace.get(name) } else { keyspace.peek(name) };
         let bytes = match entry.map(EntryView::string) {

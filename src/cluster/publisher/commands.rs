@@ -140,7 +140,7 @@ impl Publisher {
     ) -> StartResult {
         let proto = call.proto;
         let mut reply = Encoder::within(out, proto, call.reply_limit);
-        let command = match ChannelCommand::parse(call.row, call.args) {
+        let command = match ChannelCommand::parse(call.spec, call.args) {
             Ok(command) => command,
             Err(error) => {
                 error.encode(&mut reply);
@@ -169,7 +169,7 @@ impl Publisher {
             return StartResult::Done;
         }
         let publisher = Arc::clone(self);
-        let spec = call.row;
+        let spec = call.spec;
         let room = call.reply_limit;
         // The request occupies this memory until it is answered.
         let permit = self.context.transient_memory.charge(args_len(call.args));

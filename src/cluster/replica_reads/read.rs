@@ -32,7 +32,7 @@ use super::renewal::CLOCK_ERROR_MAX_MILLIS;
 use crate::call::operation::{Operation, ReplyTo};
 use crate::call::{args_len, hazard};
 use crate::locks::intent_table::has_intents;
-use crate::locks::snapshot_read::ledger_age;
+use crate::locks::snapshot_read::intent_age;
 use crate::primary::keyspace::SlotKeyspace;
 use crate::roles::route::Target;
 use crate::view::View;
@@ -173,8 +173,8 @@ impl ReplicaReader {
             lock(&self.leases.damaged).insert(slot_op.slot);
             return false;
         }
-        let age = || ledger_age(&self.context.options, &shard, slot_op.slot, now);
-        let age = context.wants_ledger_age.then(age).flatten();
+        let age = || intent_age(&self.context.options, &shard, slot_op.slot, now);
+        let age = context.wants_intent_age.then(age).flatten();
         let mut inspected = SmallVec::<[InspectedKey<'_>; 1]>::new();
         let mut admits =
             |name| inspect(&shard, terms, &operation, name).map(|it| inspected.push(it));
@@ -194,7 +194,7 @@ impl ReplicaReader {
             reply.reborrow(),
         );
         if let Some(details) = &mut reply.details {
-            details.ledger_age = age;
+            details.intent_age = age;
         }
         // Commands such as `TTL` do not count as a use.
         let has_used = shard.reads().hits != hits;

@@ -270,7 +270,7 @@ impl Replication {
     fn must_follow_parts(item: &Item<'_>, applied: ApplyOutcome) -> bool {
         is_intent_table(item)
             && applied != ApplyOutcome::OutOfSync
-            && !Rule::LedgerAfterParts.is_broken()
+            && !Rule::IntentTableAfterParts.is_broken()
     }
 
     /// Applies only those items of a write batch that concern large values, which are transferred

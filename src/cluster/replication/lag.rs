@@ -23,7 +23,7 @@ impl Replication {
             let lacking = link.dirty_slots().lacking().intersection(&primary);
             let is_replica = |slot: &Slot| {
                 let mut replicas = view.replica_set(*slot);
-                replicas.any(|it| it.node == link.node && it.standing != Liveness::Gone)
+                replicas.any(|it| it.node == link.node && it.liveness != Liveness::Gone)
             };
             lagging.union_with(&lacking.iter().filter(is_replica).collect());
         }

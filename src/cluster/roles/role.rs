@@ -79,7 +79,7 @@ impl Roles {
         let claims = self.reports.primary_peer(slot);
         claims.filter(|node| view.liveness(*node) != Liveness::Gone).or_else(|| {
             let mut set = view.replica_set(slot);
-            set.find(|placed| placed.standing != Liveness::Gone).map(|placed| placed.node)
+            set.find(|placed| placed.liveness != Liveness::Gone).map(|placed| placed.node)
         })
     }
 

@@ -27,7 +27,7 @@ impl Roles {
     /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
     /// exactly one slot.
     pub(crate) fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
-        let mut slots = keys(call.row, call.args).map(slot_of);
+        let mut slots = keys(call.spec, call.args).map(slot_of);
         let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
         let target = self.route(slot);
         let node = target.node.filter(|_| !target.failover)?;

@@ -46,7 +46,7 @@ impl ScriptCatalog {
         call: &CommandCall<'a>,
     ) -> Result<SourceLookup<'a>, &'static str> {
         let named = call.args.get(1).copied().unwrap_or_default();
-        if is_function_call(call.row) {
+        if is_function_call(call.spec) {
             let Some(code) = self.known_function(named, |it| it.with_code()) else {
                 return Ok(SourceLookup::Missing);
             };
@@ -54,7 +54,7 @@ impl ScriptCatalog {
             return Ok(SourceLookup::Cached(code));
         }
         EvalArgs::of(call.args)?;
-        if !is_by_hash(call.row) {
+        if !is_by_hash(call.spec) {
             self.programs.scripts.keep_text(named);
             return Ok(SourceLookup::Inline(named));
         }
@@ -84,10 +84,10 @@ impl ScriptCatalog {
     /// the client has sent the source itself.
     pub(crate) fn hash_argument(&self, call: &CommandCall<'_>) -> Option<Bytes> {
         let named = call.args.get(1)?;
-        if is_function_call(call.row) {
+        if is_function_call(call.spec) {
             return self.known_function(named, |it| it.with_hash());
         }
-        is_by_hash(call.row).then(|| Bytes::copy_from_slice(named))
+        is_by_hash(call.spec).then(|| Bytes::copy_from_slice(named))
     }
 
     /// Prepares a script command inside a transaction, so that the node that runs it needs no
@@ -143,7 +143,7 @@ impl ScriptCatalog {
         }
         let slot_op = operation_of(call, slot_of(b""));
         let operation =
-            Operation { spec: call.row, slot_op: &slot_op, context, now: call.now, place: None };
+            Operation { spec: call.spec, slot_op: &slot_op, context, now: call.now, place: None };
         let result =
             self.executor.run_unlocked(operation, Scope::NoKeys, Pace::Brief, &History::default());
         Self::end_without_keys(result.ok()?, call.proto)
@@ -155,7 +155,7 @@ impl ScriptCatalog {
         let call = owned.call(&args, &self.programs.context);
         let slot_op = operation_of(&call, slot_of(b""));
         let result =
-            self.transactor.run_on_thread(call.row, &slot_op, &owned.context, Scope::NoKeys).await;
+            self.transactor.run_on_thread(call.spec, &slot_op, &owned.context, Scope::NoKeys).await;
         let probe = result.ok().and_then(|result| Self::end_without_keys(result, call.proto));
         probe.unwrap_or_else(|| ScriptProbe::Ended(error_reply(call.proto, SCRIPTS_BUSY).into()))
     }

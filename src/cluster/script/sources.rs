@@ -37,7 +37,7 @@ impl ScriptCatalog {
     ) -> StartResult {
         let catalog = Arc::clone(self);
         let proto = call.proto;
-        match (call.row.id, call.args) {
+        match (call.spec.id, call.args) {
             (Id::ScriptLoad, [_, _, text]) => {
                 let text = Bytes::copy_from_slice(text);
                 StartResult::Waiting(Box::pin(async move { catalog.load_text(text, proto).await }))

@@ -143,7 +143,7 @@ impl StatusReporter {
             view.replica_set(*slot).any(|placed| {
                 placed.node != view.me
                     && !is_declined(*slot, placed.node)
-                    && placed.standing != Liveness::Gone
+                    && placed.liveness != Liveness::Gone
                     && may_serve(view.phase_of(placed.node))
             })
         };

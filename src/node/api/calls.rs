@@ -161,15 +161,17 @@ impl LibraryCommand {
     fn reply(
         self,
         cluster: ClusterHandle,
-        order: Arc<ConnectionState>,
+        connection: Arc<ConnectionState>,
     ) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
             let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
             let proto = Proto::Resp3;
-            order.set_read_scope(ReadScope::Single);
-            let alone = CommandCall::standalone(self.spec, &args, &order, cluster.shared().wall());
+            connection.set_read_scope(ReadScope::Single);
+            let alone =
+                CommandCall::standalone(self.spec, &args, &connection, cluster.shared().wall());
             let mut out = Vec::new();
-            let started = cluster.start(&CommandCall { db: self.db, proto, ..alone }, &mut out);
+            let started =
+                cluster.start_standalone(&CommandCall { db: self.db, proto, ..alone }, &mut out);
             cluster.finish(started, out, proto).await
         })
     }
@@ -186,8 +188,8 @@ impl LibraryCommand {
                 return None;
             }
             let may_hold_locks = !blocking::may_split(self.spec);
-            let order = Arc::<ConnectionState>::default();
-            let mut reply = self.reply(cluster, Arc::clone(&order));
+            let connection = Arc::<ConnectionState>::default();
+            let mut reply = self.reply(cluster, Arc::clone(&connection));
             tokio::select! {
                 biased;
                 // First, so that the command takes no later item.
@@ -196,10 +198,10 @@ impl LibraryCommand {
                         return None;
                     }
                     // A move between slots is a transaction, which must reach its end.
-                    order.withdraw();
+                    connection.withdraw();
                 }
                 reply = &mut reply => return Some(reply),
-                () = closed.opened() => order.unblock(),
+                () = closed.opened() => connection.unblock(),
             }
             // The command may be taking an item, which its caller must still get.
             Some(reply.await).filter(|reply| !is_null(reply))

@@ -372,7 +372,7 @@ impl Cache {
         let db = self.usable_db()?;
         let mut queued = Vec::with_capacity(commands.len());
         for args in commands {
-            queued.push(Queued::Command { row: resolve(args)?, db, args: owned(args) });
+            queued.push(Queued::Command { spec: resolve(args)?, db, args: owned(args) });
         }
         let transaction = Transaction {
             commands: queued,
@@ -380,11 +380,13 @@ impl Cache {
             proto: Proto::Resp3,
             port: Port::Client,
             reply_limit: usize::MAX,
-            order: Arc::default(),
+            connection: Arc::default(),
         };
         let encoded = self
             .calls
-            .run(move |cluster| async move { cluster.transact(transaction).await })
+            .run(move |cluster| async move {
+                cluster.transact(transaction, BTreeMap::new()).await.bytes
+            })
             .await?;
         match decode(&encoded)? {
             Reply::Null | Reply::NullArray => Ok(None),

@@ -21,12 +21,12 @@ use chickadee_base::resp::Proto;
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{ByteSize, Db, Instant, NodeId, SPAN_SECONDS, Slot};
 use chickadee_cluster::{
-    Bundles, ClusterHandle, CommandCall, Port, RemoteClients, ReplySink, SaveMode, StartResult,
-    Transaction, UserExchange, WatchedKey,
+    Bundles, ClusterHandle, CommandCall, LaterReply, Port, RemoteClients, ReplyPlace, ReplySink,
+    SaveMode, StartResult, Transaction, UserExchange, WatchedKey,
 };
 use chickadee_command::CommandError;
 use chickadee_peer::Directory;
-use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply, ReplyDetails};
+use chickadee_peer::wire::operation::{OperationContext, OperationReply};
 use chickadee_pubsub::Channels;
 use chickadee_store::{Access, KeyPlace, Store};
 use chickadee_system::runtime::platform::{processor_time, resident_memory};
@@ -54,37 +54,14 @@ impl NodeBackend {
 }
 
 impl Backend for NodeBackend {
-    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
-        self.start_with(call, &NO_CONTEXT, out)
-    }
-
-    fn start_with(
+    #[inline]
+    fn start<R: LaterReply>(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        self.cluster.start_with(call, context, out)
-    }
-
-    fn start_get(
-        &self,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-        lent: &mut Option<Bytes>,
-    ) -> StartResult {
-        self.cluster.start_get(call, context, out, lent)
-    }
-
-    fn start_script(
-        &self,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-        details: &mut ReplyDetails,
-    ) -> StartResult<OperationReply> {
-        self.cluster.start_script(call, context, out, details)
+        reply: ReplyPlace<'_>,
+    ) -> StartResult<R> {
+        self.cluster.start(call, context, reply)
     }
 
     fn poll_bundles(
@@ -110,16 +87,12 @@ impl Backend for NodeBackend {
         self.cluster.watch(port, db, proto, names)
     }
 
-    fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes> {
-        self.cluster.transact(transaction)
-    }
-
-    fn transact_with(
+    fn transact(
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
     ) -> BoxFuture<'static, OperationReply> {
-        self.cluster.transact_with(transaction, contexts)
+        self.cluster.transact(transaction, contexts)
     }
 
     fn is_busy(&self) -> bool {
@@ -205,7 +178,7 @@ impl Backend for NodeBackend {
         self.slot_map.note_read(topology);
     }
 
-    fn redirect_endpoint(&self, slot: Slot, tls: bool) -> Option<Arc<str>> {
+    fn redirect(&self, slot: Slot, tls: bool) -> Option<Arc<str>> {
         self.slot_map.redirect(slot, tls)
     }
 

@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::resp::{Proto, errors};
+use chickadee_base::resp::Proto;
 use chickadee_base::types::{
-    ByteSize, Db, HostPort, Instant, MemberState, NodeId, NodeName, Notices, Slot, WallMillis,
+    ByteSize, Db, Instant, MemberState, NodeId, NodeName, Slot, WallMillis,
 };
 use chickadee_cluster::UserExchange;
 pub(crate) use chickadee_cluster::{
@@ -18,82 +18,43 @@ pub(crate) use chickadee_cluster::{
     ReadScope, ReplySink, RequestClass,
 };
 pub use chickadee_cluster::{
-    CommandCall, OperationContext, OperationReply, Port, Queued, RemoteClients, ReplyDetails,
-    SaveMode, StartResult, Transaction, WatchedKey,
+    CommandCall, LaterReply, OperationContext, OperationReply, Port, Queued, RemoteClients,
+    ReplyDetails, ReplyPlace, SaveMode, StartResult, Transaction, WatchedKey,
 };
 use chickadee_command::CommandError;
 use chickadee_pubsub::Channels;
-use chickadee_system::config::{MemoryPolicy, tunables};
+use chickadee_system::config::MemoryPolicy;
 use chickadee_system::runtime::tasks::BoxFuture;
 
 use crate::server::sentinel::masters::{ClientBucket, Masters};
 use crate::server::sentinel::view::SentinelView;
 
-/// The error of a backend that would run a script without checking its user's rights.
-const RIGHTS_UNSUPPORTED: &str = "NOPERM this server runs no scripts for users with limited rights";
-
 /// The cluster, as the front end of one thread sees it.
 pub trait Backend: Send + Sync + 'static {
-    /// Starts a command on one slot, on several, or on the whole keyspace. The reply is appended to
-    /// `out` or delivered as [`StartResult`] describes. Requests to other nodes are sent in call
-    /// order.
-    fn start(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult;
-
-    /// Like [`Backend::start`], for a command that has a context and is no script. The default
-    /// implementation ignores the context.
-    fn start_with(
-        &self,
-        call: &CommandCall<'_>,
-        _context: &OperationContext,
-        out: &mut Vec<u8>,
-    ) -> StartResult {
-        self.start(call, out)
-    }
-
-    /// Like [`Backend::start_with`], for `GET`. A large value may be stored in `lent`, and `out`
-    /// then gets only its header. The default implementation lends nothing.
-    #[doc(hidden)]
-    fn start_get(
+    /// Starts a script, or a command on one slot, on several, or on the whole keyspace. The reply
+    /// is written to `reply` or delivered as [`StartResult`] describes. Requests to other nodes are
+    /// sent in call order.
+    fn start<R: LaterReply>(
         &self,
         call: &CommandCall<'_>,
         context: &OperationContext,
-        out: &mut Vec<u8>,
-        _lent: &mut Option<Bytes>,
-    ) -> StartResult {
-        self.start_with(call, context, out)
-    }
-
-    /// Like [`Backend::start`], for a script. If the reply is appended to `out`, its details are
-    /// stored in `details`. The default implementation refuses a script with limited rights.
-    fn start_script(
-        &self,
-        call: &CommandCall<'_>,
-        context: &OperationContext,
-        out: &mut Vec<u8>,
-        _details: &mut ReplyDetails,
-    ) -> StartResult<OperationReply> {
-        if context.is_restricted() {
-            return call.refuse(RIGHTS_UNSUPPORTED, out);
-        }
-        self.start(call, out).convert()
-    }
+        reply: ReplyPlace<'_>,
+    ) -> StartResult<R>
+    where
+        Self: Sized;
 
     /// Sends the bundled commands, and passes the replies that have arrived to `sink`. Is ready
     /// once all have arrived.
     fn poll_bundles(
         &self,
-        _bundles: &Bundles,
-        _context: &mut Context<'_>,
-        _sink: ReplySink<'_>,
-    ) -> Poll<()> {
-        Poll::Ready(())
-    }
+        bundles: &Bundles,
+        context: &mut Context<'_>,
+        sink: ReplySink<'_>,
+    ) -> Poll<()>;
 
     /// If a write's outcome is unknown, returns the encoded error to send in place of its reply.
     /// Call it after the write's acknowledgements have been awaited.
-    fn unknown_outcome(&self, _awaited: &PendingWrite, _proto: Proto) -> Option<Bytes> {
-        None
-    }
+    fn unknown_outcome(&self, awaited: &PendingWrite, proto: Proto) -> Option<Bytes>;
 
     /// Records the current state of the keys that a client watches. The error is an encoded reply.
     fn watch(
@@ -104,41 +65,25 @@ pub trait Backend: Send + Sync + 'static {
         names: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<Vec<WatchedKey>, Bytes>>;
 
-    /// Runs a transaction and returns its reply.
-    fn transact(&self, transaction: Transaction) -> BoxFuture<'static, Bytes>;
-
-    /// Like [`Backend::transact`], with the contexts of those commands that have one, by position.
-    /// The default implementation refuses scripts with limited rights.
-    fn transact_with(
+    /// Runs a transaction. `contexts` has those of its commands that have one, by position.
+    fn transact(
         &self,
         transaction: Transaction,
         contexts: BTreeMap<usize, OperationContext>,
-    ) -> BoxFuture<'static, OperationReply> {
-        if contexts.values().any(OperationContext::is_restricted) {
-            return Box::pin(async { Bytes::from(format!("-{RIGHTS_UNSUPPORTED}\r\n")).into() });
-        }
-        let reply = self.transact(transaction);
-        Box::pin(async move { reply.await.into() })
-    }
+    ) -> BoxFuture<'static, OperationReply>;
 
     /// Returns whether commands with large values are in flight. Only then is
     /// [`Backend::wait_for_memory`] called.
-    fn is_busy(&self) -> bool {
-        false
-    }
+    fn is_busy(&self) -> bool;
 
     /// If a command needs more transient memory than is available, returns a future to await before
     /// starting the command. The future ends when there is enough memory, or at the command's
     /// timeout.
-    fn wait_for_memory(&self, _args: &[&[u8]]) -> Option<BoxFuture<'static, ()>> {
-        None
-    }
+    fn wait_for_memory(&self, args: &[&[u8]]) -> Option<BoxFuture<'static, ()>>;
 
     /// Returns the number of this node's stalls that lasted `client.op_timeout` or longer. When the
     /// number rises, a connection knows that its requests may have waited through a stall.
-    fn stall_count(&self, _now: Instant) -> u64 {
-        0
-    }
+    fn stall_count(&self, now: Instant) -> u64;
 
     /// Prefetches the entries of commands that are about to start, given the first key of each. It
     /// may store the positions of those keys in the store (slot and hash) in `places`, for use in
@@ -156,98 +101,56 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns a future that waits until all nodes send the messages for the current subscriptions
     /// to this node; `None` if they already do.
-    fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
-        None
-    }
+    fn await_publishers(&self) -> Option<BoxFuture<'static, ()>>;
 
     /// Returns a future that waits until this node receives the key events of all nodes; `None` if
     /// it already does.
-    fn await_key_events(&self) -> Option<BoxFuture<'static, ()>> {
-        None
-    }
+    fn await_key_events(&self) -> Option<BoxFuture<'static, ()>>;
 
     /// Returns the access to the stored users of the cluster, if there is any.
     #[doc(hidden)]
-    fn user_exchange(&self) -> Option<UserExchange> {
-        None
-    }
+    fn user_exchange(&self) -> Option<UserExchange>;
 
     /// Returns the access to the clients of other nodes, if there is any.
-    fn remote_clients(&self) -> Option<RemoteClients> {
-        None
-    }
+    fn remote_clients(&self) -> Option<RemoteClients>;
 
     /// Returns whether the node has joined or formed a cluster.
-    fn has_joined(&self) -> bool {
-        true
-    }
+    fn has_joined(&self) -> bool;
 
     /// Returns whether the node refuses commands, because it sees no majority of its cluster.
-    fn is_refusing(&self) -> bool {
-        false
-    }
+    fn is_refusing(&self) -> bool;
 
     /// Returns the node's zone, if it has one.
-    fn zone(&self) -> Option<&str> {
-        None
-    }
+    fn zone(&self) -> Option<&str>;
 
     /// Returns the database with this number, if clients may use it.
     #[doc(hidden)]
-    fn database(&self, number: i64) -> Result<Db, CommandError> {
-        u8::try_from(number).ok().and_then(Db::new).ok_or(CommandError::NO_SUCH_DATABASE)
-    }
+    fn database(&self, number: i64) -> Result<Db, CommandError>;
 
     /// Returns the cluster level.
-    fn level(&self) -> u16 {
-        u16::MAX
-    }
+    fn level(&self) -> u16;
 
     /// Returns the number of replicas that a write's reply currently waits for: as many as
     /// `cluster.acks` requires, but at most the number of peers that answer.
-    fn acked_replicas(&self) -> usize {
-        0
-    }
+    fn acked_replicas(&self) -> usize;
 
     /// Applies values of `CONFIG SET`, given by parameter name. If they apply to the whole cluster,
     /// the future waits until the other nodes have them. On failure, no value is applied, and the
     /// error is the text of the reply.
-    ///
-    /// The default implementation supports only the parameter for keyspace notifications, which it
-    /// applies to [`Backend::channels`].
     fn set_parameters(
         &self,
-        _port: Port,
+        port: Port,
         values: &BTreeMap<&'static str, String>,
-    ) -> Result<BoxFuture<'static, ()>, String> {
-        if let Some(name) = values.keys().find(|name| **name != tunables::NOTICES) {
-            return Err(errors::config_set_failed(name, "it cannot be changed here"));
-        }
-        let invalid = || errors::config_set_failed(tunables::NOTICES, tunables::INVALID_NOTICES);
-        if let Some(text) = values.get(tunables::NOTICES) {
-            self.channels().set_notices(Notices::parse(text).ok_or_else(invalid)?);
-        }
-        Ok(Box::pin(async {}))
-    }
+    ) -> Result<BoxFuture<'static, ()>, String>;
 
-    /// Returns the time limit of a script; zero if the backend runs none.
-    fn script_time_limit(&self) -> Duration {
-        Duration::ZERO
-    }
+    /// Returns the time limit of a script.
+    fn script_time_limit(&self) -> Duration;
 
     /// Requests that snapshots be written. The error is the text of the reply.
-    fn save_snapshots(
-        &self,
-        _port: Port,
-        _mode: SaveMode,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        Box::pin(async { Err("ERR this server has no snapshots".to_owned()) })
-    }
+    fn save_snapshots(&self, port: Port, mode: SaveMode) -> BoxFuture<'static, Result<(), String>>;
 
     /// Returns the state of this node's snapshots.
-    fn snapshots(&self) -> SnapshotFacts {
-        SnapshotFacts::default()
-    }
+    fn snapshots(&self) -> SnapshotFacts;
 
     /// Returns the slot of a key.
     fn slot_of(&self, key: &[u8]) -> Slot;
@@ -256,45 +159,27 @@ pub trait Backend: Send + Sync + 'static {
     fn topology(&self) -> Arc<Topology>;
 
     /// Returns a future that checks whether the masters of [`Backend::topology`] still answer.
-    fn check_topology(&self) -> Option<BoxFuture<'static, ()>> {
-        None
-    }
+    fn check_topology(&self) -> Option<BoxFuture<'static, ()>>;
 
     /// Records that a client has read its slot map from `topology`.
     fn note_slot_map(&self, _topology: &Arc<Topology>) {}
 
-    /// Records that a client has connected to the cluster port.
-    fn note_cluster_client(&self) {}
-
-    /// Returns the address of a slot's master, if a request for that slot on the cluster port is a
+    /// Returns `host:port` of a slot's master, if a request for that slot on the cluster port is a
     /// sign of an outdated slot map.
-    fn redirect(&self, _slot: Slot, _tls: bool) -> Option<SocketAddr> {
-        None
-    }
-
-    /// Like [`Self::redirect`], but returns `host:port`, where the host may be a name.
-    fn redirect_endpoint(&self, slot: Slot, tls: bool) -> Option<Arc<str>> {
-        Some(HostPort::from(self.redirect(slot, tls)?).to_string().into())
-    }
+    fn redirect(&self, slot: Slot, tls: bool) -> Option<Arc<str>>;
 
     /// Returns the nodes that Sentinel clients may be sent to.
     fn sentinel_view(&self) -> SentinelView;
 
     /// Returns the masters of Sentinel clients.
-    fn sentinel_masters(&self) -> Masters {
-        Masters::unassigned(self.sentinel_view())
-    }
+    fn sentinel_masters(&self) -> Masters;
 
     /// Returns a future that checks the masters of these buckets, and replaces failed ones.
-    fn confirm_masters(&self, _buckets: Vec<ClientBucket>) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
-    }
+    fn confirm_masters(&self, buckets: Vec<ClientBucket>) -> BoxFuture<'static, ()>;
 
     /// Returns the id of this node. Clients may ask before a login, so it should be cheap.
     #[doc(hidden)]
-    fn node_id(&self) -> NodeId {
-        self.topology().me
-    }
+    fn node_id(&self) -> NodeId;
 
     /// Returns the statistics and addresses of this node.
     fn facts(&self) -> ServerFacts;

@@ -186,9 +186,6 @@ impl Server {
             ListenerKind { port: Port::Cluster, .. } => &self.metrics.clients_cluster,
         };
         gauge.increment(1.0);
-        if entrance.port == Port::Cluster {
-            backend.note_cluster_client();
-        }
         let client = Arc::clone(&registered.client);
         let origin = Origin { client, port: entrance.port, stalls: stops };
         let ended = if entrance.tls {

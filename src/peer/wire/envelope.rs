@@ -36,7 +36,7 @@ const CONTEXT_MARKER: [u8; 2] = [0xff; 2];
 /// The context of each part of an `MGET`, and its encoding, for which serde is too slow.
 const SPLIT_READ: OperationContext = {
     let mut context = OperationContext::plain(true);
-    context.wants_ledger_age = true;
+    context.wants_intent_age = true;
     context
 };
 const SPLIT_READ_FIELDS: [u8; 3] = [2, 6, 3];

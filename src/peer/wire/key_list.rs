@@ -136,7 +136,7 @@ mod tests {
 
     /// Returns the same operations as a list, and as separate parts.
     fn bundles(slot_ops: &[SlotOperation<'_>]) -> (Vec<u8>, Vec<u8>) {
-        let context = OperationContext { wants_ledger_age: true, ..OperationContext::plain(true) };
+        let context = OperationContext { wants_intent_age: true, ..OperationContext::plain(true) };
         let (mut list, mut separate) = (Vec::new(), Vec::new());
         put_head(&mut list, slot_ops.first().unwrap(), &context);
         for slot_op in slot_ops {

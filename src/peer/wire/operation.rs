@@ -41,7 +41,7 @@ pub struct OperationContext {
     pub trace: Option<u32>,
     /// Asks for the age of the slot's intent table.
     #[doc(hidden)]
-    pub wants_ledger_age: bool,
+    pub wants_intent_age: bool,
     /// Lets a replica answer a read, if it has a lease.
     #[doc(hidden)]
     pub accepts_replica: bool,
@@ -72,7 +72,7 @@ impl OperationContext {
             wants_lookup,
             rights: Vec::new(),
             trace: None,
-            wants_ledger_age: false,
+            wants_intent_age: false,
             accepts_replica: false,
             receipt: None,
         }
@@ -92,14 +92,14 @@ impl OperationContext {
             wants_lookup: _,
             rights,
             trace,
-            wants_ledger_age,
+            wants_intent_age,
             accepts_replica,
             receipt,
         } = self;
         writer.is_none()
             && rights.is_empty()
             && trace.is_none()
-            && !*wants_ledger_age
+            && !*wants_intent_age
             && !*accepts_replica
             && receipt.is_none()
     }
@@ -136,7 +136,7 @@ enum ContextField<'a> {
     #[serde(borrow)]
     Rights(Option<Raw<'a>>),
     Trace(u32),
-    LedgerAge,
+    IntentAge,
     Receipt(ReceiptRequest),
     AcceptsReplica,
     Lookup,
@@ -149,7 +149,7 @@ impl Serialize for OperationContext {
             wants_lookup,
             rights,
             trace,
-            wants_ledger_age,
+            wants_intent_age,
             accepts_replica,
             receipt,
         } = self;
@@ -157,7 +157,7 @@ impl Serialize for OperationContext {
             writer.is_some(),
             *wants_lookup,
             trace.is_some(),
-            *wants_ledger_age,
+            *wants_intent_age,
             receipt.is_some(),
             *accepts_replica,
         ];
@@ -172,7 +172,7 @@ impl Serialize for OperationContext {
         }
         put(wants_lookup.then_some(ContextField::Lookup))?;
         put(trace.map(ContextField::Trace))?;
-        put(wants_ledger_age.then_some(ContextField::LedgerAge))?;
+        put(wants_intent_age.then_some(ContextField::IntentAge))?;
         put(receipt.map(ContextField::Receipt))?;
         put(accepts_replica.then_some(ContextField::AcceptsReplica))?;
         list.end()
@@ -200,7 +200,7 @@ impl<'de> Deserialize<'de> for OperationContext {
                         }
                         ContextField::Trace(limit) => context.trace = Some(limit),
                         ContextField::AcceptsReplica => context.accepts_replica = true,
-                        ContextField::LedgerAge => context.wants_ledger_age = true,
+                        ContextField::IntentAge => context.wants_intent_age = true,
                         ContextField::Receipt(request) => context.receipt = Some(request),
                     }
                 }
@@ -239,7 +239,7 @@ pub struct ReplyDetails {
     /// The milliseconds since a transaction over several slots last changed the slot, if the
     /// context asked for them and one did so recently.
     #[doc(hidden)]
-    pub ledger_age: Option<u64>,
+    pub intent_age: Option<u64>,
 }
 
 /// The result of an operation.

@@ -503,8 +503,8 @@ family! {
         }
         Counter "chickadee_shipments_total" {
             "Batches of writes that were sent to their coordinator together with the answers."
-            shipments_confirmed [result = "confirmed"] "The coordinator applied them.";
-            shipments_resent [result = "resent"] "It declined or was late, so they were sent again.";
+            piggybacks_confirmed [result = "confirmed"] "The coordinator applied them.";
+            piggybacks_resent [result = "resent"] "It declined or was late, so they were sent again.";
         }
         Counter "chickadee_abridged_batches_total" {
             "Batches of writes that this node received without the long values that it already had."

@@ -32,7 +32,7 @@ impl StripedMetrics {
             &mut metrics.cluster.proxied_ok,
             &mut metrics.cluster.replica_reads,
             &mut metrics.cluster.replicated_applied,
-            &mut metrics.cluster.shipments_confirmed,
+            &mut metrics.cluster.piggybacks_confirmed,
             &mut metrics.cluster.shortfalls,
         ];
         let mut feeds = Vec::new();

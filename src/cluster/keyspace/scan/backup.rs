@@ -27,7 +27,7 @@ impl KeyspaceCommands {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let command = match BackupCommand::parse(call.row, call.args) {
+        let command = match BackupCommand::parse(call.spec, call.args) {
             Ok(command) => command,
             Err(error) => return call.refuse(&error.to_string(), out),
         };

@@ -100,9 +100,9 @@ impl KeyspaceCommands {
         call: &CommandCall<'_>,
         out: &mut Vec<u8>,
     ) -> StartResult {
-        let of_slot = SlotKeysCommand::parse(call.row, call.args).and_then(|of_slot| {
+        let of_slot = SlotKeysCommand::parse(call.spec, call.args).and_then(|of_slot| {
             if of_slot.is_none() {
-                KeyspaceCommand::parse(call.row, call.args)?;
+                KeyspaceCommand::parse(call.spec, call.args)?;
             }
             Ok(of_slot)
         });
@@ -113,7 +113,7 @@ impl KeyspaceCommands {
                 return StartResult::Done;
             }
         };
-        let (keyspace, CommandCall { row: spec, db, proto, port, reply_limit: room, .. }) =
+        let (keyspace, CommandCall { spec, db, proto, port, reply_limit: room, .. }) =
             (Arc::clone(self), *call);
         let args: Vec<Bytes> = call.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         StartResult::Waiting(Box::pin(async move {

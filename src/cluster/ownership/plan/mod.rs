@@ -227,7 +227,7 @@ impl<'a> ReportSummary<'a> {
             None => view.replica_set(slot).next().map(|first| first.node),
         };
         let is_accounted_for = |member: &Placed| {
-            member.standing != Liveness::Gone
+            member.liveness != Liveness::Gone
                 && (self.known.peers.contains_key(&member.node)
                     || !self.known.unreachable.contains(&member.node)
                     || Rule::PausedIsAwaited.is_broken())
@@ -257,7 +257,7 @@ impl<'a> ReportSummary<'a> {
         let PlanInput { view, peers, .. } = *self.known;
         let runs = |node| !self.known.has_stopped(node);
         let is_other = |placed: &&Placed| {
-            placed.node != view.me && placed.standing != Liveness::Gone && runs(placed.node)
+            placed.node != view.me && placed.liveness != Liveness::Gone && runs(placed.node)
         };
         let mut lower = peers.range(..view.me).filter(|(node, _)| runs(**node));
         let mut others = view.replica_set(slot).filter(is_other).peekable();
@@ -336,7 +336,7 @@ fn is_under_replicated(summary: &ReportSummary<'_>, slot: Slot) -> bool {
     }
     let copies = view
         .replica_set(slot)
-        .filter(|placed| placed.standing != Liveness::Gone)
+        .filter(|placed| placed.liveness != Liveness::Gone)
         .filter(|placed| summary.is_in_sync(placed.node, slot) == Some(true))
         .count();
     copies < usize::from(view.table.facts.replicas)

@@ -47,7 +47,7 @@ use crate::call::operation::{Operation, ReplyTo};
 use crate::call::proto_of;
 use crate::fault_injection::{Rule, inject_into};
 use crate::link::write_batch::WriteBatch;
-use crate::locks::snapshot_read::ledger_age;
+use crate::locks::snapshot_read::intent_age;
 use crate::observers::field_expiry::is_visible;
 use crate::primary::lease_key::lease_key_in;
 use crate::roles::watermarks;
@@ -601,8 +601,8 @@ impl Keyspace for SlotKeyspace<'_> {
         self.db
     }
 
-    fn ledger_age(&self) -> Option<u64> {
-        ledger_age(&self.primary.context.options, self.shard, self.slot, self.now)
+    fn intent_age(&self) -> Option<u64> {
+        intent_age(&self.primary.context.options, self.shard, self.slot, self.now)
     }
 
     fn is_full(&self) -> bool {

@@ -91,7 +91,7 @@ impl Cluster {
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, handle.state.wall());
         let mut out = Vec::new();
-        let started = handle.start(&call, &mut out);
+        let started = handle.start_standalone(&call, &mut out);
         handle.finish(started, out, Proto::Resp2).await
     }
 

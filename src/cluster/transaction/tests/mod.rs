@@ -4,6 +4,7 @@
 //! safeguard of the protocol that fault injection can switch off. The scenario must return `true`
 //! with the safeguard on, and `false` with it off.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -221,7 +222,7 @@ impl Cluster {
         let mut out = Vec::new();
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, handle.state.wall());
-        let started = handle.start(&call, &mut out);
+        let started = handle.start_standalone(&call, &mut out);
         async move { handle.finish(started, out, Proto::Resp2).await }
     }
 
@@ -479,7 +480,7 @@ async fn a_key_with_an_intent_is_neither_evicted_nor_counted_with_its_intent_tab
             participant.state.wall(),
         );
         drop(participant.services.executor.execute_for_peer(&Envelope::new(
-            call.row,
+            call.spec,
             operation_of(&call, slot),
             &NO_CONTEXT,
         )));
@@ -525,7 +526,7 @@ async fn a_transaction_that_only_replaces_values_waits_for_an_intent_too() {
     let cluster = Cluster::new();
     start_slow_finish(&cluster).await;
     let set = |key: &String| Queued::Command {
-        row: Id::Set.spec(),
+        spec: Id::Set.spec(),
         db: Db::default(),
         args: vec!["set".into(), key.clone().into(), "7".into()],
     };
@@ -536,9 +537,12 @@ async fn a_transaction_that_only_replaces_values_waits_for_an_intent_too() {
             proto: Proto::Resp2,
             port: Port::Client,
             reply_limit: usize::MAX,
-            order: Arc::default(),
+            connection: Arc::default(),
         };
-        assert_eq!(cluster.nodes[0].transact(transaction).await, "*2\r\n+OK\r\n+OK\r\n");
+        assert_eq!(
+            cluster.nodes[0].transact(transaction, BTreeMap::new()).await.bytes,
+            "*2\r\n+OK\r\n+OK\r\n"
+        );
         assert!(cluster.has_values(["7", "7"]).await);
         cluster.run(0, &["del", "A", "B"]).await;
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use chickadee_peer::wire::transaction::{KeyRequest, LockMode, LockRequest, Round};
 
 use super::*;
-use crate::locks::snapshot_read::ledger_age;
+use crate::locks::snapshot_read::intent_age;
 
 fn one_node() -> Cluster {
     let table = Arc::new(table_of(NodeId(0), &[(0, Phase::Active)]));
@@ -30,7 +30,7 @@ async fn each_slot_is_written_once_and_tells_a_concurrent_read() {
         let shard = context.store.lock(slot);
         assert_eq!(shard.header(slot).copy.writes(), 1);
         assert!(!shard.header(slot).is_guarded());
-        assert_eq!(ledger_age(&context.options, &shard, slot, context.wall()), Some(0));
+        assert_eq!(intent_age(&context.options, &shard, slot, context.wall()), Some(0));
     }
     assert_eq!(cluster.run(0, &["mget", "A", "B"]).await, "*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
 }

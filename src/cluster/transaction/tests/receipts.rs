@@ -1,6 +1,5 @@
 //! Scenarios in which a write gets no answer. Each returns whether the write ran exactly once.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 
 use futures_util::future::join_all;
@@ -63,7 +62,10 @@ impl Cluster {
             let now = handle.state.wall();
             let alone = CommandCall::standalone(resolve(&args).unwrap(), &args, &order, now);
             let call = CommandCall { bundles: Some(&bundles), ..alone };
-            assert!(matches!(handle.start(&call, &mut Vec::new()), StartResult::Bundled(_)));
+            assert!(matches!(
+                handle.start_standalone(&call, &mut Vec::new()),
+                StartResult::Bundled(_)
+            ));
         }
         let mut replies = BTreeMap::new();
         let mut sink = |at: BundlePosition, reply| {
@@ -153,7 +155,7 @@ scenarios! {
     LateCalls: a_late_attempt_is_not_executed = the_first_attempt_arrives_after_the_second;
     LostWritesStayLost: a_lost_attempt_does_not_return = the_second_attempt_writes_nothing;
     ChainedReceipts: a_pipeline_keeps_its_replies = the_answer_to_a_pipeline_is_lost;
-    LedgerAfterParts: a_commit_record_waits_for_the_parts_of_its_values =
+    IntentTableAfterParts: a_commit_record_waits_for_the_parts_of_its_values =
         the_replica_of_the_home_lacks_a_large_value;
 }
 

@@ -68,7 +68,7 @@ async fn a_watched_key_keeps_its_version_until_the_commit() {
     let [counter, missing] = cluster.keys.clone().map(Bytes::from);
     let watch = || node.watch(Port::Client, db, Proto::Resp2, vec![missing.clone()]);
     let queued = |id: Id, key| Queued::Command {
-        row: id.spec(),
+        spec: id.spec(),
         db,
         args: vec![id.spec().name.into(), key],
     };
@@ -78,10 +78,11 @@ async fn a_watched_key_keeps_its_version_until_the_commit() {
         proto: Proto::Resp2,
         port: Port::Client,
         reply_limit: usize::MAX,
-        order: Arc::default(),
+        connection: Arc::default(),
     };
     cluster.filter(|_, _, request| lost_if(is_commit(request)));
-    chickadee_system::runtime::clock::within(MOMENT, node.transact(transaction)).await;
+    chickadee_system::runtime::clock::within(MOMENT, node.transact(transaction, BTreeMap::new()))
+        .await;
     assert!(cluster.has_values(["", ""]).await);
     let slot = cluster.slot(PARTICIPANT);
     let store = &cluster.nodes[PARTICIPANT].state.context.store;

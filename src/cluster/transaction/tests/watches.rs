@@ -60,14 +60,14 @@ impl Cluster {
         let spec = chickadee_command::table::lookup(words[0].as_bytes()).unwrap();
         let args = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let transaction = Transaction {
-            commands: vec![Queued::Command { row: spec, db: Db::default(), args }],
+            commands: vec![Queued::Command { spec, db: Db::default(), args }],
             watched: watched.to_vec(),
             proto: Proto::Resp2,
             port: Port::Client,
             reply_limit: usize::MAX,
-            order: Arc::default(),
+            connection: Arc::default(),
         };
-        let reply = self.nodes[0].transact(transaction).await;
+        let reply = self.nodes[0].transact(transaction, BTreeMap::new()).await.bytes;
         assert!(reply.starts_with(b"*"), "{reply:?}");
         reply != "*-1\r\n"
     }

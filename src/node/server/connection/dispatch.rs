@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::resp::is_null;
+use chickadee_cluster::{NO_CONTEXT, ReplyPlace};
 use chickadee_command::lookups::is_counted;
 use chickadee_command::pubsub::subscribes;
 use chickadee_command::table::parse::written_keys;
@@ -159,14 +160,14 @@ impl<B: Backend> RequestContext<'_, B> {
         self.shared.set_watching(self.session.watched_bytes > 0);
         self.shared.set_read_scope(self.read_scope());
         let call = CommandCall {
-            row: spec,
+            spec,
             args,
             db: self.session.db,
             proto: self.session.proto,
             port: self.port,
             reply_limit: limit,
             now: self.readings.now,
-            order: self.shared,
+            connection: self.shared,
             place: self.key_position,
             bundles: Some(self.bundles),
         };
@@ -188,19 +189,20 @@ impl<B: Backend> RequestContext<'_, B> {
         let started = match self.writer_context(spec) {
             Some(context) => {
                 let context = OperationContext { wants_lookup, ..context };
-                self.backend.start_with(&call, &context, &mut self.replies.ready)
+                self.backend.start(&call, &context, (&mut self.replies.ready).into())
             }
             None if wants_lookup && spec.id == Id::Get && target.wanted => {
                 let Replies { ready, lent, .. } = self.replies;
-                self.backend.start_get(&call, &READ_CONTEXT, ready, lent)
+                let reply = ReplyPlace { lent: Some(lent), ..ready.into() };
+                self.backend.start(&call, &READ_CONTEXT, reply)
             }
             None if wants_lookup => {
-                self.backend.start_with(&call, &READ_CONTEXT, &mut self.replies.ready)
+                self.backend.start(&call, &READ_CONTEXT, (&mut self.replies.ready).into())
             }
             None if lists_names(spec) => {
-                self.backend.start_with(&call, &self.rights_context(), &mut self.replies.ready)
+                self.backend.start(&call, &self.rights_context(), (&mut self.replies.ready).into())
             }
-            None => self.backend.start(&call, &mut self.replies.ready),
+            None => self.backend.start(&call, &NO_CONTEXT, (&mut self.replies.ready).into()),
         };
         if let Some(tracking) = &self.session.tracking
             && spec.flags.has(BLOCKING_WRITE)
@@ -216,8 +218,8 @@ impl<B: Backend> RequestContext<'_, B> {
     /// Keeps a command until its wave starts.
     #[inline(never)]
     fn hold(&mut self, call: &CommandCall<'_>, wanted: bool) {
-        let mut context = self.writer_context(call.row).unwrap_or_default();
-        context.wants_lookup = is_counted(call.row, call.args);
+        let mut context = self.writer_context(call.spec).unwrap_or_default();
+        context.wants_lookup = is_counted(call.spec, call.args);
         self.replies.push_held(wanted);
         self.held.push(call, context, self.replies);
     }
@@ -240,16 +242,13 @@ impl<B: Backend> RequestContext<'_, B> {
     /// Starts a script, and arranges for the review of its trace.
     #[inline(never)]
     fn run_script(&mut self, call: &CommandCall<'_>, target: ReplyTarget) -> Route {
-        let CommandCall { row: spec, args, .. } = *call;
+        let CommandCall { spec, args, .. } = *call;
         let context = self.script_context();
         let keys = self.session.tracking.as_ref().map(|tracking| tracking.begin_script(spec, args));
         let mut review = ScriptReview { keys, ..ScriptReview::default() };
-        match self.backend.start_script(
-            call,
-            &context,
-            &mut self.replies.ready,
-            &mut review.details,
-        ) {
+        let details = Some(&mut review.details);
+        let reply = ReplyPlace { out: &mut self.replies.ready, lent: None, details };
+        match self.backend.start(call, &context, reply) {
             StartResult::Done => {}
             StartResult::Written(awaited) => self.replies.require_acks(awaited, target.offset),
             StartResult::Waiting(reply) => {

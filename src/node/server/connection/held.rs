@@ -65,7 +65,7 @@ impl HeldCommands {
         context: OperationContext,
         replies: &Replies,
     ) {
-        let command = OwnedCommand::copy(call.row, call.db, call.args);
+        let command = OwnedCommand::copy(call.spec, call.db, call.args);
         let reply = replies.deferred_count() - 1;
         self.args += call.args.len();
         self.commands.push(HeldCommand { command, context, proto: call.proto, wave: None, reply });
@@ -127,21 +127,21 @@ impl<B: Backend> WaveStarter<'_, B> {
     fn start_command(&mut self, held: &HeldCommand) -> usize {
         self.shared.set_read_scope(ReadScope::Primary);
         let call = CommandCall {
-            row: held.command.spec,
+            spec: held.command.spec,
             args: &held.command.borrowed_args(),
             db: held.command.db,
             proto: held.proto,
             port: self.port,
             reply_limit: self.server.reply_limit(self.replies.ready.len()),
             now: self.server.clock.wall(),
-            order: self.shared,
+            connection: self.shared,
             place: None,
             bundles: Some(self.bundles),
         };
         let began = self.server.clock.roughly();
         let mut out = Vec::new();
         let started = if self.backend.stall_count(self.server.clock.now()) == self.stalls {
-            self.backend.start_with(&call, &held.context, &mut out)
+            self.backend.start(&call, &held.context, (&mut out).into())
         } else {
             Encoder::new(&mut out, held.proto).error(errors::NODE_STALLED);
             StartResult::Done

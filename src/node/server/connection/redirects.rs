@@ -36,7 +36,7 @@ impl Redirects {
             return Ok(spec);
         }
         let slots = || keys(spec, args).map(|key| backend.slot_of(key));
-        match self.decide(slots, |slot| backend.redirect_endpoint(slot, tls)) {
+        match self.decide(slots, |slot| backend.redirect(slot, tls)) {
             Some((slot, address)) => Err(Rejection::Moved(errors::moved(slot, &address))),
             None => Ok(spec),
         }

@@ -42,7 +42,7 @@ impl ShownRequest {
     /// Selects the commands of a `MULTI` that can be slow. If none can, the first represents it.
     pub(super) fn of_transaction(queued: &[Queued]) -> Self {
         let mut commands = queued.iter().filter_map(|command| match command {
-            Queued::Command { row: spec, args, .. } => Some((*spec, args)),
+            Queued::Command { spec, args, .. } => Some((*spec, args)),
             Queued::Done(_) => None,
         });
         let mut suspects: Vec<(Id, ShownArgs)> = Vec::new();

@@ -138,16 +138,16 @@ impl<B: Backend> RequestContext<'_, B> {
                     let context = self.queued_context(spec, &borrowed, has_script);
                     contexts.extend(context.map(|context| (commands.len(), context)));
                     drop(borrowed);
-                    Queued::Command { row: spec, db: self.session.db, args }
+                    Queued::Command { spec, db: self.session.db, args }
                 }
             });
         }
         let proto = self.session.proto;
         let port = self.port;
         let stopwatch = Stopwatch::new(ShownRequest::of_transaction(&commands), self.readings.lap);
-        let order = Arc::clone(self.shared);
-        let transaction = Transaction { commands, watched, proto, port, reply_limit, order };
-        let mut reply = self.backend.transact_with(transaction, contexts);
+        let connection = Arc::clone(self.shared);
+        let transaction = Transaction { commands, watched, proto, port, reply_limit, connection };
+        let mut reply = self.backend.transact(transaction, contexts);
         if !late_replies.is_empty() {
             reply = Box::pin(insert_late_replies(reply, late_replies));
         }

@@ -78,7 +78,8 @@ pub struct Masters {
 }
 
 impl Masters {
-    pub(in crate::server) fn unassigned(view: SentinelView) -> Self {
+    /// Returns the masters of a cluster that has assigned none.
+    pub fn unassigned(view: SentinelView) -> Self {
         Self {
             view,
             live: Vec::new(),

@@ -21,14 +21,14 @@ pub(super) fn full_context() -> OperationContext {
         wants_lookup: false,
         rights: vec![Some("r".into()), None],
         trace: Some(256),
-        wants_ledger_age: true,
+        wants_intent_age: true,
         accepts_replica: true,
         receipt: Some(ReceiptRequest { id: super::WRITE, is_chained: true }),
     }
 }
 
 pub(super) fn full_details() -> ReplyDetails {
-    ReplyDetails { outcome: OperationOutcome::NeedsManySlots, ledger_age: Some(9), ..trace() }
+    ReplyDetails { outcome: OperationOutcome::NeedsManySlots, intent_age: Some(9), ..trace() }
 }
 
 /// Returns the details of a script with two commands, of which only the first fits the trace.
@@ -42,8 +42,8 @@ fn trace() -> ReplyDetails {
     ReplyDetails { lookups: Lookups { hits: 0, misses: 2 }, trace, ..ReplyDetails::default() }
 }
 
-fn age(ledger_age: Option<u64>) -> ReplyDetails {
-    ReplyDetails { ledger_age, ..ReplyDetails::default() }
+fn age(intent_age: Option<u64>) -> ReplyDetails {
+    ReplyDetails { intent_age, ..ReplyDetails::default() }
 }
 
 fn tagged() -> OperationContext {
@@ -59,7 +59,7 @@ fn restricted() -> OperationContext {
 }
 
 fn aged() -> OperationContext {
-    OperationContext { wants_ledger_age: true, ..NO_CONTEXT.clone() }
+    OperationContext { wants_intent_age: true, ..NO_CONTEXT.clone() }
 }
 
 fn operation<'a>(command: u16, args: &[&'a [u8]]) -> SlotOperation<'a> {

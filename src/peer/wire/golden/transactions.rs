@@ -83,7 +83,7 @@ fn the_messages_of_transactions_keep_their_bytes() {
 
 #[test]
 fn the_intent_table_keeps_its_bytes() {
-    let mut golden = Golden::open("ledger");
+    let mut golden = Golden::open("intent_table");
     let mut names = SampleNames::new("Change");
     let changes = [
         Change::Set { value: Raw(b"value"), expires_at: Some(TIME) },
@@ -124,7 +124,7 @@ fn the_intent_table_keeps_its_bytes() {
         intent,
     };
     let records = [record(vec![], Some(Raw(&pinned))), record(vec![slot(417)], None)];
-    let pinned = golden.check("Ledger", &encode_intent_table(&records));
+    let pinned = golden.check("IntentTable", &encode_intent_table(&records));
     assert_eq!(decode_intent_table(&pinned), Some(records.to_vec()));
     golden.check("key", &intent_table_key(slot(0x1112)));
     golden.finish();
