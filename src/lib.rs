@@ -125,9 +125,9 @@ pub mod config {
 
 /// The causes that an [`Error`] wraps.
 pub mod error {
-    pub use chickadee_node::UsersError;
     pub use chickadee_node::persist::{NodeFileError, StorageError};
     pub use chickadee_peer::quic::TransportError;
+    pub use chickadee_server::UsersError;
     pub use chickadee_system::tls::{PemError, SecretError};
 }
 

@@ -25,7 +25,7 @@ use chickadee_system::runtime::running_clock::RunningClock;
 use chickadee_system::runtime::tasks::BoxFuture;
 
 use crate::limits::TRANSFER_RATE_MIN;
-use crate::transient_memory::TransientMemory;
+use crate::routing::transient_memory::TransientMemory;
 use crate::view::View;
 
 /// The settings of the cluster layer, fixed at startup.

@@ -27,11 +27,11 @@ use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::SlotCopy;
 use tokio::sync::mpsc;
 
-use crate::call::hazard::hash_of;
-use crate::call::operation::Operation;
-use crate::link::ToDrive;
-use crate::program::base::{blocks_of, copy_cell};
-use crate::serve::PeerService;
+use crate::execution::program::base::{blocks_of, copy_cell};
+use crate::peers::link::ToDrive;
+use crate::peers::serve::PeerService;
+use crate::routing::call::hazard::hash_of;
+use crate::routing::call::operation::Operation;
 use crate::state::{ClusterHandle, ClusterState};
 use crate::tests::{FixedMembers, handle_beside, node, table_of};
 

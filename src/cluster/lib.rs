@@ -1,7 +1,7 @@
 //! The distributed cache: routes commands, replicates writes and moves slots between nodes.
 //!
 //! This crate is internal to `chickadee`, and promises no interface. It may use all other internal
-//! crates except `node`, but opens no socket or file. Start reading at `facade`, then `dispatch`.
+//! crates except `node`, but opens no socket or file. Start reading at `facade`, then `routing`.
 //!
 //! ```text
 //!  server, library, admin                              peers
@@ -16,6 +16,15 @@
 //! The coordinator chooses the node that runs an operation. The primary executes it under the shard
 //! lock. A peer never forwards an operation. No lock is held across an await or a call to a peer.
 //!
+//! | folder | subject |
+//! |---|---|
+//! | `routing` | the way of a command to the node that runs it |
+//! | `execution` | commands, scripts and transactions at a primary |
+//! | `copies` | replication, sync, repair and snapshots |
+//! | `failover` | which node is the primary of each slot |
+//! | `events` | pub/sub messages and key events |
+//! | `peers` | links and calls between members |
+//!
 //! # Layers
 //!
 //! Each module is a layer, and imports only from those after it in the table below. A *subsystem*
@@ -25,38 +34,38 @@
 //!
 //! | in `src/cluster/` | subsystem | purpose |
 //! |---|---|---|
-//! | `serve` | `PeerService`\* | dispatches the requests of peers |
+//! | `peers/serve` | `PeerService`\* | dispatches the requests of peers |
 //! | `facade` | | the methods that the rest of the program calls |
 //! | `assemble`, `state` | | build and hold the subsystems |
-//! | `maintenance/` | `Maintenance`\* | removes expired entries, hash fields and old tombstones |
-//! | `status/` | `StatusReporter` | data for the admin interface |
-//! | `dispatch/` | `Dispatcher`\* | carries out the plan for a command, script, `MULTI` or blocking command |
-//! | `script/` | `ScriptCatalog`\* | `SCRIPT` and `FUNCTION` |
-//! | `coordinator/` | `Coordinator`\* | sends, retries and fans out operations |
-//! | `transaction/` | `Transactions`, `Transactor`\* | the coordinator's half of the two-phase commit; group commits; forwarding; inquiries |
-//! | `keyspace/` | `KeyspaceCommands`\* | `SCAN`, `FLUSHALL` and the like |
-//! | `executor/` | `SlotExecutor`\* | the entry to a primary; its half of scripts and transactions |
-//! | `program/` | `Programs` | runs a command, script or `MULTI` on a write buffer; the overdraft |
-//! | `registry/` | `Registry`, `RegistryExchange`\* | values of `CONFIG SET`, function libraries, stored users, and the masters of Sentinel clients |
-//! | `ownership/` | `Ownership`, `Reconciler`\* | rounds, handover and failover; counts lost slots |
-//! | `recovery/` | `Recovery`, `CopyTransfer`\* | sync, repair and snapshots |
-//! | `replica_reads/` | `HeldLeases`, `ReplicaReader`\* | reads at a replica, under a lease |
-//! | `primary/` | `Primary`, `Evictor`\* | reads and writes under the shard lock; eviction, also for a full replica |
-//! | `key_events/`, `snapshot_requests` | `EventReader`\*, `SnapshotRequester`\* | keyspace events; `SAVE` |
-//! | `publisher/` | `Summaries`, `Publisher`\* | sends messages to the nodes that have subscribers, in commit order; spools them for a stalled node; disconnects subscribers that may have missed one |
-//! | `usage/` | `Usage`, `UsageCollector`\* | samples operations, and gathers the stats of all nodes |
-//! | `replication/` | `Replication`, `Replicator`\* | queues, sends and applies writes; grants read leases |
-//! | `locks/` | `KeyLocks` | key locks and intent tables |
-//! | `room/` | `RoomSurveyor`\* | whether the copies of an absent member fit into the other nodes |
-//! | `remote_clients` | `RemoteClients`\* | asks other nodes about their clients |
-//! | `peer_calls` | `PeerCalls`\* | calls other nodes, and notes whether they answer |
-//! | `roles/` | `Roles` | who is the primary of each slot; routing; the quorum and the fence; provisional writes |
-//! | `observers/` | `Observers` | what is told about changed keys: events, blocked clients |
-//! | `links` | `Links` | the link to each member |
-//! | `call/` | | a command, its plan, its order in the connection, and its outcome |
+//! | `execution/maintenance` | `Maintenance`\* | removes expired entries, hash fields and old tombstones |
+//! | `status` | `StatusReporter` | data for the admin interface |
+//! | `routing/dispatch` | `Dispatcher`\* | carries out the plan for a command, script, `MULTI` or blocking command |
+//! | `execution/script` | `ScriptCatalog`\* | `SCRIPT` and `FUNCTION` |
+//! | `routing/coordinator` | `Coordinator`\* | sends, retries and fans out operations |
+//! | `execution/transaction` | `Transactions`, `Transactor`\* | the coordinator's half of the two-phase commit; group commits; forwarding; inquiries |
+//! | `routing/keyspace` | `KeyspaceCommands`\* | `SCAN`, `FLUSHALL` and the like |
+//! | `execution/executor` | `SlotExecutor`\* | the entry to a primary; its half of scripts and transactions |
+//! | `execution/program` | `Programs` | runs a command, script or `MULTI` on a write buffer; the overdraft |
+//! | `registry` | `Registry`, `RegistryExchange`\* | values of `CONFIG SET`, function libraries, stored users, and the masters of Sentinel clients |
+//! | `failover/ownership` | `Ownership`, `Reconciler`\* | rounds, handover and failover; counts lost slots |
+//! | `copies/recovery` | `Recovery`, `CopyTransfer`\* | sync, repair and snapshots |
+//! | `routing/replica_reads` | `HeldLeases`, `ReplicaReader`\* | reads at a replica, under a lease |
+//! | `execution/primary` | `Primary`, `Evictor`\* | reads and writes under the shard lock; eviction, also for a full replica |
+//! | `events/key_events`, `copies/snapshot_requests` | `EventReader`\*, `SnapshotRequester`\* | keyspace events; `SAVE` |
+//! | `events/publisher` | `Summaries`, `Publisher`\* | sends messages to the nodes that have subscribers, in commit order; spools them for a stalled node; disconnects subscribers that may have missed one |
+//! | `usage` | `Usage`, `UsageCollector`\* | samples operations, and gathers the stats of all nodes |
+//! | `copies/replication` | `Replication`, `Replicator`\* | queues, sends and applies writes; grants read leases |
+//! | `execution/locks` | `KeyLocks` | key locks and intent tables |
+//! | `copies/room` | `RoomSurveyor`\* | whether the copies of an absent member fit into the other nodes |
+//! | `peers/remote_clients` | `RemoteClients`\* | asks other nodes about their clients |
+//! | `peers/peer_calls` | `PeerCalls`\* | calls other nodes, and notes whether they answer |
+//! | `failover/roles` | `Roles` | who is the primary of each slot; routing; the quorum and the fence; provisional writes |
+//! | `events/observers` | `Observers` | what is told about changed keys: events, blocked clients |
+//! | `peers/links` | `Links` | the link to each member |
+//! | `routing/call` | | a command, its plan, its order in the connection, and its outcome |
 //! | `context` | `NodeContext` | settings, store, clock, view and metrics |
-//! | `view`, `link/` | | the placement; one peer's replication queues and health |
-//! | `transient_memory`, `fault_injection` | | the memory of commands in flight; rules that tests break |
+//! | `view`, `peers/link` | | the placement; one peer's replication queues and health |
+//! | `routing/transient_memory`, `fault_injection` | | the memory of commands in flight; rules that tests break |
 //!
 //! For tests, `fault_injection` breaks protocol rules on purpose, and `golden` pins stored and
 //! replicated bytes.
@@ -85,58 +94,33 @@
 //! lock, and messages between tasks would lose that order.
 
 mod assemble;
-mod call;
 mod context;
-mod coordinator;
+mod copies;
 #[cfg(test)]
 mod cost_tests;
-mod dispatch;
-mod executor;
+mod events;
+mod execution;
 mod facade;
+mod failover;
 pub mod fault_injection;
 #[cfg(test)]
 mod golden;
-mod key_events;
-mod keyspace;
 pub mod limits;
-mod link;
-mod links;
-mod locks;
-mod maintenance;
-mod observers;
-mod ownership;
-mod peer_calls;
-mod primary;
-mod program;
-mod publisher;
-mod recovery;
+mod peers;
 mod registry;
-mod remote_clients;
-mod replica_reads;
-mod replication;
-mod roles;
-mod room;
-mod script;
-mod serve;
-mod snapshot_requests;
+mod routing;
 mod state;
 mod status;
 #[cfg(test)]
 mod tests;
-mod transaction;
-mod transient_memory;
 mod usage;
 mod view;
 
 use std::sync::Arc;
 
+use execution::maintenance;
+
 pub use assemble::ClusterParts;
-pub use call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink};
-pub use call::class::RequestClass;
-pub use call::connection::{ConnectionState, LockWait, ReadScope};
-pub use call::plan::Port;
-pub use call::waves::{WavePosition, Waves, plan_waves};
-pub use call::{CommandCall, LaterReply, ReplyPlace, StartResult};
 pub use chickadee_peer::wire::clients::{ClientAnswer, ClientRequest, PauseSpans, SlowCommand};
 pub use chickadee_peer::wire::operation::{
     NO_CONTEXT, OperationContext, OperationOutcome, OperationReply, ReplyDetails, outcome_of,
@@ -150,40 +134,46 @@ pub use chickadee_store::Access;
 pub use chickadee_store::KeyPlace;
 use chickadee_system::runtime::tasks::TaskGroup;
 pub use context::{ClusterOptions, MemberPort};
-pub use coordinator::lookup::KeyLookup;
-pub use coordinator::multi::{Queued, Transaction};
-pub use coordinator::watch::WatchedKey;
-pub use keyspace::explain::CopyFacts;
-pub use link::peer_health::Liveness;
-pub use link::quorum::PendingWrite;
-pub use link::waits::WaitSample;
-pub use ownership::agreement::{Agreement, MemberProblem};
-pub use ownership::progress::Progress;
-use ownership::reconcile;
-pub use primary::lease_key::lease_key;
-pub use program::group_commit::GROUP_PROGRAMS_MAX;
-pub use publisher::summaries::await_notifications;
-use recovery::repair;
-pub use recovery::snapshot::Loaded;
-pub use recovery::steps::ProgressSteps;
+use copies::recovery::repair;
+pub use copies::recovery::snapshot::Loaded;
+pub use copies::recovery::steps::ProgressSteps;
+pub use copies::room::forecast::{Forecast, Survey};
+pub use copies::room::wait::{RoomDecision, RoomWait, absent_members, successor_of};
+pub use copies::snapshot_requests::{SaveMode, SnapshotRequests};
+pub use events::publisher::summaries::await_notifications;
+pub use execution::primary::lease_key::lease_key;
+pub use execution::program::group_commit::GROUP_PROGRAMS_MAX;
+pub use execution::transaction::recovery::StalledIntent;
+pub use failover::ownership::agreement::{Agreement, MemberProblem};
+pub use failover::ownership::progress::Progress;
+use failover::ownership::reconcile;
+use failover::roles::fence;
+pub use failover::roles::fence::FenceReason;
+pub use failover::roles::flush_log::FlushLog;
+pub use failover::roles::provisional::restart::SavedJournal;
+pub use failover::roles::restart::decision::{OlderSlots, Rejection, SnapshotFacts, SnapshotLag};
+pub use failover::roles::restart::wait::{RestartOptions, RestartWait};
+pub use failover::roles::restart::warm_restart::UNKNOWN_CLOCK;
+pub use peers::link::peer_health::Liveness;
+pub use peers::link::quorum::PendingWrite;
+pub use peers::link::waits::WaitSample;
+pub use peers::remote_clients::RemoteClients;
+pub use peers::serve::PeerService;
 pub use registry::users::StoredUsers;
 pub use registry::users::exchange::{UserConfirmation, UserExchange, UserSurvey};
 pub use registry::{Registry, Revisions};
-pub use remote_clients::RemoteClients;
-use roles::fence;
-pub use roles::fence::FenceReason;
-pub use roles::flush_log::FlushLog;
-pub use roles::provisional::restart::SavedJournal;
-pub use roles::restart::decision::{OlderSlots, Rejection, SnapshotFacts, SnapshotLag};
-pub use roles::restart::wait::{RestartOptions, RestartWait};
-pub use roles::restart::warm_restart::UNKNOWN_CLOCK;
-pub use room::forecast::{Forecast, Survey};
-pub use room::wait::{RoomDecision, RoomWait, absent_members, successor_of};
-pub use serve::PeerService;
-pub use snapshot_requests::{SaveMode, SnapshotRequests};
+pub use routing::call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink};
+pub use routing::call::class::RequestClass;
+pub use routing::call::connection::{ConnectionState, LockWait, ReadScope};
+pub use routing::call::plan::Port;
+pub use routing::call::waves::{WavePosition, Waves, plan_waves};
+pub use routing::call::{CommandCall, LaterReply, ReplyPlace, StartResult};
+pub use routing::coordinator::lookup::KeyLookup;
+pub use routing::coordinator::multi::{Queued, Transaction};
+pub use routing::coordinator::watch::WatchedKey;
+pub use routing::keyspace::explain::CopyFacts;
 pub use state::{ClusterHandle, ClusterState};
 pub use status::facts::{GoneCounts, LocatedReplica, MoveCounts, SlotCounts, SlotFacts};
-pub use transaction::recovery::StalledIntent;
 pub use view::{Placed, View};
 
 impl ClusterHandle {

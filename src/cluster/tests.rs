@@ -26,13 +26,13 @@ use chickadee_system::runtime::clock::{SimulatedClock, SteadyClock};
 use chickadee_system::runtime::tasks::{BoxFuture, Executor};
 
 use super::*;
-use crate::call::ReplyOptions;
-use crate::link::write_batch::WriteBatch;
-use crate::link::{self, Link, ToDrive, quorum};
-use crate::observers::event_handover::FinalExpiries;
-use crate::ownership::handover::is_handed_over;
-use crate::recovery::repair::fetch_records;
-use crate::replication::followers::forget_follower;
+use crate::copies::recovery::repair::fetch_records;
+use crate::copies::replication::followers::forget_follower;
+use crate::events::observers::event_handover::FinalExpiries;
+use crate::failover::ownership::handover::is_handed_over;
+use crate::peers::link::write_batch::WriteBatch;
+use crate::peers::link::{self, Link, ToDrive, quorum};
+use crate::routing::call::ReplyOptions;
 use crate::state::{ClusterHandle, ClusterState};
 
 const ME: NodeId = NodeId(0);

@@ -15,9 +15,9 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::fault_injection::Rule;
 use crate::limits::SMALL_CLUSTER;
-use crate::link::Link;
-use crate::link::handle::ThreadHandles;
-use crate::link::peer_health::Liveness;
+use crate::peers::link::Link;
+use crate::peers::link::handle::ThreadHandles;
+use crate::peers::link::peer_health::Liveness;
 
 /// A ring member with its liveness and its replication link.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::admin::AdminError;
 use crate::persist::{NodeFileError, StorageError};
-use crate::server::UsersError;
+use chickadee_server::UsersError;
 
 /// The reason why a node did not start, or why a call on it failed.
 ///

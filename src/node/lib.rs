@@ -1,8 +1,8 @@
 //! A node: creates all parts, connects them, and starts and stops them in order.
 //!
 //! This crate is internal to `chickadee`, and promises no interface. It may use all other internal
-//! crates. Start reading at `lifecycle`. It also has three drivers: [`server`] for Redis clients,
-//! [`admin`] for HTTP, and [`persist`] for the data folder.
+//! crates. Start reading at `lifecycle`. It also has two drivers: [`admin`] for HTTP, and
+//! [`persist`] for the data folder.
 //!
 //! ```text
 //!   control thread   ownership, repair, maintenance
@@ -33,7 +33,6 @@ mod lifecycle;
 pub mod limits;
 pub mod persist;
 mod reload;
-pub mod server;
 #[cfg(test)]
 mod tests;
 
@@ -87,9 +86,8 @@ use crate::persist::writers::snapshots::Snapshots;
 use crate::persist::{DirectoryStorage, Files, Storage, StorageGuard};
 use crate::reload::Reloader;
 pub use crate::reload::secret_watch::SecretSource;
-use crate::server::Server;
-pub use crate::server::UsersError;
-use crate::server::stats::BUCKETS;
+use chickadee_server::Server;
+use chickadee_server::stats::BUCKETS;
 
 /// A node's interfaces to its host. The simulation replaces them.
 #[doc(hidden)]
@@ -152,7 +150,7 @@ pub(crate) struct NodeState {
     /// The settings at the start.
     config: Config,
     reloader: Reloader,
-    users_digest: server::UsersDigest,
+    users_digest: chickadee_server::UsersDigest,
     me: NodeId,
     startup: StartupInfo,
     clock: SharedClock,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use chickadee::types::ByteSize;
 use chickadee_base::resp::Reply;
-use chickadee_node::limits::AUTH_FAILURES_ALLOWED;
-use chickadee_node::server::Port;
+use chickadee_server::Port;
+use chickadee_server::limits::AUTH_FAILURES_ALLOWED;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -8,7 +8,7 @@ use std::net::TcpStream;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use chickadee_node::limits::AUTH_FAILURES_ALLOWED;
+use chickadee_server::limits::AUTH_FAILURES_ALLOWED;
 
 use crate::support::resp::{Reply, bulk, ok};
 use crate::support::{Cluster, Node, now, program};

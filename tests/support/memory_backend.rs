@@ -32,14 +32,14 @@ use chickadee_command::{
     ChannelCommand, KeyspaceCommand, MemoryKeyspace, OwnedEntries, Runs, WatchedState, execute,
     glob,
 };
-use chickadee_node::server::backend::SnapshotFacts;
-use chickadee_node::server::{
+use chickadee_pubsub::Channels;
+use chickadee_server::backend::SnapshotFacts;
+use chickadee_server::{
     Admission, Availability, Backend, CommandCall, DatabaseFacts, ListenerKind, Passwords, Port,
     Queued, SentinelNode, SentinelView, Server, ServerFacts, SlotRange, StartResult, Topology,
     TopologyNode, Transaction, Users, WatchedKey,
 };
-use chickadee_node::server::{ClientBucket, Masters};
-use chickadee_pubsub::Channels;
+use chickadee_server::{ClientBucket, Masters};
 use chickadee_store::{Access, KeyPlace};
 use chickadee_system::config::tunables;
 use chickadee_system::metrics::Metrics;

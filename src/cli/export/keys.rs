@@ -16,7 +16,7 @@ use crate::cli::output::printable;
 /// The most bytes of commands that are sent before their replies are read. A node accepts this much
 /// input from a client that is not reading replies, so the export and the node cannot deadlock.
 const PIPELINE_BYTES: usize = 128 * 1024;
-const _: () = assert!(PIPELINE_BYTES < chickadee_node::limits::INPUT_AHEAD);
+const _: () = assert!(PIPELINE_BYTES < chickadee_server::limits::INPUT_AHEAD);
 
 /// The memory of a value above which it is read in pieces, because `DUMP` blocks its node. One
 /// pipeline also ends when its values reach this size.

@@ -26,8 +26,8 @@ use chickadee_peer::wire::message::SlotReport;
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::{BLOCK_READS, SlotCopy};
 
-use crate::call::CommandCall;
-use crate::serve::PeerService;
+use crate::peers::serve::PeerService;
+use crate::routing::call::CommandCall;
 use crate::state::ClusterHandle;
 use crate::tests::{FixedMembers, clock, node_with, table_of};
 

@@ -29,10 +29,10 @@ use super::libraries::Libraries;
 use super::table::Changes;
 use super::turns::TURN_LOST;
 use crate::context::NodeContext;
+use crate::failover::ownership::Ownership;
+use crate::failover::roles::Roles;
 use crate::limits::{RECONCILE_INTERVAL, REGISTRY_INTERVAL};
-use crate::ownership::Ownership;
-use crate::peer_calls::PeerCalls;
-use crate::roles::Roles;
+use crate::peers::peer_calls::PeerCalls;
 
 const NOT_SAVED: &str = "the change is in effect, but no node has written it to disk";
 

@@ -8,9 +8,9 @@ use chickadee_base::ring::slot_of;
 use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, Term};
 
 use super::StatusReporter;
-use crate::link::peer_health::Liveness;
-use crate::link::waits::WaitSample;
-use crate::ownership::progress::Progress;
+use crate::failover::ownership::progress::Progress;
+use crate::peers::link::peer_health::Liveness;
+use crate::peers::link::waits::WaitSample;
 
 /// Counts of the entries that were removed without a client command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

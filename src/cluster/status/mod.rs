@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use overview_input::Holdings;
 
 use crate::context::NodeContext;
-use crate::links::Links;
-use crate::observers::Observers;
-use crate::ownership::Ownership;
-use crate::roles::Roles;
+use crate::events::observers::Observers;
+use crate::failover::ownership::Ownership;
+use crate::failover::roles::Roles;
+use crate::peers::links::Links;
 
 /// Describes the slots, copies and members for the admin interface.
 pub(super) struct StatusReporter {

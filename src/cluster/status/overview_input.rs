@@ -12,9 +12,9 @@ use chickadee_peer::wire::message::SlotReport;
 use chickadee_system::runtime::tasks::lock;
 
 use super::StatusReporter;
-use crate::link::peer_health::Liveness;
-use crate::roles::reports::PeerReport;
-use crate::roles::stats::ReportedStats;
+use crate::failover::roles::reports::PeerReport;
+use crate::failover::roles::stats::ReportedStats;
+use crate::peers::link::peer_health::Liveness;
 use crate::view::View;
 
 /// How long a node lacks its majority before it reports that, unless the silent voters are dead.

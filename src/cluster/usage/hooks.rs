@@ -13,9 +13,9 @@ use chickadee_store::{Access, EntryRef, KeyPlace, RemovedEntry, Shard};
 use chickadee_usage::{Outcome, Sample, StoredValue, fingerprint};
 
 use super::Usage;
-use crate::call::args_len;
-use crate::call::operation::Operation;
-use crate::observers::field_expiry::is_visible;
+use crate::events::observers::field_expiry::is_visible;
+use crate::routing::call::args_len;
+use crate::routing::call::operation::Operation;
 
 /// The number of keys of one operation that are sampled at most. Their weights are raised to
 /// account for the other keys.

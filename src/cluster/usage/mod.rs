@@ -19,7 +19,7 @@ use recorder::UsageRecorder;
 use use_times::UseTimes;
 
 use crate::context::NodeContext;
-use crate::peer_calls::PeerCalls;
+use crate::peers::peer_calls::PeerCalls;
 
 /// Samples this node's operations, and builds its usage reports.
 pub(super) struct Usage {

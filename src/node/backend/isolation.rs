@@ -1,6 +1,6 @@
 //! Keeps disconnecting the subscribers of a node that is cut off from most of its cluster.
 //!
-//! The watch in `cluster/publisher` disconnects subscribers when members fall silent, and when they
+//! The watch in `cluster/events/publisher` disconnects subscribers when members fall silent, and when they
 //! return. In between, it must assume that they are dead. But if they are the majority, they
 //! probably serve, and a client that subscribes here misses their messages.
 //!

@@ -21,8 +21,8 @@ use chickadee_base::resp::Proto;
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{ByteSize, Db, Instant, NodeId, SPAN_SECONDS, Slot};
 use chickadee_cluster::{
-    Bundles, ClusterHandle, CommandCall, LaterReply, Port, RemoteClients, ReplyPlace, ReplySink,
-    SaveMode, StartResult, Transaction, UserExchange, WatchedKey,
+    Bundles, ClusterHandle, CommandCall, LaterReply, PendingWrite, Port, RemoteClients, ReplyPlace,
+    ReplySink, SaveMode, StartResult, Transaction, UserExchange, WatchedKey,
 };
 use chickadee_command::CommandError;
 use chickadee_peer::Directory;
@@ -34,10 +34,9 @@ use chickadee_system::runtime::tasks::BoxFuture;
 
 use self::slot_map::SlotMap;
 use crate::NodeState;
-use crate::server::backend::SnapshotFacts;
-use crate::server::{
-    Backend, ClientBucket, DatabaseFacts, Masters, PendingWrite, SentinelView, ServerFacts,
-    Topology,
+use chickadee_server::backend::SnapshotFacts;
+use chickadee_server::{
+    Backend, ClientBucket, DatabaseFacts, Masters, SentinelView, ServerFacts, Topology,
 };
 
 /// The server's backend on one shard thread.

@@ -12,7 +12,9 @@ use chickadee_system::runtime::clock::within;
 
 use crate::NodeState;
 use crate::lifecycle::ports::{if_open, is_reachable, optional_ports};
-use crate::server::{Availability, ClientBucket, Generations, Masters, SentinelNode, SentinelView};
+use chickadee_server::{
+    Availability, ClientBucket, Generations, Masters, SentinelNode, SentinelView,
+};
 
 /// How long a master waits for another node's assignments before it names itself.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(50);

@@ -30,7 +30,7 @@ use chickadee_system::runtime::tasks::{Latch, lock};
 
 use crate::NodeState;
 use crate::lifecycle::ports::if_open;
-use crate::server::{SlotRange, Topology, TopologyNode};
+use chickadee_server::{SlotRange, Topology, TopologyNode};
 
 /// How long a client waits for the check of the nodes.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(100);

@@ -18,7 +18,7 @@ use chickadee_system::runtime::tasks::Executor;
 use crate::NodeState;
 use crate::limits::DISK_RESERVE;
 use crate::persist::{Storage, StorageError};
-use crate::server::backend::SnapshotFacts;
+use chickadee_server::backend::SnapshotFacts;
 
 /// How often the free space is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);

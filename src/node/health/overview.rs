@@ -19,7 +19,7 @@ use super::symptoms::{SymptomMeter, SymptomSample};
 use crate::NodeState;
 use crate::admin::OverviewSnapshot;
 use crate::backend::served_databases;
-use crate::server::stats::{BUCKETS, CommandClass, p99_micros};
+use chickadee_server::stats::{BUCKETS, CommandClass, p99_micros};
 
 /// How often the cluster is observed. While the overview has readers, it is rebuilt each time.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(1);

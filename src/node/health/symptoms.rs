@@ -10,7 +10,7 @@ use std::time::Duration;
 use chickadee_base::types::{Instant, NodeId, NodeStats, StatId};
 use chickadee_cluster::WaitSample;
 
-use crate::server::stats::BUCKETS;
+use chickadee_server::stats::BUCKETS;
 
 /// How long a symptom lasts before it is reported.
 const LASTING: Duration = Duration::from_secs(5);

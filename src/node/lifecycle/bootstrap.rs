@@ -40,8 +40,8 @@ use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file, 
 use crate::reload::certificates::{client_tls, peer_credentials_at_start};
 use crate::reload::overrides::store_policy;
 use crate::reload::secret_watch::read_secret;
-use crate::server::{Admission, Users, UsersDigest};
 use crate::{Addresses, Error, Seams};
+use chickadee_server::{Admission, Users, UsersDigest};
 
 /// The inputs from which a node's parts are built.
 pub(crate) struct Bootstrap {

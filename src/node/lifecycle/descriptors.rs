@@ -10,7 +10,8 @@ use chickadee_system::runtime::platform::{HAS_LANE_SOCKETS, open_files_max};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::shards::shards_of;
-use crate::limits::{ADMIN_CONNECTIONS_MAX, CLOSING_CLIENTS_DIVISOR, LANE_SOCKETS_MAX};
+use crate::limits::{ADMIN_CONNECTIONS_MAX, LANE_SOCKETS_MAX};
+use chickadee_server::limits::CLOSING_CLIENTS_DIVISOR;
 
 /// Descriptors reserved for files, ports, the control and admin threads, and descriptors inherited
 /// from the parent process.

@@ -14,7 +14,7 @@ use crate::Error;
 use crate::persist::writers::{key_file, library_file, user_file};
 use crate::persist::{NodeFile, node_file, read_in, snapshot_file};
 use crate::reload::certificates::{client_tls, peer_credentials};
-use crate::server::Users;
+use chickadee_server::Users;
 
 /// Files that a node reads and checks together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

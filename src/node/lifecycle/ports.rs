@@ -14,8 +14,8 @@ use chickadee_system::runtime::tasks::{Executor, TaskGroup};
 
 use super::host_address::HostAddresses;
 use crate::admin::status::Addresses;
-use crate::server::{ClientSocket, ListenerKind, Port};
 use crate::{Error, admin};
+use chickadee_server::{ClientSocket, ListenerKind, Port};
 
 /// The address of a client or cluster port that is off. Messages and the status must have one.
 const OFF: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

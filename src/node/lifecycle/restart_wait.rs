@@ -1,5 +1,5 @@
 //! Carries out the wait of a restarted cluster: keeps the absent members on the ring, logs them,
-//! and takes them off it at the end. `cluster::roles::restart` has the rules.
+//! and takes them off it at the end. `cluster::failover::roles::restart` has the rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Keeps absent members on the ring while the other nodes lack room for their copies.
-//! `cluster::room` has the rules.
+//! `cluster::copies::room` has the rules.
 //!
 //! The membership service keeps every absent member until this task calls it dispensable. So a
 //! decision that comes late delays a removal, but never evicts a key.

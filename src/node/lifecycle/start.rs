@@ -48,8 +48,8 @@ use crate::reload::Reloader;
 use crate::reload::peer_guard::peer_guard;
 use crate::reload::renewal::CertificateWatch;
 use crate::reload::secret_watch::{SecretFile, SecretWatch};
-use crate::server::{ClientSocket, ListenerKind, Server};
 use crate::{Error, Node, NodeState, Seams};
+use chickadee_server::{ClientSocket, ListenerKind, Server};
 
 /// How often the node file is checked for changes to write.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -482,7 +482,7 @@ impl NodeState {
             gossip = %self.addresses.gossip,
             peer = %self.addresses.peer,
             admin = %self.addresses.admin.map_or_else(|| "off".to_owned(), |it| it.to_string()),
-            version = %crate::server::CHICKADEE_VERSION,
+            version = %chickadee_server::CHICKADEE_VERSION,
             "node started"
         );
     }

@@ -29,8 +29,8 @@ use super::work_timeout::WorkTimeout;
 use crate::admin::status::ActivityKind;
 use crate::limits::STALL_TIMEOUT;
 use crate::persist::writers::snapshots::SnapshotError;
-use crate::server::MovingTarget;
 use crate::{Node, NodeState};
+use chickadee_server::MovingTarget;
 
 /// How often a stopping node checks its progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);

@@ -13,7 +13,7 @@ use chickadee_peer::membership::service::Members;
 use chickadee_peer::quic::Transport;
 use chickadee_peer::wire::hello::HelloRefusal;
 
-use crate::server::RestrictionGuard;
+use chickadee_server::RestrictionGuard;
 
 /// Returns the guard of a node that has the built-in secret.
 pub(crate) fn peer_guard(transport: &Arc<Transport>, members: Members) -> RestrictionGuard {

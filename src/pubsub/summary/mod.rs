@@ -17,7 +17,7 @@
 //!    collect joins.
 //!
 //! `own` has this node's summary and the leases on it. `peers` has the summaries that this node
-//! holds. `cluster/publisher` makes the calls.
+//! holds. `cluster/events/publisher` makes the calls.
 //!
 //! # Decision: messages follow leased summaries
 //!

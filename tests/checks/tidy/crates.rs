@@ -1,7 +1,7 @@
 //! The crates of the workspace as one flat tree of modules.
 //!
 //! The compiler keeps the crates in order. The other checks are about smaller parts, and name them
-//! without their crate: `types` for `src/base/types`, and `server` for `src/node/server`.
+//! without their crate: `types` for `src/base/types`, and `admin` for `src/node/admin`.
 
 use std::fs;
 
@@ -21,7 +21,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("usage", &[]),
     ("overview", &[]),
     ("cluster", &[]),
-    ("node", &["server", "admin", "persist"]),
+    ("server", &[]),
+    ("node", &["admin", "persist"]),
 ];
 
 /// Removes the crate from the start of a path, if its next part stands beside that crate.

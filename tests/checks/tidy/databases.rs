@@ -5,7 +5,7 @@ use super::{assert_tidy, product};
 
 /// The files that mean the default databases: defaults of traits, and clients of older clusters.
 const EXCEPTIONS: [&str; 3] =
-    ["src/command/keyspace.rs", "src/node/server/backend.rs", "src/cli/export/databases.rs"];
+    ["src/command/keyspace.rs", "src/server/backend.rs", "src/cli/export/databases.rs"];
 
 #[test]
 fn the_product_handles_all_databases() {

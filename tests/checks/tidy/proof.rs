@@ -29,7 +29,7 @@ fn an_upward_import_is_found() {
         ("peer/membership/swim/x.rs", "use crate::membership::service::A;", 1),
         ("peer/wire/mod.rs", "use super::Peers;", 1),
         ("cluster/x.rs", "use chickadee_peer::{Peers, quic};", 1),
-        ("node/server/x.rs", "use crate::Node;", 1),
+        ("server/x.rs", "use crate::Node;", 1),
         ("base/hlc.rs", "fn f(_: crate::ring::Placement) {}", 1),
         ("base/ring/x.rs", "use crate::{types, tls};", 1),
         ("base/ring/mod.rs", "use super::tls;", 1),
@@ -46,18 +46,21 @@ fn an_upward_import_is_found() {
 
 #[test]
 fn a_rule_without_a_file_is_found() {
-    let files = [file("src/cluster/roles/fence.rs", "")];
-    assert_eq!(unmatched_paths(["cluster/roles", "cluster/roles/fence"], &files).len(), 0);
+    let files = [file("src/cluster/failover/roles/fence.rs", "")];
+    assert_eq!(
+        unmatched_paths(["cluster/failover/roles", "cluster/failover/roles/fence"], &files).len(),
+        0
+    );
     assert_eq!(unmatched_paths(["cluster/role", "roles"], &files).len(), 2);
 }
 
 #[test]
 fn io_in_a_core_is_found() {
-    let nested = file("src/cluster/roles/quorum_state/x.rs", "use tokio::time;\n");
+    let nested = file("src/cluster/failover/roles/quorum_state/x.rs", "use tokio::time;\n");
     assert_eq!(purity_faults(&nested).len(), 1);
     assert_eq!(purity_faults(&file("src/base/ring/x.rs", "use tokio::time;\n")).len(), 1);
     assert_eq!(purity_faults(&file("src/system/config/load.rs", "std::fs::read(p)\n")).len(), 1);
-    assert_eq!(purity_faults(&file("src/node/server/x.rs", "use tokio::time;\n")).len(), 0);
+    assert_eq!(purity_faults(&file("src/server/x.rs", "use tokio::time;\n")).len(), 0);
 }
 
 #[test]
@@ -70,7 +73,7 @@ fn a_restricted_name_in_another_file_is_found() {
         "tracing::info!(x);",
         "#[expect(unsafe_code)]",
     ] {
-        assert_eq!(restriction_faults(&file("src/node/server/x.rs", line)).len(), 1, "{line}");
+        assert_eq!(restriction_faults(&file("src/server/x.rs", line)).len(), 1, "{line}");
     }
     assert_eq!(restriction_faults(&file("src/system/runtime/tasks.rs", "JoinSet::new()")).len(), 0);
 }
@@ -81,16 +84,16 @@ fn a_metric_or_setting_named_elsewhere_is_found() {
     for text in ["\"chickadee_keys\"", "\"node.name\"", "\"CHICKADEE_NODE_NAME\""] {
         assert_eq!(name_faults(&file("src/store/x.rs", text), &settings).len(), 1, "{text}");
     }
-    let fine = file("src/node/server/x.rs", "\"chickadee_version\" \"node.other\"");
+    let fine = file("src/server/x.rs", "\"chickadee_version\" \"node.other\"");
     assert_eq!(name_faults(&fine, &settings).len(), 0);
 }
 
 #[test]
 fn an_unbiased_select_is_found() {
     let good = "tokio::select! {\n    biased;\n    _ = a => {}\n}";
-    assert_eq!(select_faults(&file("src/node/server/x.rs", good)).len(), 0);
+    assert_eq!(select_faults(&file("src/server/x.rs", good)).len(), 0);
     let bad = "fn f() {}\ntokio::select! {\n    _ = a => {}\n}";
-    let faults = select_faults(&file("src/node/server/x.rs", bad));
+    let faults = select_faults(&file("src/server/x.rs", bad));
     assert!(faults.len() == 1 && faults[0].contains(":2:"), "{faults:?}");
 }
 

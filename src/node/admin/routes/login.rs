@@ -11,7 +11,7 @@ use chickadee_base::types::key_access::{AccessRefusal, KeyAccess, KeyScope};
 use zeroize::Zeroizing;
 
 use super::{RouterState, refusal};
-use crate::limits::AUTH_FAILURE_DELAY;
+use chickadee_server::limits::AUTH_FAILURE_DELAY;
 
 const NO_LOGIN: &str = "NOAUTH this tells of keys, so it needs the login of a client, or the admin \
                         socket: for the command line, set CHICKADEE_PASSWORD or use --socket";

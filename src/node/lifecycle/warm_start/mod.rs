@@ -1,7 +1,7 @@
 //! The warm restart: a node loads its snapshot file, so that its peers send only the changes since
 //! that snapshot.
 //!
-//! `cluster::roles::restart` decides whether the file is used. One that is not, or that is not
+//! `cluster::failover::roles::restart` decides whether the file is used. One that is not, or that is not
 //! loaded completely, is *set aside*, that is, renamed (see `disk`), before the node may write a
 //! new one. A used file is removed once the wait is over and its slots have two copies in sync, or
 //! they have one and the cluster accepts writes. If a user has asked for snapshots it stays,

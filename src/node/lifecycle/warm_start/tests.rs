@@ -13,8 +13,8 @@ use chickadee_system::runtime::clock::{Clock, SimulatedClock, within};
 use chickadee_system::runtime::net::Net;
 
 use crate::persist::{MemoryStorage, NodeFile, SnapshotReader, SnapshotWriter, Storage};
-use crate::server::backend::{Port, SaveMode};
 use crate::{Error, Node, Seams};
+use chickadee_server::backend::{Port, SaveMode};
 
 const KEYS: usize = 200;
 const MINUTE: i64 = 60_000;

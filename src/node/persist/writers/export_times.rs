@@ -13,7 +13,7 @@ use chickadee_overview::HealthInput;
 
 use super::checked_file::CheckedFile;
 use crate::NodeState;
-use crate::server::ExportTimes;
+use chickadee_server::ExportTimes;
 
 const FILE: CheckedFile = CheckedFile { name: "last-export", marker: b"CHKEXPT1" };
 

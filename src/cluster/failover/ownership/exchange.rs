@@ -1,0 +1,112 @@
+//! The exchange of slot reports: in a full round a node requests those of all other members. (A
+//! settled cluster runs quiet rounds instead, which ask only two members.)
+
+use chickadee_base::log;
+use chickadee_base::types::{Generation, NodeId, SlotSet, WallMillis};
+use chickadee_peer::Answer;
+use chickadee_peer::wire::message::{ReportExtras, Response};
+
+use super::Ownership;
+use crate::failover::roles::quorum_state::voters::Attendance;
+use crate::view::View;
+
+impl Ownership {
+    /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
+    /// previous report is kept. Otherwise the peer is entered in `attendance`.
+    pub(super) fn store_report(
+        &self,
+        view: &View,
+        node: NodeId,
+        answer: &Answer,
+        asked_at: WallMillis,
+        attendance: &mut Attendance,
+    ) {
+        self.roles.note_answer(node, answer);
+        let Ok(answer) = answer else { return };
+        let (report, extras) = match Response::decode(answer) {
+            Some(Response::Excluded(notice)) => {
+                attendance.is_refused |= self.roles.handle_exclusion(node, &notice);
+                return;
+            }
+            _ if self.links.is_excluded(node) => return,
+            Some(Response::SlotReport(report, extras)) => (Some(report), extras),
+            Some(Response::Unchanged(extras)) => (None, extras),
+            _ => {
+                log::warn!(%node, "peer did not understand a request for its slot report");
+                return;
+            }
+        };
+        if let Some(link) = self.links.link(node) {
+            link.health.exclusion.note_report();
+        }
+        self.clocks.record_sample(
+            node,
+            extras.wall,
+            extras.lead,
+            asked_at,
+            self.context.clock.wall(),
+        );
+        self.roles.stats.record(node, extras.stats, self.context.clock.now());
+        let mut missing = view.missing_among(&extras.heard).peekable();
+        self.roles.reports().record(node, report, missing.peek().is_some());
+        let quorum_report = extras.quorum_report.map(|quorum_report| *quorum_report);
+        attendance.reports.extend(quorum_report.iter().map(|report| (node, report.voters.clone())));
+        self.roles.record_quorum_report(node, quorum_report);
+        attendance.alive_elsewhere.extend(missing);
+        attendance.present.extend(self.roles.reports().known(node).map(|(start, _)| (node, start)));
+    }
+
+    /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this
+    /// node's clock and stats. The report itself is omitted if `known`, the generation and
+    /// revision of the report that the peer has, is current. `heard` is the fingerprint of the
+    /// peer's list of live members. If this node's list differs, the answer includes it.
+    pub(crate) fn answer_report(
+        &self,
+        known: Option<(Generation, u64)>,
+        heard: u64,
+    ) -> Response<'static> {
+        let view = self.context.view.load();
+        let is_same = view.live_fingerprint() == heard;
+        let heard = if is_same { Vec::new() } else { view.live_members() };
+        let wall = self.context.clock.wall();
+        let lead = self.clocks.lead();
+        let lagging =
+            if known.is_none() { self.replication.lagging(&view) } else { SlotSet::new() };
+        let voters = self.roles.voter_report(&view);
+        let extras = ReportExtras {
+            wall,
+            lead,
+            heard,
+            lagging,
+            stats: self.roles.stats.own_stats(&self.roles),
+            quorum_report: Some(Box::new(self.roles.quorum_report(voters))),
+        };
+        if self.roles.reports().is_current(known) {
+            return Response::Unchanged(extras);
+        }
+        Response::SlotReport(self.roles.own_report(), extras)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chickadee_base::types::Phase::Active;
+
+    use super::*;
+    use crate::tests::{node, table};
+
+    /// A slot's primary tells a leaving node to drop its copy only if that node's report shows the
+    /// same placement as the primary's. If the report were not resent, that would never happen.
+    #[test]
+    fn a_report_is_resent_when_only_the_placement_has_changed() {
+        let state = node(table(&[(0, Active), (1, Active)]));
+        let before = state.roles.own_report();
+        let known = Some((before.generation, before.revision));
+        assert!(matches!(state.ownership.answer_report(known, 0), Response::Unchanged(_)));
+        state.publish(table(&[(0, Active), (1, Active), (2, Active)]));
+        let Response::SlotReport(now, _) = state.ownership.answer_report(known, 0) else {
+            panic!("the peer keeps the old placement")
+        };
+        assert_ne!(now.placement, before.placement);
+    }
+}

@@ -1,0 +1,171 @@
+//! The health of a peer, which decides whether writes are sent to the peer, and whether they wait
+//! for its acknowledgement.
+//!
+//! The health has two parts. Membership provides the peer's liveness. This node's own calls show
+//! whether the peer answers:
+//!
+//! ```text
+//!             a call is not answered                  a quorum agrees
+//!  ANSWERING ───────────────────────► UNRESPONSIVE ─────────────────► UNREACHABLE
+//!      ▲                                   │                               │
+//!      └────────────── any answer ─────────┴───────────────────────────────┘
+//! ```
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, AtomicU64};
+
+use chickadee_base::types::WallMillis;
+
+use crate::peers::link::exclusion::Exclusion;
+
+/// The bit of `PeerHealth::answers` that asks for the next answer to be counted.
+const WATCHED: u64 = 1;
+
+/// The liveness of a member, as routing and replication see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// Alive, or this node itself.
+    Alive,
+    /// Suspected by some member, which may itself be cut off.
+    Suspect,
+    /// Dead or left.
+    Gone,
+}
+
+/// The reachability of a peer, from best to worst.
+enum Reachability {
+    Answering,
+    Unresponsive,
+    Unreachable,
+}
+
+/// The health of one peer. Initially the peer is alive and answering.
+#[derive(Debug, Default)]
+pub(crate) struct PeerHealth {
+    liveness: AtomicU8,
+    reach: AtomicU8,
+    /// Twice the number of counted answers, plus [`WATCHED`]. Counting all answers would make every
+    /// command of every thread write here.
+    answers: AtomicU64,
+    /// The time of the latest [`Self::answers_at`].
+    watched_at: AtomicU64,
+    pub(crate) exclusion: Exclusion,
+}
+
+impl PeerHealth {
+    /// Returns whether the peer is dead or has left.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.liveness.load(Relaxed) == Liveness::Gone as u8
+    }
+
+    /// Returns whether writes are sent to the peer.
+    pub(crate) fn takes_writes(&self) -> bool {
+        !self.is_gone() && !self.exclusion.is_set()
+    }
+
+    /// Returns whether writes wait for the peer's acknowledgements.
+    pub(crate) fn is_waited_for(&self) -> bool {
+        self.reach.load(Relaxed) != Reachability::Unreachable as u8
+    }
+
+    /// Returns whether the peer is excluded, or failed to answer a call, and has not answered
+    /// since.
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        self.reach.load(Relaxed) != Reachability::Answering as u8 || self.exclusion.is_set()
+    }
+
+    /// Returns a number that grows with the peer's next answer, so that a caller can detect any
+    /// answer during its wait.
+    pub(crate) fn answers(&self) -> u64 {
+        let mut answers = self.answers.load(Relaxed);
+        if answers & WATCHED == 0 {
+            answers = self.answers.fetch_or(WATCHED, Relaxed);
+        }
+        answers >> 1
+    }
+
+    /// Like [`Self::answers`], but writes only once in a millisecond. The number may therefore not
+    /// grow until the peer answers after a call of a later millisecond.
+    pub(crate) fn answers_at(&self, now: WallMillis) -> u64 {
+        if self.watched_at.load(Relaxed) == now.0 {
+            return self.answers.load(Relaxed) >> 1;
+        }
+        self.watched_at.store(now.0, Relaxed);
+        self.answers()
+    }
+
+    /// Records an answer from the peer.
+    pub(crate) fn record_answer(&self) {
+        let answers = self.answers.load(Relaxed);
+        if answers & WATCHED != 0 {
+            self.answers.fetch_max(answers + 1, Relaxed);
+        }
+        if self.reach.load(Relaxed) != Reachability::Answering as u8 && !self.exclusion.is_set() {
+            self.reach.store(Reachability::Answering as u8, Relaxed);
+        }
+    }
+
+    /// Records an unanswered call. Returns whether the peer was answering until now.
+    pub(crate) fn set_unresponsive(&self) -> bool {
+        self.reach.fetch_max(Reachability::Unresponsive as u8, Relaxed)
+            == Reachability::Answering as u8
+    }
+
+    /// Records that no write waits. Only the peer's `Link`, which holds its replication queues,
+    /// may call this, because the link must also release the writes that wait for the peer.
+    pub(crate) fn set_unreachable(&self) {
+        self.reach.store(Reachability::Unreachable as u8, Relaxed);
+    }
+
+    /// Records the peer's liveness. Only the peer's `Link` may call this, because it drops the
+    /// queues of a peer that is gone.
+    pub(crate) fn set_liveness(&self, liveness: Liveness) {
+        self.liveness.store(liveness as u8, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_answer_after_a_reading_is_counted() {
+        let health = PeerHealth::default();
+        for count in 0..3 {
+            assert_eq!([health.answers(), health.answers()], [count; 2]);
+            health.record_answer();
+            health.record_answer();
+        }
+        for (now, count) in [(1, 3), (1, 4), (2, 4), (2, 5)] {
+            assert_eq!(health.answers_at(WallMillis(now)), count);
+            health.record_answer();
+        }
+    }
+
+    #[test]
+    fn a_peer_is_waited_for_until_a_round_finds_it_unreachable() {
+        let health = PeerHealth::default();
+        assert!(health.is_waited_for() && !health.is_unresponsive());
+        assert!(health.set_unresponsive() && !health.set_unresponsive());
+        assert!(health.is_waited_for(), "one call may have been lost");
+        health.set_unreachable();
+        assert!(!health.set_unresponsive() && !health.is_waited_for());
+        health.record_answer();
+        assert!(health.is_waited_for() && !health.is_unresponsive());
+        health.set_liveness(Liveness::Suspect);
+        assert!(health.is_waited_for() && !health.is_gone());
+        health.set_liveness(Liveness::Gone);
+        assert!(health.is_waited_for() && health.is_gone());
+    }
+
+    /// An unreachable peer must also count as unresponsive, because only unresponsive peers are
+    /// pinged. Without a ping, this peer might never be called again, and would stay unreachable.
+    #[test]
+    fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
+        let health = PeerHealth::default();
+        health.set_unresponsive();
+        health.record_answer();
+        health.set_unreachable();
+        assert!(health.is_unresponsive());
+    }
+}
