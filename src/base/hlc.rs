@@ -59,13 +59,11 @@ impl Hlc {
     }
 
     /// Returns the highest timestamp of a write that was issued or observed; 0 if there was none.
-    #[doc(hidden)]
     pub const fn newest_write(&self) -> u64 {
         self.newest_write
     }
 
     /// Like [`Self::observe`], for a reading that belongs to no write.
-    #[doc(hidden)]
     #[inline]
     pub fn advance(&mut self, wall: WallMillis, remote: u64) -> bool {
         let ceiling = reading_at(wall.saturating_add(DRAG_MAX_MILLIS));

@@ -55,7 +55,6 @@ pub const UNIX_PATH_MAX: usize = if cfg!(target_os = "linux") { 107 } else { 103
 pub const READ_AHEAD_MAX: usize = 16;
 
 /// The size in bytes from which `GET` sends a value from the store, without a copy.
-#[doc(hidden)]
 pub const LENT_VALUE_MIN: usize = 256 * 1024;
 
 /// Connection buffers that have grown beyond this size are freed after use.

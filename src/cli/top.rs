@@ -285,7 +285,7 @@ fn draw_past(frame: &mut Frame<'_>, screen: &Screen, plot: Rect) {
 
 #[cfg(test)]
 mod tests {
-    use chickadee_overview::{Event as JournalEvent, Kind, Verdict};
+    use chickadee_overview::{Event as JournalEvent, Kind};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
@@ -295,11 +295,9 @@ mod tests {
     fn the_screen_shows_the_verdict_and_the_events() {
         let mut overview = Overview::default();
         overview.present.node = "node1".to_owned();
-        overview.present.verdict = Verdict {
-            level: Level::Care,
-            said: "node3 died at 2026-11-18T11:06:40Z. All data is served.".to_owned(),
-            ..Verdict::default()
-        };
+        let verdict = &mut overview.present.verdict;
+        verdict.level = Level::Care;
+        verdict.said = "node3 died at 2026-11-18T11:06:40Z. All data is served.".to_owned();
         overview.past.events = vec![JournalEvent {
             at: 1_795_000_000_123,
             kind: Kind::Suspect,
@@ -324,7 +322,11 @@ mod tests {
         let sentence = |word: &str| format!("{}the end of {word}.", "A long sentence. ".repeat(6));
         let mut overview = Overview::default();
         let [said, cost, advice, text] = ["said", "cost", "advice", "event"].map(sentence);
-        overview.present.verdict = Verdict { level: Level::Care, said, cost, advice };
+        let verdict = &mut overview.present.verdict;
+        verdict.level = Level::Care;
+        verdict.said = said;
+        verdict.cost = cost;
+        verdict.advice = advice;
         overview.past.events =
             vec![JournalEvent { at: 0, kind: Kind::Suspect, level: Level::Care, text }];
         let screen = Screen { overview, ..Screen::default() };

@@ -59,19 +59,16 @@ use crate::view::View;
 
 impl ClusterState {
     /// Records that the node runs at `now`, so that a blocked control thread causes no fence.
-    #[doc(hidden)]
     pub fn tick(&self, now: Instant) {
         self.roles.tick(now);
     }
 
     /// Sets the function that is told about slow commands of other nodes.
-    #[doc(hidden)]
     pub fn set_slow_log(&self, sink: SlowLogSink) {
         self.observers.slow_log.get_or_init(|| sink);
     }
 
     /// Sets the function that answers other nodes' requests about this node's clients.
-    #[doc(hidden)]
     pub fn set_client_service(&self, service: ClientService) {
         self.observers.clients.get_or_init(|| service);
     }
@@ -99,7 +96,6 @@ impl ClusterState {
     }
 
     /// Returns the number of operations that other nodes have sent to this one.
-    #[doc(hidden)]
     pub fn operations_for_peers(&self) -> u64 {
         self.primary.peer_operations.total()
     }
@@ -110,26 +106,22 @@ impl ClusterState {
     }
 
     /// Changes the memory budget of the store, and that of the commands in flight with it.
-    #[doc(hidden)]
     pub fn set_memory_limit(&self, limit: ByteSize) {
         self.context.store.resize(limit);
         self.context.transient_memory.resize(limit.0, &self.context.metrics.cluster);
     }
 
     /// Sets the time limit of the scripts that start from now on.
-    #[doc(hidden)]
     pub fn set_script_time_limit(&self, limit: Duration) {
         self.programs.scripts.set_time_limit(limit);
     }
 
     /// Returns the registry: the settings and function libraries that all nodes share.
-    #[doc(hidden)]
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
     /// Returns the requests for snapshots of this node.
-    #[doc(hidden)]
     pub fn snapshot_requests(&self) -> &SnapshotRequests {
         &self.snapshot_requests
     }
@@ -155,7 +147,6 @@ impl ClusterState {
     }
 
     /// Sets the executor that builds usage reports, and the prefixes that have metrics.
-    #[doc(hidden)]
     pub fn configure_usage(&self, executor: Executor, listed: &[String]) {
         self.usage.recorder.configure(executor, listed);
     }
@@ -182,7 +173,6 @@ impl ClusterState {
     }
 
     /// Like [`Self::wake`], at the current time.
-    #[doc(hidden)]
     pub fn fence_if_stalled(&self) {
         self.roles.wake(self.context.clock.now());
     }
@@ -199,25 +189,21 @@ impl ClusterState {
     }
 
     /// Records that a client's slot map names this node for `slots`.
-    #[doc(hidden)]
     pub fn note_mapped(&self, slots: &SlotSet) {
         self.roles.note_mapped(slots);
     }
 
     /// Returns whether a slot map has named this node for a slot since the node started.
-    #[doc(hidden)]
     pub fn is_mapped(&self, slot: Slot) -> bool {
         self.roles.is_mapped(slot)
     }
 
     /// Returns the other node to which a cluster client can be redirected for a slot.
-    #[doc(hidden)]
     pub fn other_master(&self, slot: Slot) -> Option<NodeId> {
         self.roles.other_master(slot)
     }
 
     /// Marks a peer as unresponsive, and requests a round to ping it.
-    #[doc(hidden)]
     pub fn note_unresponsive(&self, node: NodeId) {
         if let Some(link) = self.links.link(node) {
             self.roles.note_unresponsive(&link);
@@ -225,7 +211,6 @@ impl ClusterState {
     }
 
     /// Returns the generation with which a peer's process started, if it has sent a slot report.
-    #[doc(hidden)]
     pub fn first_generation(&self, node: NodeId) -> Option<Generation> {
         self.roles.reports().known(node).map(|(generation, _)| generation)
     }
@@ -237,43 +222,36 @@ impl ClusterState {
     }
 
     /// Returns whether the store may have writes that were acknowledged without a majority.
-    #[doc(hidden)]
     pub fn has_provisional_data(&self) -> bool {
         self.roles.has_provisional_data()
     }
 
     /// Returns whether another member may still accept writes.
-    #[doc(hidden)]
     pub fn has_serving_peer(&self) -> bool {
         !self.roles.serving_peers(&self.context.view()).is_empty()
     }
 
     /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
-    #[doc(hidden)]
     pub fn give_up_former_members(&self) -> bool {
         self.roles.give_up_unseen_voters()
     }
 
     /// Returns a number that changes whenever [`Self::provisional_summary`] may.
-    #[doc(hidden)]
     pub fn provisional_revision(&self) -> u64 {
         self.roles.provisional.revision()
     }
 
     /// Returns the number of provisional writes in each slot.
-    #[doc(hidden)]
     pub fn provisional_summary(&self) -> SavedJournal {
         self.roles.provisional.summary()
     }
 
     /// Removes and returns all provisional writes, because the node stops.
-    #[doc(hidden)]
     pub fn take_provisional_writes(&self) -> SavedJournal {
         self.roles.provisional.take_all(&self.context.store)
     }
 
     /// Takes over the provisional writes of the run before the restart.
-    #[doc(hidden)]
     pub fn inherit_provisional_writes(&self, saved: SavedJournal) {
         for gap in saved.gaps.0.iter().flatten() {
             for node in &gap.absent {
@@ -289,51 +267,43 @@ impl ClusterState {
     }
 
     /// Returns the other voters, and the revision of the set.
-    #[doc(hidden)]
     pub fn voters(&self) -> (BTreeSet<NodeId>, u64) {
         self.roles.voters()
     }
 
     /// Sets the revision of the stored voters. Must be called before the node joins.
-    #[doc(hidden)]
     pub fn restore_voters(&self, revision: u64) {
         self.roles.restore_voters(revision);
     }
 
     /// Sets the clock from which the previous process lacked a majority until its stop. Must be
     /// called before the node joins.
-    #[doc(hidden)]
     pub fn restore_isolation(&self, since: Option<u64>) {
         self.roles.restore_isolation(since);
     }
 
     /// Adds the voters that other nodes have stored, before this node forms their cluster.
-    #[doc(hidden)]
     pub fn expect_voters(&self, voters: &BTreeSet<NodeId>) {
         self.roles.expect_voters(voters);
     }
 
     /// Returns whether a responsive replica lacks writes of this primary, and does not know it.
-    #[doc(hidden)]
     pub fn has_stale_replicas(&self) -> bool {
         self.replication.has_stale_replicas()
     }
 
     /// Returns whether this node has copies in sync, and a peer still lists it as a late member.
-    #[doc(hidden)]
     pub fn is_return_unnoticed(&self) -> bool {
         self.roles.resumed_without_this_node().is_some()
             && !self.roles.own_report().in_sync.is_empty()
     }
 
     /// Drops all primary roles for good, so that the final snapshot misses no write.
-    #[doc(hidden)]
     pub fn resign(&self) {
         self.roles.resign();
     }
 
     /// Gives up all copies, because this node has abandoned its cluster.
-    #[doc(hidden)]
     pub fn start_over(&self) {
         self.roles.start_over();
         self.roles.flush_log.clear();
@@ -358,49 +328,41 @@ impl ClusterState {
     }
 
     /// Returns whether the cluster waits for absent members that may have snapshots.
-    #[doc(hidden)]
     pub fn awaits_snapshots(&self) -> bool {
         self.roles.restart_wait(&self.context.view()).is_some_and(|wait| wait.is_for_snapshots)
     }
 
     /// Records that a member has a snapshot, so that a wait lasts `cluster.restart_wait`.
-    #[doc(hidden)]
     pub fn expect_snapshots(&self) {
         self.roles.expect_snapshots();
     }
 
     /// Sets what this node knows about a restart of its cluster. Must be called before it joins.
-    #[doc(hidden)]
     pub fn expect_restart(&self, options: RestartOptions) {
         self.roles.expect_restart(options);
     }
 
     /// Returns the wait for absent members, after ending it if its time is up.
-    #[doc(hidden)]
     pub fn review_restart_wait(&self) -> Option<RestartWait> {
         self.roles.review_restart_wait()
     }
 
     /// Ends the wait for absent members.
-    #[doc(hidden)]
     pub fn end_restart_wait(&self) {
         self.roles.end_restart_wait();
     }
 
     /// Returns whether that wait has ended, or is not needed any more.
-    #[doc(hidden)]
     pub fn is_wait_over(&self) -> bool {
         self.roles.is_wait_over()
     }
 
     /// Returns the other members that have stopped, or accept no more writes.
-    #[doc(hidden)]
     pub fn stopped_members(&self) -> BTreeSet<NodeId> {
         self.roles.stopped_members(&self.context.view())
     }
 
     /// Returns whether only stopping members still accept writes, and asks for their reports if so.
-    #[doc(hidden)]
     pub fn awaits_resignations(&self) -> bool {
         let view = self.context.view();
         let serving = self.roles.serving_peers(&view);
@@ -413,26 +375,22 @@ impl ClusterState {
     }
 
     /// Returns the members without whose copies slots have started.
-    #[doc(hidden)]
     pub fn late_members(&self) -> BTreeMap<NodeId, Resumption> {
         self.roles.late_members()
     }
 
     /// Adds a late member from the node file.
-    #[doc(hidden)]
     pub fn restore_late_member(&self, node: NodeId, resumption: Resumption) {
         self.roles.restore_late_member(node, resumption);
     }
 
     /// Begins the review of the snapshot that is about to be loaded.
-    #[doc(hidden)]
     pub fn open_snapshot(&self, facts: SnapshotFacts) {
         self.roles.warm_restart().open(facts);
     }
 
     /// Returns the reason to set the snapshot aside, if there is one. `stall` is the duration of a
     /// stall of its load.
-    #[doc(hidden)]
     pub fn review_snapshot(&self, stall: Duration) -> Option<Rejection> {
         self.roles.warm_restart().note_stall(stall);
         match self.roles.review_restart(&self.context.view(), false) {
@@ -442,7 +400,6 @@ impl ClusterState {
     }
 
     /// Returns whether this node serves, and every copy of its snapshot is in sync or dropped.
-    #[doc(hidden)]
     pub fn is_snapshot_used(&self) -> bool {
         let own = self.roles.own_report();
         self.context.view().phase == Phase::Active
@@ -451,56 +408,47 @@ impl ClusterState {
     }
 
     /// Returns whether a used snapshot is still current, and a member or a second copy is missing.
-    #[doc(hidden)]
     pub fn is_snapshot_only_spare(&self) -> bool {
         self.roles.is_snapshot_only_spare()
     }
 
     /// Returns the slots that the snapshot of this node's stop takes over from the loaded one.
-    #[doc(hidden)]
     pub fn older_slots(&self) -> Option<OlderSlots> {
         self.roles.warm_restart().older_slots()
     }
 
     /// Returns whether members that were cut off have served without the snapshot's last writes.
-    #[doc(hidden)]
     pub fn is_snapshot_undone(&self) -> bool {
         self.roles.warm_restart().is_undone()
     }
 
     /// Records that no further slot will start from the snapshot.
-    #[doc(hidden)]
     pub fn end_snapshot_review(&self) {
         self.roles.warm_restart().end_review();
     }
 
     /// Drops the copies of a snapshot that is set aside.
-    #[doc(hidden)]
     pub fn give_up_snapshot(&self) {
         self.roles.give_up_snapshot();
     }
 
     /// Returns whether this process has been the primary of a slot.
-    #[doc(hidden)]
     pub fn has_served(&self) -> bool {
         self.roles.warm_restart().has_served()
     }
 
     /// Returns whether this node has lost writes in a crash, and a slot has had no primary since.
-    #[doc(hidden)]
     pub fn recovers_from_crash(&self) -> bool {
         self.roles.recovers_from_crash()
     }
 
     /// Returns whether this node may have a copy that no other node can replace.
-    #[doc(hidden)]
     pub fn has_last_copies(&self) -> bool {
         self.roles.has_last_copies()
     }
 
     /// Prepares a snapshot, and returns whether to write it. `is_final` says whether it is that of
     /// the stop.
-    #[doc(hidden)]
     pub fn prepare_snapshot(&self, is_final: bool) -> bool {
         if is_final {
             return self.roles.prepare_final_snapshot();
@@ -515,62 +463,52 @@ impl ClusterState {
     }
 
     /// Returns the clock from which this node has lacked a majority, if it does.
-    #[doc(hidden)]
     pub fn isolated_since(&self) -> Option<u64> {
         self.roles.isolated_since()
     }
 
     /// Returns the clocks of the last absence after which this node has regained a majority.
-    #[doc(hidden)]
     pub fn last_absence(&self) -> Option<Range<u64>> {
         self.roles.last_absence()
     }
 
     /// Sets the last absence from the node file.
-    #[doc(hidden)]
     pub fn restore_absence(&self, last: Option<Range<u64>>) {
         self.roles.restore_absence(last);
     }
 
     /// Returns what is known about the snapshot, while it is under review.
-    #[doc(hidden)]
     pub fn snapshot_under_review(&self) -> Option<SnapshotFacts> {
         self.roles.warm_restart().facts()
     }
 
     /// Returns the slots whose roles this node has dropped, rather than handed over.
-    #[doc(hidden)]
     pub fn dropped_roles(&self) -> SlotSet {
         // A fence and the resignation both leave doubtful copies.
         self.roles.own_report().doubtful
     }
 
     /// Returns when this process started, if it has resigned without any role left; otherwise 0.
-    #[doc(hidden)]
     pub fn handed_over_since(&self) -> u64 {
         if self.dropped_roles().is_empty() { self.roles.stats.started.0 } else { 0 }
     }
 
     /// Returns the other members that serve, or have copies with which they may do so.
-    #[doc(hidden)]
     pub fn outliving_members(&self) -> BTreeSet<NodeId> {
         self.roles.outliving_members(&self.context.view())
     }
 
     /// Returns the joining members that have the only copies of some slots.
-    #[doc(hidden)]
     pub fn indispensable_joiners(&self) -> BTreeSet<NodeId> {
         self.roles.indispensable_joiners(&self.context.view())
     }
 
     /// Returns a receiver that is notified whenever a round ends.
-    #[doc(hidden)]
     pub fn completed_rounds(&self) -> tokio::sync::watch::Receiver<u64> {
         self.roles.completed_rounds()
     }
 
     /// Waits until every peer has been asked for its slot report after this call.
-    #[doc(hidden)]
     pub async fn refresh_reports(&self) {
         let mut rounds = self.roles.completed_rounds();
         // The first round to end may have begun earlier.
@@ -583,93 +521,78 @@ impl ClusterState {
     }
 
     /// Waits until this node must store that it may serve.
-    #[doc(hidden)]
     pub async fn activation_requested(&self) {
         self.roles.activation.requested().await;
     }
 
     /// Lets this node promote copies, because its activation is on disk or overdue.
-    #[doc(hidden)]
     pub fn finish_activation(&self) {
         self.roles.activation.finish();
         self.roles.request_round();
     }
 
     /// Returns the clock of the last activation that no orderly stop has followed, or 0.
-    #[doc(hidden)]
     pub fn activated_at(&self) -> u64 {
         self.roles.activated_at()
     }
 
     /// Returns the members without which this node serves, with the clocks from which it does.
-    #[doc(hidden)]
     pub fn left_out_members(&self) -> BTreeMap<NodeId, u64> {
         self.roles.left_out_members()
     }
 
     /// Returns whether this node has only started slots empty, and has accepted no write.
-    #[doc(hidden)]
     pub fn is_blank(&self) -> bool {
         self.roles.is_blank()
     }
 
     /// Waits until this node has left out another member.
-    #[doc(hidden)]
     pub async fn member_left_out(&self) {
         self.roles.left_out.grown().await;
     }
 
     /// Returns the clock at which a restart has last lost data for good, or 0.
-    #[doc(hidden)]
     pub fn lasting_loss(&self) -> u64 {
         self.roles.lasting_loss()
     }
 
     /// Sets that clock from the node file.
-    #[doc(hidden)]
     pub fn restore_loss(&self, clock: u64) {
         self.roles.settle_loss(clock);
     }
 
     /// Returns the clock of the last write, if the data is still that of the loaded snapshot.
-    #[doc(hidden)]
     pub fn unchanged_since(&self) -> Option<u64> {
         self.roles.unchanged_since()
     }
 
     /// Returns whether the loaded snapshot could bring old values back, and has no last copy.
-    #[doc(hidden)]
     pub fn is_snapshot_overtaken(&self) -> bool {
         self.roles.is_snapshot_overtaken()
     }
 
     /// Waits until this node's copies must be set aside.
-    #[doc(hidden)]
     pub async fn set_aside_requested(&self) {
         self.roles.set_aside.requested().await;
     }
 
     /// Lets this node give up the copies that were to be set aside.
-    #[doc(hidden)]
     pub fn finish_set_aside(&self) {
         self.roles.set_aside.finish();
         self.roles.request_round();
     }
 
     /// Records that the cluster has held a key before this node's start.
-    #[doc(hidden)]
     pub fn note_held_keys(&self) {
         self.roles.note_held_keys();
     }
 
     /// Returns whether the cluster has ever held a key.
-    #[doc(hidden)]
     pub fn has_held_keys(&self) -> bool {
         self.roles.has_held_keys()
     }
 
     /// Like [`Self::has_held_keys`], but also `true` if a member has not told.
-    #[doc(hidden)]
     pub fn may_have_held_keys(&self) -> bool {
         self.roles.may_have_held_keys()
     }
@@ -687,7 +610,6 @@ impl ClusterState {
     }
 
     /// Applies `peer.compression`.
-    #[doc(hidden)]
     pub fn set_compression(&self, setting: Compression, profile: GossipProfile) {
         self.replication.set_compression(setting, profile);
     }
@@ -700,7 +622,6 @@ impl ClusterState {
 
     /// Adds this node's operations per second as a primary, in total and in its busiest slot, to
     /// the stats that it sends to its peers. Adds nothing if that total is zero.
-    #[doc(hidden)]
     pub fn add_load(&self, stats: &mut NodeStats) {
         self.usage.add_load(stats);
     }
@@ -708,7 +629,6 @@ impl ClusterState {
     /// Returns this node's counts for the prefixes that have metrics. Reads and evictions are
     /// totals since the start. If there are such prefixes, it samples the store to estimate their
     /// keys and bytes.
-    #[doc(hidden)]
     pub fn listed_prefixes(&self) -> Vec<(String, PrefixCounts)> {
         self.usage.listed_prefixes()
     }
@@ -720,7 +640,6 @@ impl ClusterState {
     }
 
     /// Like [`Self::snapshot_piece`], for a file that is set aside. That has stale copies too.
-    #[doc(hidden)]
     pub fn set_aside_piece(&self, slot: Slot, from: u64, body: &mut Vec<u8>) -> (u64, Option<u64>) {
         self.recovery.set_aside_piece(slot, from, body)
     }
@@ -801,7 +720,6 @@ impl ClusterState {
     }
 
     /// Counts this node's in-sync copies whose slots have no confirmed primary on another node.
-    #[doc(hidden)]
     pub fn held_without_other_primary(&self) -> usize {
         self.status.held_without_other_primary()
     }
@@ -812,13 +730,11 @@ impl ClusterState {
     }
 
     /// Returns the steps that this node has made in loading, syncing and stopping.
-    #[doc(hidden)]
     pub fn steps(&self) -> &ProgressSteps {
         &self.recovery.steps
     }
 
     /// Returns a number that changes while any member makes such steps.
-    #[doc(hidden)]
     pub fn cluster_steps(&self) -> u64 {
         self.recovery.cluster_steps()
     }
@@ -864,7 +780,6 @@ impl ClusterState {
     }
 
     /// Returns the highest timestamp of a write, even if this node's clock has not followed it.
-    #[doc(hidden)]
     pub fn newest_write(&self) -> u64 {
         self.roles.newest_write()
     }
@@ -881,37 +796,31 @@ impl ClusterState {
     }
 
     /// Returns the waits for each replica since the last call.
-    #[doc(hidden)]
     pub fn sample_waits(&self) -> BTreeMap<NodeId, WaitSample> {
         self.status.sample_waits()
     }
 
     /// Returns the mean wait for a replica in the last sample.
-    #[doc(hidden)]
     pub fn replica_wait(&self, node: NodeId) -> Duration {
         self.status.replica_wait(node)
     }
 
     /// Returns the minority that this node is in, if any.
-    #[doc(hidden)]
     pub fn minority(&self) -> Option<Minority> {
         self.status.minority()
     }
 
     /// Applies `cluster.minority`.
-    #[doc(hidden)]
     pub fn set_minority_policy(&self, policy: MinorityPolicy) {
         self.roles.set_minority_policy(policy);
     }
 
     /// Returns this node's current picture of the cluster.
-    #[doc(hidden)]
     pub fn health_input(&self) -> HealthInput {
         self.status.health_input()
     }
 
     /// Returns the activity of this node in its last completed span (five-second interval).
-    #[doc(hidden)]
     pub fn last_span(&self) -> Span {
         self.status.last_span()
     }
@@ -924,19 +833,16 @@ impl ClusterState {
     }
 
     /// Returns the database with this number, if clients may use it.
-    #[doc(hidden)]
     pub fn database(&self, number: i64) -> Result<Db, CommandError> {
         self.context.database(number)
     }
 
     /// Returns the number of databases that clients can use now.
-    #[doc(hidden)]
     pub fn database_count(&self) -> u8 {
         self.context.database_count()
     }
 
     /// Applies the setting `client.databases`.
-    #[doc(hidden)]
     pub fn set_database_count(&self, count: u8) {
         self.context.database_limit.set(count);
     }
@@ -965,16 +871,8 @@ impl ClusterHandle {
         finish(&self.state.context, started, out, proto).await
     }
 
-    /// Returns a command's slot and the node to which `route` would send it. Returns `None` if that
-    /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
-    /// exactly one slot.
-    pub fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
-        self.state.roles.redirect_target(call)
-    }
-
     /// Collects the reports of all live members, including this node. A peer's report is `None` if
     /// the peer sent none in time.
-    #[doc(hidden)]
     pub async fn gather_usage(self, query: UsageQuery) -> Vec<(NodeId, Option<UsageReport>)> {
         Arc::clone(&self.services.usage_collector).gather_usage(query).await
     }
@@ -982,37 +880,31 @@ impl ClusterHandle {
     /// Returns a future that waits until no peer skips this node for any of its current
     /// subscriptions; `None` if none does. Except just after this node has joined, the wait takes
     /// at most the length of a lease.
-    #[doc(hidden)]
     pub fn await_publishers(&self) -> Option<BoxFuture<'static, ()>> {
         self.services.publisher.await_publishers()
     }
 
     /// Announces new subscriptions to the holders of leases, until the node stops.
-    #[doc(hidden)]
     pub async fn run_announcer(self, stop: Stop) {
         Arc::clone(&self.services.publisher).run_announcer(stop).await;
     }
 
     /// Disconnects subscribers that may have missed a message, until the node stops.
-    #[doc(hidden)]
     pub async fn run_loss_watch(self, stop: Stop) {
         Arc::clone(&self.services.publisher).run_watch(stop).await;
     }
 
     /// Delivers the last messages of this stopping node, whose clients are closed.
-    #[doc(hidden)]
     pub async fn end_messages(&self) {
         self.services.publisher.end_messages().await;
     }
 
     /// Tells tracking clients and the library's event streams that any key may have changed.
-    #[doc(hidden)]
     pub fn report_event_gap(&self) {
         self.services.event_reader.report_gap();
     }
 
     /// Returns the silent voters if they are more than half of all, and the age of that state.
-    #[doc(hidden)]
     pub fn silent_majority(&self) -> Option<(Vec<NodeId>, Duration)> {
         let (tally, age) = self.state.roles.tally();
         (tally.silent.len() * 2 > tally.voters).then(|| (tally.silent.into_iter().collect(), age))
@@ -1020,7 +912,6 @@ impl ClusterHandle {
 
     /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
     /// only this node writes one. The error is the text of the reply.
-    #[doc(hidden)]
     pub async fn save_snapshots(self, port: Port, mode: SaveMode) -> Result<(), String> {
         Arc::clone(&self.services.snapshot_requester).save_snapshots(port, mode).await
     }
@@ -1032,13 +923,11 @@ impl ClusterHandle {
     }
 
     /// Returns the access to the stored users of the cluster.
-    #[doc(hidden)]
     pub fn user_exchange(&self) -> UserExchange {
         UserExchange(Arc::clone(&self.services.registry_exchange))
     }
 
     /// Returns the access to other nodes' clients.
-    #[doc(hidden)]
     pub fn remote_clients(&self) -> RemoteClients {
         RemoteClients {
             context: Arc::clone(&self.state.context),
@@ -1048,7 +937,6 @@ impl ClusterHandle {
     }
 
     /// Lets other nodes fetch the last key events of this node, which is about to stop.
-    #[doc(hidden)]
     pub async fn end_event_log(&self) {
         self.services.event_reader.end_log().await;
     }
@@ -1072,31 +960,26 @@ impl ClusterHandle {
     /// Applies changes at this node, and sends them to all live members. The future waits until
     /// they are in effect at each member that answers. It returns whether at least one node has the
     /// current function libraries on disk, also if only settings changed.
-    #[doc(hidden)]
     pub fn change_registry(&self, changes: Changes) -> impl Future<Output = bool> + Send + use<> {
         self.services.registry_exchange.change_registry(changes)
     }
 
     /// Waits until this node has the registry of its cluster. Returns `false` after a timeout.
-    #[doc(hidden)]
     pub async fn wait_for_registry(&self) -> bool {
         self.services.registry_exchange.wait_for_registry().await.is_ok()
     }
 
     /// Makes this node's registry equal to a member's, if that member answers.
-    #[doc(hidden)]
     pub async fn exchange_registry(&self, node: NodeId) {
         self.services.registry_exchange.exchange(node).await;
     }
 
     /// Returns whether a peer answers a ping. One that misses it becomes unresponsive.
-    #[doc(hidden)]
     pub async fn answers_ping(&self, node: NodeId) -> bool {
         self.services.registry_exchange.calls.answers_ping(node).await
     }
 
     /// Tells a peer that a client's slot map names it for `slots`. Returns whether it answered.
-    #[doc(hidden)]
     pub async fn report_mapped(&self, node: NodeId, slots: SlotSet) -> bool {
         let request = Request::Mapped(slots).encode();
         self.services
@@ -1108,7 +991,6 @@ impl ClusterHandle {
     }
 
     /// Exchanges entries with the members whose copy may differ, until the node stops.
-    #[doc(hidden)]
     pub async fn run_registry_exchange(self, stop: Stop) {
         Arc::clone(&self.services.registry_exchange).run_registry_exchange(stop).await;
     }
@@ -1167,7 +1049,6 @@ impl ClusterHandle {
 
     /// Answers a lookup from this node's copy, if possible. Any thread may call this; `thread` is
     /// that of this handle.
-    #[doc(hidden)]
     pub fn answer_here(&self, lookup: KeyLookup<'_>, thread: &Executor, out: &mut Vec<u8>) -> bool {
         self.services.coordinator.answer_here(lookup, thread, out)
     }

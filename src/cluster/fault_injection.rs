@@ -177,7 +177,6 @@ impl Rule {
     ];
 
     /// The rules of the decision on a snapshot.
-    #[doc(hidden)]
     pub const OF_RESTARTS: [Self; 7] = [
         Self::EmptyStartYields,
         Self::LateStaysOut,
@@ -190,7 +189,8 @@ impl Rule {
 
     /// The rules of transactions. Breaking most of them has an effect only if something happens
     /// between two particular messages, so each has a scenario of its own in `transaction::tests`.
-    pub const OF_TRANSACTIONS: [Self; 12] = [
+    #[cfg(test)]
+    pub(crate) const OF_TRANSACTIONS: [Self; 12] = [
         Self::Intents,
         Self::StillHeld,
         Self::ResolveDropsLock,

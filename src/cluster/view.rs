@@ -228,7 +228,7 @@ impl View {
     }
 
     /// Returns the members of a slot's replica set, the preferred primary first.
-    pub fn replica_set(&self, slot: Slot) -> impl Iterator<Item = &Placed> {
+    pub(crate) fn replica_set(&self, slot: Slot) -> impl Iterator<Item = &Placed> {
         self.placement
             .replicas(slot)
             .iter()
@@ -249,8 +249,7 @@ impl View {
     }
 
     /// Returns the liveness of a node. A node that is not a member counts as gone.
-    #[doc(hidden)]
-    pub fn liveness(&self, node: NodeId) -> Liveness {
+    pub(crate) fn liveness(&self, node: NodeId) -> Liveness {
         self.table.get(node).map_or(Liveness::Gone, liveness_of)
     }
 

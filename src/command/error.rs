@@ -121,7 +121,6 @@ pub enum CommandError {
 
 impl CommandError {
     /// The client may not use a database with this number.
-    #[doc(hidden)]
     pub const NO_SUCH_DATABASE: Self = Self::Refused("ERR DB index is out of range");
 
     /// The value would exceed `client.max_value_size`.

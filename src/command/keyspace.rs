@@ -27,7 +27,6 @@ pub trait Keyspace {
     fn max_value_size(&self) -> usize;
 
     /// Returns the database with this number, if clients may use it.
-    #[doc(hidden)]
     fn database(&self, number: i64) -> Result<Db, CommandError> {
         u8::try_from(number).ok().and_then(Db::new).ok_or(CommandError::NO_SUCH_DATABASE)
     }
@@ -115,20 +114,17 @@ pub trait Keyspace {
 
     /// Returns the seconds since the last use of a live entry; `None` if the memory policy is one
     /// under which Redis does not track that.
-    #[doc(hidden)]
     fn idle_seconds(&self, _name: &[u8]) -> Option<u64> {
         None
     }
 
     /// Returns the times of the empty reads of consumers, if they are recorded.
-    #[doc(hidden)]
     fn poll_times(&self) -> Option<Arc<PollTimes>> {
         None
     }
 
     /// Returns whether a copy of a key is away or on another side of a split. A write may then
     /// replace that copy's changes, or cause a transfer.
-    #[doc(hidden)]
     fn has_absent_copy(&self, _name: &[u8]) -> bool {
         false
     }
@@ -274,8 +270,8 @@ impl Value<'_> {
 }
 
 impl<'a> EntryView<'a> {
+    /// Returns a range of the value.
     #[inline]
-    #[doc(hidden)]
     pub fn part(self, range: Range<usize>) -> EntryPart<'a> {
         let (kind, value) = match self.value {
             Value::String(value) => (None, value),
@@ -303,7 +299,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// The value has another type.
-    pub fn string(&mut self, name: &[u8]) -> Result<Option<StringView<'_>>, CommandError> {
+    pub(crate) fn string(&mut self, name: &[u8]) -> Result<Option<StringView<'_>>, CommandError> {
         self.get(name).map(EntryView::string).transpose()
     }
 
@@ -311,7 +307,10 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// The value has another type.
-    pub fn peek_string(&mut self, name: &[u8]) -> Result<Option<StringView<'_>>, CommandError> {
+    pub(crate) fn peek_string(
+        &mut self,
+        name: &[u8],
+    ) -> Result<Option<StringView<'_>>, CommandError> {
         self.peek(name).map(EntryView::string).transpose()
     }
 
@@ -366,7 +365,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// The value has another type.
-    pub fn sorted(&mut self, name: &[u8]) -> Result<SortedRef<'_>, CommandError> {
+    pub(crate) fn sorted(&mut self, name: &[u8]) -> Result<SortedRef<'_>, CommandError> {
         let seed = self.seed();
         self.blocks(name, Kind::Sorted).map(|blocks| SortedRef::new(blocks, seed))
     }
@@ -391,7 +390,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
-    pub fn change_stream<R>(
+    pub(crate) fn change_stream<R>(
         &mut self,
         name: &[u8],
         change: impl FnOnce(&mut StreamMut<'_>) -> R,
@@ -403,7 +402,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
-    pub fn change_hash<R>(
+    pub(crate) fn change_hash<R>(
         &mut self,
         name: &[u8],
         change: impl FnOnce(&mut HashMut<'_>) -> R,
@@ -419,7 +418,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
-    pub fn change_set<R>(
+    pub(crate) fn change_set<R>(
         &mut self,
         name: &[u8],
         change: impl FnOnce(&mut SetMut<'_>) -> R,
@@ -432,7 +431,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
-    pub fn change_sorted<R>(
+    pub(crate) fn change_sorted<R>(
         &mut self,
         name: &[u8],
         change: impl FnOnce(&mut SortedMut<'_>) -> R,
@@ -445,7 +444,7 @@ impl dyn Keyspace + '_ {
     ///
     /// # Errors
     /// As for [`Keyspace::change`].
-    pub fn change_list<R>(
+    pub(crate) fn change_list<R>(
         &mut self,
         name: &[u8],
         change: impl FnOnce(&mut ListMut<'_>) -> R,

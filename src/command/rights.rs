@@ -260,7 +260,7 @@ impl Selector {
 
     /// Returns whether a channel may be used. If `name` is a pattern, as in `PSUBSCRIBE`, it must
     /// be identical to one of the selector's channel patterns.
-    pub fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+    pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let fits = |own: &String| {
             if is_pattern { own.as_bytes() == name } else { glob::matches(own.as_bytes(), name) }
         };

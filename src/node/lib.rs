@@ -90,7 +90,6 @@ use chickadee_server::Server;
 use chickadee_server::stats::BUCKETS;
 
 /// A node's interfaces to its host. The simulation replaces them.
-#[doc(hidden)]
 pub struct Seams {
     /// The network.
     pub net: Net,

@@ -31,23 +31,18 @@ pub struct HealthInput {
     pub slots: SlotsShort,
     /// The zones that hold all copies of some slots although there are other zones, each with the
     /// number of those slots.
-    #[doc(hidden)]
     pub exposed_zones: Vec<(String, u32)>,
     /// The snapshot files of the observing node.
     pub snapshots: SnapshotState,
     /// The minority that the observing node is in; `None` if it sees a majority.
     pub minority: Option<Minority>,
     /// The names of the absent members for which a restarted cluster waits.
-    #[doc(hidden)]
     pub awaited: Vec<String>,
     /// The rest of that wait.
-    #[doc(hidden)]
     pub wait_left: Duration,
     /// The reasons why the observing node is not ready.
-    #[doc(hidden)]
     pub not_ready: Vec<String>,
     /// The lack of memory for which absent members keep their places.
-    #[doc(hidden)]
     pub room_shortage: Option<RoomShortage>,
 }
 
@@ -84,7 +79,6 @@ pub struct Minority {
 
 impl Minority {
     /// Describes a node that still serves commands.
-    #[doc(hidden)]
     pub const fn serving(seen: usize, silent: Vec<String>) -> Self {
         Self { seen, silent, is_refusing: false }
     }
@@ -95,7 +89,7 @@ impl Minority {
     }
 
     /// Returns whether exactly half of the voters answer, so that no side has a majority.
-    pub const fn is_half(&self) -> bool {
+    pub(crate) const fn is_half(&self) -> bool {
         self.seen == self.silent.len()
     }
 
@@ -177,7 +171,6 @@ pub struct Member {
 
 impl Member {
     /// Returns an optional stat that the member reported, or 0 if it did not.
-    #[doc(hidden)]
     pub fn stat(&self, id: StatId) -> u64 {
         self.figures.as_ref().and_then(|stats| stats.get(id)).unwrap_or(0)
     }

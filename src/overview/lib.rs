@@ -57,10 +57,8 @@ pub use hot_spot::hot_spots;
 use journal::Journal;
 pub use journal::{Event, Kind};
 pub use restart::USERS_UNCONFIRMED;
-#[doc(hidden)]
 pub use secret::{SecretStatus, has_refused_file};
 use serde::{Deserialize, Serialize};
-pub use upgrade::pending_upgrade;
 pub use verdict::Verdict;
 use verdict::{Observations, verdict_with};
 pub use weights::{NodeCapacity, memory_advice};
@@ -177,7 +175,7 @@ pub struct RowStats {
     pub commands: f64,
     /// The part of `commands` that other nodes proxy to it.
     #[serde(default)]
-    pub proxied_commands: f64,
+    pub(crate) proxied_commands: f64,
     /// The CPU use of its process, in cores; `None` if it is not known.
     #[serde(default)]
     pub cpu_cores: Option<f64>,
@@ -263,32 +261,27 @@ impl Observer {
     }
 
     /// Records a health input for the history and the journal, without building an overview.
-    #[doc(hidden)]
     pub fn record(&mut self, mut input: HealthInput) {
         self.note(&mut input);
     }
 
     /// Records a health input, and returns only its verdict.
-    #[doc(hidden)]
     pub fn judge(&mut self, mut input: HealthInput) -> Verdict {
         let observations = self.note(&mut input);
         verdict_with(&input, observations, self.rollouts.warnings(&input))
     }
 
     /// Returns the number of slots that the cluster has lost recently.
-    #[doc(hidden)]
     pub fn lost_slots(&self) -> u16 {
         slot_count(self.losses.slots())
     }
 
     /// Returns the number of slots that have recently gone back to a snapshot.
-    #[doc(hidden)]
     pub fn rolled_back_slots(&self) -> u16 {
         slot_count(self.losses.rolled_back()).max(slot_count(self.losses.stale()))
     }
 
     /// Adds the recent losses to this node's stats, for the nodes that start later.
-    #[doc(hidden)]
     pub fn report_losses(&self, stats: &mut NodeStats) {
         self.losses.report(stats);
     }

@@ -8,7 +8,7 @@ use super::words::{names, time};
 use super::{Level, Verdict};
 
 /// Describes a pending upgrade in one sentence; `None` if there is none.
-pub fn pending_upgrade(report: &LevelReport) -> Option<String> {
+pub(crate) fn pending_upgrade(report: &LevelReport) -> Option<String> {
     if !report.is_pending() {
         return None;
     }

@@ -29,6 +29,7 @@ use super::zones::exposed_zone;
 
 /// A summary of the cluster's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Verdict {
     /// The severity.
     pub level: Level,

@@ -132,7 +132,7 @@ impl Call {
     }
 
     /// Creates a call that is already complete.
-    pub fn ready(answer: Answer) -> Self {
+    pub(crate) fn ready(answer: Answer) -> Self {
         let (sender, receiver) = oneshot::channel();
         let _receiver_is_held_below = sender.send(answer);
         Self::new(receiver)

@@ -92,7 +92,8 @@ impl MemoryNetwork {
     }
 
     /// Assigns the address of a removed node to one that has not joined yet.
-    pub fn pass_address(&self, from: NodeId, to: NodeId) {
+    #[cfg(test)]
+    pub(crate) fn pass_address(&self, from: NodeId, to: NodeId) {
         let mut state = self.shared.lock();
         if let Some((address, _)) = state.known.remove(&from) {
             state.known.insert(to, (address, Generation(0)));

@@ -157,7 +157,6 @@ impl Channels {
     }
 
     /// Measures the lag of a channel's subscribers, so that it is known before a message waits.
-    #[doc(hidden)]
     pub fn measure_lags(&self, kind: ChannelKind, channel: &[u8], now: Instant) {
         let channels = lock(&self.names);
         for mailbox in channels.receivers(kind, channel).flat_map(|(_, to)| to.values()) {
@@ -166,7 +165,6 @@ impl Channels {
     }
 
     /// Returns the mailboxes that should drain before a message of `bytes` bytes is delivered.
-    #[doc(hidden)]
     pub fn crowded(&self, kind: ChannelKind, channel: &[u8], bytes: usize) -> Vec<Arc<Mailbox>> {
         let channels = lock(&self.names);
         let mailboxes: Vec<_> =
@@ -192,7 +190,7 @@ impl Channels {
     }
 
     /// Returns the number of subscribers of a channel or pattern.
-    pub fn listeners(&self, kind: ChannelKind, name: &[u8]) -> usize {
+    pub(crate) fn listeners(&self, kind: ChannelKind, name: &[u8]) -> usize {
         lock(&self.names).of(kind).get(name).map_or(0, BTreeMap::len)
     }
 }
@@ -247,7 +245,6 @@ impl Channels {
     }
 
     /// Delivers an invalidation that a tracking client of another node has redirected.
-    #[doc(hidden)]
     pub fn receive_redirected(&self, mailbox: &Mailbox, keys: Option<&[Bytes]>) {
         match mailbox.proto() {
             Proto::Resp3 => tracking::send_to_target(mailbox, keys),
@@ -292,7 +289,6 @@ impl Channels {
     }
 
     /// Ends the streams of [`Self::events`].
-    #[doc(hidden)]
     pub fn close_event_streams(&self) {
         self.feed.close();
     }
@@ -306,7 +302,6 @@ impl Channels {
 
     /// Delivers a key event of this node (`is_own`) or of another to the consumers at this node.
     /// Call [`Self::end_events`] after each batch of events.
-    #[doc(hidden)]
     pub fn tell_event(
         &self,
         is_own: bool,
@@ -337,7 +332,6 @@ impl Channels {
     }
 
     /// Returns whether the events must still be read. If not, records that the reading ends.
-    #[doc(hidden)]
     pub fn continue_reading(&self) -> bool {
         let mut is_wanted = false;
         // Decided under the lock, so that no new client relies on a reading that is ending.
@@ -350,13 +344,11 @@ impl Channels {
     }
 
     /// Records that this node now receives the events of all nodes.
-    #[doc(hidden)]
     pub fn confirm_reading(&self) {
         self.is_reading.send_if_modified(|is_reading| !std::mem::replace(is_reading, true));
     }
 
     /// Returns a future that waits for [`Self::confirm_reading`], unless that has been called.
-    #[doc(hidden)]
     pub fn await_reading(&self) -> Option<impl Future<Output = ()> + use<>> {
         let mut is_reading = self.is_reading.subscribe();
         let must_wait = !*is_reading.borrow();
@@ -378,25 +370,21 @@ impl Channels {
     }
 
     /// Invalidates each key that a client has read.
-    #[doc(hidden)]
     pub fn invalidate_reads(&self) {
         self.tracked.invalidate_reads(&|other, names| self.send_redirected(other, names));
     }
 
     /// Tells a tracking client to drop its whole cache.
-    #[doc(hidden)]
     pub fn invalidate_cache(&self, client: u64) {
         self.tracked.invalidate_all_at(client, &|other, names| self.send_redirected(other, names));
     }
 
     /// Disconnects a tracking client whose cached keys are unknown, so that it drops its cache.
-    #[doc(hidden)]
     pub fn disconnect_tracker(&self, client: u64) {
         self.tracked.disconnect(client);
     }
 
     /// Reports a flush to all tracking clients.
-    #[doc(hidden)]
     pub fn tell_flush(&self) {
         self.feed.send_missed();
         self.tracked.invalidate_all(&|other, names| self.send_redirected(other, names));

@@ -97,7 +97,6 @@ impl Mailbox {
     }
 
     /// Sets whether the client declines the keyspace notifications of other nodes.
-    #[doc(hidden)]
     pub fn skip_remote_events(&self, skips: bool) {
         self.skips_remote_events.store(skips, Ordering::Relaxed);
     }
@@ -142,7 +141,6 @@ impl Mailbox {
 
     /// Asks the client's connection to close once its current requests are answered. Returns
     /// `false` if that was asked before.
-    #[doc(hidden)]
     pub fn disconnect(&self) -> bool {
         let is_new = !self.must_disconnect.swap(true, Ordering::AcqRel);
         self.filled.notify_one();
@@ -150,7 +148,6 @@ impl Mailbox {
     }
 
     /// Returns whether [`Self::disconnect`] was called.
-    #[doc(hidden)]
     pub fn must_disconnect(&self) -> bool {
         self.must_disconnect.load(Ordering::Acquire)
     }
@@ -218,7 +215,6 @@ impl Mailbox {
 
     /// Returns how far the client is behind the slowest reader for which messages wait. If it has
     /// stopped reading, this is the time since the first measurement that found a message queued.
-    #[doc(hidden)]
     pub fn measure_lag(&self, now: Instant) -> Duration {
         let mut waiting = lock(&self.queue);
         let taken = std::mem::take(&mut waiting.taken) as u64;
@@ -229,7 +225,6 @@ impl Mailbox {
     }
 
     /// Returns whether messages no longer wait for this client.
-    #[doc(hidden)]
     pub fn is_given_up(&self) -> bool {
         lock(&self.queue).is_slow || self.is_closed()
     }
@@ -243,7 +238,6 @@ impl Mailbox {
     }
 
     /// Waits until the queue has drained, if it is crowded for a message of `bytes` bytes.
-    #[doc(hidden)]
     pub async fn drained(&self, bytes: usize) {
         let drained = self.drained.notified();
         if self.is_crowded(bytes) {
@@ -252,7 +246,6 @@ impl Mailbox {
     }
 
     /// Stops messages from waiting for this client, until it has taken all that are queued.
-    #[doc(hidden)]
     pub fn mark_slow(&self) {
         lock(&self.queue).is_slow = true;
         self.drained.notify_waiters();

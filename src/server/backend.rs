@@ -108,7 +108,6 @@ pub trait Backend: Send + Sync + 'static {
     fn await_key_events(&self) -> Option<BoxFuture<'static, ()>>;
 
     /// Returns the access to the stored users of the cluster, if there is any.
-    #[doc(hidden)]
     fn user_exchange(&self) -> Option<UserExchange>;
 
     /// Returns the access to the clients of other nodes, if there is any.
@@ -124,7 +123,6 @@ pub trait Backend: Send + Sync + 'static {
     fn zone(&self) -> Option<&str>;
 
     /// Returns the database with this number, if clients may use it.
-    #[doc(hidden)]
     fn database(&self, number: i64) -> Result<Db, CommandError>;
 
     /// Returns the cluster level.
@@ -178,7 +176,6 @@ pub trait Backend: Send + Sync + 'static {
     fn confirm_masters(&self, buckets: Vec<ClientBucket>) -> BoxFuture<'static, ()>;
 
     /// Returns the id of this node. Clients may ask before a login, so it should be cheap.
-    #[doc(hidden)]
     fn node_id(&self) -> NodeId;
 
     /// Returns the statistics and addresses of this node.

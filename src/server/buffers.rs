@@ -165,7 +165,7 @@ impl Drop for BufferCharge<'_> {
 
 impl Server {
     /// Returns the total size of the buffers of all connections, in bytes.
-    pub fn buffered(&self) -> usize {
+    pub(crate) fn buffered(&self) -> usize {
         self.buffers.held.load(Ordering::Relaxed)
     }
 

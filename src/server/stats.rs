@@ -186,7 +186,7 @@ pub struct CommandCounts {
     pub calls: u64,
     /// The number of calls made by the scripts of this node's clients. `calls` does not include
     /// them.
-    pub in_scripts: u64,
+    pub(crate) in_scripts: u64,
     /// The total duration of `calls`. Each call counts with an equal share of the time from reading
     /// its batch to answering it.
     pub total: Duration,

@@ -84,7 +84,6 @@ impl Shard {
     }
 
     /// Returns whether any version of a key is arriving.
-    #[doc(hidden)]
     pub fn has_arrival(&self, key: &[u8]) -> bool {
         self.arrival(key).is_some()
     }

@@ -68,7 +68,6 @@ impl Store {
     /// Visits a sample of the live values of primary slots. `visit` runs under a shard's lock.
     /// `visit` returns a size in bytes: from then on, every examined value above that size is
     /// sampled.
-    #[doc(hidden)]
     pub fn census(&self, now: WallMillis, visit: &mut dyn FnMut(&CensusEntry<'_>) -> u64) {
         let mut slots = Vec::new();
         let mut keys = 0_usize;
@@ -195,7 +194,6 @@ impl Shard {
 
     /// Estimates, from this shard alone, how many bytes of entries the primary slots would hold if
     /// the store were full.
-    #[doc(hidden)]
     pub fn primary_capacity(&self) -> u64 {
         let queues = [Queue::Small, Queue::Main, Queue::Recent, Queue::Reused, Queue::Retained];
         let held: usize = queues.map(|queue| self.log.weight(queue)).iter().sum();

@@ -82,13 +82,10 @@ enum LeasedReads {
 #[cfg(any(test, feature = "testing"))]
 impl SlotCopy {
     /// A copy in sync.
-    #[doc(hidden)]
     pub const IN_SYNC: Self = Self::at(CopyState::InSync);
     /// The copy of a primary.
-    #[doc(hidden)]
     pub const PRIMARY: Self = Self::at(CopyState::Primary);
     /// A stale copy.
-    #[doc(hidden)]
     pub const STALE: Self = Self::at(CopyState::Stale);
 
     const fn at(state: CopyState) -> Self {
@@ -110,7 +107,6 @@ impl SlotCopy {
 
     /// Returns the same copy under another term.
     #[must_use]
-    #[doc(hidden)]
     pub fn under(self, term: Term) -> Self {
         Self { term, ..self }
     }
@@ -142,7 +138,6 @@ impl SlotCopy {
 
     /// Returns whether the copy is a replica that follows the node with the tag `primary`, and is
     /// not in doubt.
-    #[doc(hidden)]
     pub const fn follows(&self, primary: u32) -> bool {
         matches!(self.state, CopyState::InSync)
             && self.term.node == primary
@@ -151,7 +146,6 @@ impl SlotCopy {
     }
 
     /// Returns whether the copy needs a repair before it serves reads under a lease.
-    #[doc(hidden)]
     pub const fn is_suspended(&self) -> bool {
         !matches!(self.leased_reads, LeasedReads::Allowed)
     }
@@ -193,13 +187,11 @@ impl SlotCopy {
 impl SlotCopy {
     /// Returns whether the copy is in sync, and has had the first `writes` writes, as the primary
     /// of its current term counts them.
-    #[doc(hidden)]
     pub const fn has_had(&self, writes: u32) -> bool {
         self.is_in_sync() && self.is_counted && self.writes.wrapping_sub(writes) <= u32::MAX / 2
     }
 
     /// Returns whether this in-sync replica has not seen a write yet, and lacks none before it.
-    #[doc(hidden)]
     pub fn expects(&self, term: Term, number: u32) -> bool {
         self.is_in_sync()
             && term == self.term
@@ -262,14 +254,12 @@ impl SlotCopy {
     }
 
     /// Records that the copy may lack data although it is in sync. The state does not change.
-    #[doc(hidden)]
     pub const fn suspend_reads(&mut self) {
         self.leased_reads = LeasedReads::Suspended;
     }
 
     /// Records that the primary has asked for the digest. [`Self::confirm`] covers only what the
     /// copy has lost until now.
-    #[doc(hidden)]
     pub const fn begin_comparison(&mut self) {
         if self.is_suspended() {
             self.leased_reads = LeasedReads::InComparison;
@@ -396,7 +386,6 @@ impl SlotCopy {
 
     /// Any state but *primary* → *out of sync*, without any term: the copy has lost a split, and
     /// the terms of its side must depose nobody.
-    #[doc(hidden)]
     pub fn forfeit(&mut self) {
         if !self.is_primary() {
             *self = Self { claimed: self.claimed, ..Self::default() };
@@ -405,7 +394,6 @@ impl SlotCopy {
 
     /// Any state but *primary* → *stale*: the copy has lost a split to the primary of `winner`
     /// without taking a write, and the terms of its side must depose nobody.
-    #[doc(hidden)]
     pub fn yield_to(&mut self, winner: Term) {
         if !self.is_primary() {
             let Self { claimed, as_of, .. } = *self;

@@ -46,7 +46,7 @@ impl Cursor {
     }
 
     /// Returns whether cursors with these hashes, in the same slot, have different numbers.
-    pub const fn distinguishes(one: u64, other: u64) -> bool {
+    pub(crate) const fn distinguishes(one: u64, other: u64) -> bool {
         one >> DROPPED_BITS != other >> DROPPED_BITS
     }
 
@@ -85,7 +85,6 @@ impl Shard {
     /// early once the keys and values exceed `max_bytes`. An intent table is still the first entry.
     ///
     /// A whole part that fits needs no key to be hashed or sorted.
-    #[doc(hidden)]
     pub fn scan_part(
         &self,
         slot: Slot,
@@ -148,7 +147,6 @@ impl Shard {
 
     /// Like [`Shard::scan_while`]. Given a database, it neither hashes nor sorts the entries of
     /// others, and stops after one part, because those entries do not count towards the limit.
-    #[doc(hidden)]
     pub fn scan_database(
         &self,
         from: Cursor,

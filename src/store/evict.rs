@@ -278,7 +278,7 @@ impl Shard {
     }
 
     /// Returns the eviction counters since the store was created.
-    pub const fn eviction_counts(&self) -> EvictionCounts {
+    pub(crate) const fn eviction_counts(&self) -> EvictionCounts {
         EvictionCounts { ghost_hits: self.ghost.hits, ..self.eviction.counts }
     }
 
@@ -462,7 +462,6 @@ impl Shard {
 
     /// Notes a request for a key that has no live value. If the key was evicted recently, its queue
     /// gets more memory.
-    #[doc(hidden)]
     pub fn note_miss(&mut self, hash: u64) {
         if let Some(tier) = self.ghost.mark_returned(hash) {
             let bytes = self.log.weight(Queue::Small) + self.log.weight(Queue::Main);

@@ -94,7 +94,6 @@ impl Shard {
     /// Returns whether a transaction's intent (its prepared writes) may write a stored key. The
     /// value must then stay: the intent can be applied only to the version that the transaction
     /// read, whether by the current primary or by the next one.
-    #[doc(hidden)]
     pub fn has_intent(&self, slot: Slot, key: &[u8]) -> bool {
         let intent_table = || self.find(slot, &intent_table_key(slot))?.value();
         self.header(slot).has_intent_table()

@@ -136,14 +136,12 @@ impl Shard {
     }
 
     /// Returns whether any page must be scanned for values that have expired by `now`.
-    #[doc(hidden)]
     pub const fn is_sweep_due(&self, now: WallMillis) -> bool {
         now.0 >= self.sweep.from || self.sweep.scan.is_some() || !self.sweep.overdue.is_empty()
     }
 
     /// Makes the next sweeps remove the expired values with these key hashes, even if their pages
     /// are not due. Values beyond a limit wait for their pages.
-    #[doc(hidden)]
     pub fn sweep_soon(&mut self, slot: Slot, hashes: impl Iterator<Item = u64>) {
         let capacity = OVERDUE_MAX - self.sweep.overdue.len();
         self.sweep.overdue.extend(hashes.take(capacity).map(|hash| (slot, hash)));
@@ -257,7 +255,7 @@ impl Shard {
     }
 
     /// Returns by how many milliseconds the expiry sweep is overdue.
-    pub const fn expiry_lag(&self, now: WallMillis) -> u64 {
+    pub(crate) const fn expiry_lag(&self, now: WallMillis) -> u64 {
         now.0.saturating_sub(self.sweep.from)
     }
 }

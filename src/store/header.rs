@@ -85,14 +85,12 @@ impl SlotHeader {
 
     /// Returns whether the slot has an intent table, which holds the intents and commit records of
     /// unfinished transactions.
-    #[doc(hidden)]
     pub const fn has_intent_table(&self) -> bool {
         self.intent_tables > 0
     }
 
     /// Returns whether the slot may have an intent table, or the tombstone of one. The answer needs
     /// no memory outside the header.
-    #[doc(hidden)]
     pub const fn has_had_intent_table(&self) -> bool {
         self.has_had_intent_table
     }
@@ -134,18 +132,17 @@ impl SlotHeader {
     }
 
     /// Returns the number of values with an expiry in one database.
-    pub fn expiring_in(&self, db: Db) -> u32 {
+    #[cfg(test)]
+    pub(crate) fn expiring_in(&self, db: Db) -> u32 {
         self.sums.counts(db).expiring
     }
 
     /// Returns the databases that have values.
-    #[doc(hidden)]
     pub fn databases_with_keys(&self) -> impl Iterator<Item = Db> {
         self.sums.dbs().filter(|counts| counts.keys > 0).map(|counts| counts.db)
     }
 
     /// Returns whether any database has a value with an expiry.
-    #[doc(hidden)]
     pub fn has_expiring(&self) -> bool {
         self.sums.all().any(|sums| sums.expiring > 0)
     }

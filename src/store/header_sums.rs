@@ -109,7 +109,6 @@ impl DerefMut for Slots {
 impl Store {
     /// Returns the key counts of the slots of which this node is the primary. The counts of all
     /// nodes add up to the cluster's.
-    #[doc(hidden)]
     pub fn served_keys(&self) -> KeyCounts {
         let mut served = vec![DbTotals::default(); Db::COUNT.into()];
         for index in 0..self.shards() {
@@ -119,7 +118,6 @@ impl Store {
     }
 
     /// Returns the slots that have an intent table, and of which this node is the primary.
-    #[doc(hidden)]
     pub fn served_intent_tables(&self) -> SlotSet {
         let mut slots = SlotSet::new();
         for index in 0..self.shards() {

@@ -341,20 +341,19 @@ impl Store {
     }
 
     /// Returns whether the policy is [`Policy::Evict`].
-    #[doc(hidden)]
     pub fn evicts_without_expiry(&self) -> bool {
         self.evicts_all.load(Ordering::Relaxed)
     }
 
     /// Changes the policy, also for the entries that are already stored.
-    pub fn set_policy(&self, policy: Policy) {
+    #[cfg(test)]
+    pub(crate) fn set_policy(&self, policy: Policy) {
         let protected = Arc::clone(&self.lock_shard(0).protected);
         self.set_exemptions(policy, &protected);
     }
 
     /// Changes the policy and the protected prefixes together, so that a key which is exempt before
     /// and after the change is never evicted.
-    #[doc(hidden)]
     pub fn set_exemptions(&self, policy: Policy, protected: &Arc<[Vec<u8>]>) {
         for index in 0..self.shards() {
             self.lock_shard(index).set_exemptions(policy, protected);
@@ -386,12 +385,14 @@ impl Store {
     }
 
     /// Returns the bytes used by tombstones, excluding their table buckets.
-    pub fn tombstone_bytes(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn tombstone_bytes(&self) -> u64 {
         self.budget.tombstones()
     }
 
     /// Returns whether tombstones use less than their share of the budget.
-    pub fn has_room_for_tombstones(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn has_room_for_tombstones(&self) -> bool {
         self.budget.tombstones() < self.budget.tombstones_max()
     }
 

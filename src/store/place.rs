@@ -42,7 +42,6 @@ impl KeyPlace {
     }
 
     /// Returns the location of a slot's intent table.
-    #[doc(hidden)]
     pub fn of_intent_table(slot: Slot) -> Self {
         let mut bytes = [0; SHORT_MAX];
         bytes[..3].copy_from_slice(&intent_table_key(slot));

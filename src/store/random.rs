@@ -16,7 +16,6 @@ fn is_within(rank: &mut u64, count: u64) -> bool {
 
 impl Store {
     /// Returns the slot of the key with this rank among those of [`Self::count_primary_keys`].
-    #[doc(hidden)]
     pub fn slot_of_rank(&self, db: Db, mut rank: u64) -> Option<Slot> {
         let mut shards = (0..self.shards()).map(|index| self.lock_shard(index));
         let shard = shards.find(|shard| is_within(&mut rank, shard.tally.keys_in(db)))?;
@@ -29,7 +28,6 @@ impl Store {
 impl Shard {
     /// Returns a random entry of a database that `accepts` accepts. May fail if there are few such
     /// entries. `below` returns a random number below its argument.
-    #[doc(hidden)]
     pub fn random_entry(
         &self,
         slot: Slot,

@@ -94,7 +94,6 @@ impl<'a> Pass<'a> {
 
 impl Store {
     /// Locks a shard, unless another thread holds it.
-    #[doc(hidden)]
     pub fn try_lock_shard(&self, index: usize) -> Option<ShardGuard<'_>> {
         match self.shards[index].try_lock() {
             Ok(shard) => Some(ShardGuard(shard)),
@@ -144,7 +143,6 @@ impl Store {
 
     /// Returns whether `need` bytes fit into the *overdraft*: memory beyond the limit, for the
     /// writes by which clients drain a full store.
-    #[doc(hidden)]
     pub fn fits_overdraft(&self, need: usize) -> bool {
         self.budget.fits_overdraft(need)
     }
@@ -166,19 +164,16 @@ impl Store {
     }
 
     /// Lets eviction nominate entries of replica slots. Call it again after the limit has changed.
-    #[doc(hidden)]
     pub fn enable_nominations(&self) {
         self.budget.nominations.enable(self.limit());
     }
 
     /// Returns the entries that were nominated since the last call.
-    #[doc(hidden)]
     pub fn take_nominees(&self) -> Option<NomineeBatch> {
         self.budget.nominations.take()
     }
 
     /// Returns whether so many nominees await their answers that incoming records should wait.
-    #[doc(hidden)]
     pub fn awaits_primaries(&self) -> bool {
         self.budget.nominations.credit() > self.limit() / FAR_OVER_DIVISOR
     }

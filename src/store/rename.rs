@@ -13,7 +13,6 @@ impl Shard {
     /// Moves the value of `from` to the different key `to`, with its expiry. `from` keeps a
     /// tombstone with the value's old version. `stamp` receives the higher version of the two keys,
     /// and returns the new one. No memory is reserved: the store grows by two keys at most.
-    #[doc(hidden)]
     pub fn rename(
         &mut self,
         from: &KeyPlace,
@@ -68,21 +67,18 @@ impl Shard {
     }
 
     /// Returns whether the new key of a rename has its version or a higher one already.
-    #[doc(hidden)]
     pub fn has_result(&self, slot: Slot, rename: &RenameRef<'_>) -> bool {
         rename.version <= self.header(slot).floor(db_of(rename.key))
             || self.find(slot, rename.key).is_some_and(|it| it.version() >= rename.version)
     }
 
     /// Returns whether the value that a rename moves is stored.
-    #[doc(hidden)]
     pub fn has_source(&self, slot: Slot, rename: &RenameRef<'_>) -> bool {
         let source = self.find(slot, rename.from);
         source.is_some_and(|it| it.version() == rename.base && !it.is_tombstone())
     }
 
     /// Merges a rename from another node. It is applied only to its base version.
-    #[doc(hidden)]
     pub fn merge_rename(&mut self, slot: Slot, rename: &RenameRef<'_>) -> MergeOutcome {
         if self.has_result(slot, rename) {
             let is_equal =

@@ -29,7 +29,6 @@ impl Store {
 
     /// Changes the byte budget, gradually if that needs much eviction. Call it also after a change
     /// of the exemptions, which can make an old excess evictable.
-    #[doc(hidden)]
     pub fn resize(&self, limit: ByteSize) {
         let mut target = self.lock_target();
         *target = limit.0;
@@ -37,7 +36,6 @@ impl Store {
     }
 
     /// Takes the next step of [`Store::resize`], if any. Call it after each run of eviction.
-    #[doc(hidden)]
     pub fn continue_resize(&self) {
         let target = self.lock_target();
         if self.limit() != *target {
@@ -46,7 +44,6 @@ impl Store {
     }
 
     /// Returns the byte budget that was last set. [`Store::limit`] may still be above it.
-    #[doc(hidden)]
     pub fn target_limit(&self) -> u64 {
         *self.lock_target()
     }

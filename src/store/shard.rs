@@ -93,7 +93,7 @@ pub struct Shard {
     pub(super) occupancy: Arc<Occupancy>,
     pub(super) log: Log,
     pub(super) ghost: Ghost,
-    #[doc(hidden)]
+    /// The receipts of recent writes.
     pub receipts: ReceiptLog,
     clock: Hlc,
     reads: Reads,
@@ -185,7 +185,7 @@ impl Shard {
     }
 
     /// Iterates over this shard's slots and their headers, in ascending order.
-    pub fn headers(&self) -> impl Iterator<Item = (Slot, &SlotHeader)> + '_ {
+    pub(crate) fn headers(&self) -> impl Iterator<Item = (Slot, &SlotHeader)> + '_ {
         (0..).zip(self.slots.iter()).map(|(local, data)| (self.layout.slot(local), &data.header))
     }
 
@@ -242,7 +242,6 @@ impl Shard {
 
     /// Returns the value of a key for use after the shard is unlocked; `None` unless it is a
     /// string. A large one is not copied, and cannot be compacted until the result is dropped.
-    #[doc(hidden)]
     pub fn lend(&mut self, place: &KeyPlace) -> Option<Bytes> {
         let handle = self.find_at(place)?;
         let BodyRef::String(_) = self.log.entry(handle).body() else { return None };
@@ -251,7 +250,6 @@ impl Shard {
     }
 
     /// Returns whether the shard has ever had a key that coordinates loaders.
-    #[doc(hidden)]
     pub const fn has_had_loader_key(&self) -> bool {
         self.has_had_loader_key
     }
@@ -266,7 +264,6 @@ impl Shard {
     }
 
     /// Returns the number of expired values that writes have replaced since the last call.
-    #[doc(hidden)]
     pub fn take_replaced_expired(&mut self) -> u64 {
         mem::take(&mut self.replaced_expired)
     }
@@ -274,7 +271,6 @@ impl Shard {
     /// Returns a pseudo-random number, for sampling. Each shard has its own generator, so this
     /// needs no synchronization beyond the shard's lock.
     #[inline]
-    #[doc(hidden)]
     pub const fn draw(&mut self) -> u64 {
         self.draws.draw()
     }
@@ -432,7 +428,8 @@ impl Shard {
 
     /// Returns an upper bound of the bytes that storing this record adds. Pass the result to
     /// [`Shard::reserve`] before storing the record.
-    pub fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
+    #[cfg(test)]
+    pub(crate) fn room_for(&self, slot: Slot, record: &RecordRef<'_>) -> usize {
         let hash = self.key_hash(record.key);
         let old = self.data(slot).table.find(&self.log, hash, record.key);
         self.bytes_needed(&self.plan(slot, hash, old, record))
@@ -456,7 +453,6 @@ impl Shard {
     /// Returns whether a write that may add `need` bytes can start without a reservation. Most
     /// writes add none, and then leave the count that all threads share unchanged.
     #[inline]
-    #[doc(hidden)]
     pub fn has_ample_room(&self, need: usize) -> bool {
         let can_evict = self.policy == Policy::Evict && self.protected.is_empty();
         !self.is_full() && self.budget.fits_amply(need, can_evict)

@@ -62,7 +62,6 @@ impl Shard {
     /// Frees the open pages (those to which entries are appended) that have no live entries. If the
     /// data has shrunk, it also starts a compaction, which [`Shard::tidy`] carries out. Call it
     /// every few seconds.
-    #[doc(hidden)]
     pub fn review_size(&mut self) {
         if self.shrinkage.record(self.log.bytes() - self.log.dead()) {
             self.shrinkage.pages_left = self.log.pages_in_use().max(1);

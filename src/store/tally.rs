@@ -122,7 +122,6 @@ impl Shard {
     }
 
     /// Removes a slot from [`Store::occupied`] if it has no entry.
-    #[doc(hidden)]
     pub fn note_if_vacant(&self, slot: Slot) {
         if !self.header(slot).has_entries() {
             self.occupancy.remove(slot);
@@ -133,7 +132,6 @@ impl Shard {
 impl Store {
     /// Counts the keys of the slots of which this node is the primary. `revision` must change after
     /// each change of a role.
-    #[doc(hidden)]
     pub fn count_primary_keys(&self, db: Db, revision: u64) -> KeyCount {
         let mut count = KeyCount::default();
         for index in 0..self.shards() {
@@ -148,7 +146,6 @@ impl Store {
     }
 
     /// Returns the slots that may have entries.
-    #[doc(hidden)]
     pub fn occupied(&self) -> SlotSet {
         SlotSet::from_words(self.occupancy.0.iter().map(|word| word.load(Ordering::SeqCst)))
     }

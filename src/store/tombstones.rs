@@ -63,7 +63,6 @@ impl Shard {
     }
 
     /// Retires up to `limit` tombstones whose clock is below `bound`, and returns their number.
-    #[doc(hidden)]
     pub fn retire_tombstones(&mut self, bound: u64, limit: usize) -> usize {
         self.reap(ReapPlan::retiring(bound, limit))
     }
@@ -71,7 +70,6 @@ impl Shard {
     /// Retires a few of the oldest tombstones, if the store exceeds their share of the budget and
     /// this shard exceeds its part of that share. Returns their number. Call it before adding a
     /// tombstone: they then take about twice their share at worst.
-    #[doc(hidden)]
     pub fn trim_tombstones(&mut self) -> usize {
         let share = self.budget.tombstones_max();
         let own = self.log.weight(Queue::Tombstones);
@@ -84,7 +82,6 @@ impl Shard {
 
     /// Pins the present or future tombstone of a missing key that is watched by its version.
     /// Without the tombstone, a key that was set and deleted again would look unchanged.
-    #[doc(hidden)]
     pub fn pin_tombstone(&mut self, place: &KeyPlace) {
         if place.stored().len() > WATCHED_KEY_MAX {
             return;
@@ -98,13 +95,12 @@ impl Shard {
     }
 
     /// Returns whether a version of a key may have been deleted or evicted here without a trace.
-    #[doc(hidden)]
     pub fn may_have_removed(&self, slot: Slot, key: &[u8], version: Version) -> bool {
         version.clock <= self.header(slot).forgotten && self.find(slot, key).is_none()
     }
 
     /// Returns the number of tombstones removed since the store was created.
-    pub const fn reaped(&self) -> u64 {
+    pub(crate) const fn reaped(&self) -> u64 {
         self.reaper.reaped
     }
 

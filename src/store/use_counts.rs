@@ -19,7 +19,6 @@ use super::table::KeyReader;
 impl Shard {
     /// Treats a replica's nominee as if this primary's eviction had reached it. Returns whether the
     /// entry is gone.
-    #[doc(hidden)]
     pub fn judge(&mut self, nominee: Nominee, sink: &mut dyn EvictionSink) -> bool {
         let Nominee { slot, hash, version, state } = nominee;
         let Some(handle) = self.find_value(slot, hash) else { return true };
@@ -79,7 +78,6 @@ impl Shard {
 
     /// Removes a nominee that its primary no longer has, unless it has changed or this node has
     /// become the primary. Returns whether it was removed.
-    #[doc(hidden)]
     pub fn remove_nominee(&mut self, Nominee { slot, hash, version, .. }: Nominee) -> bool {
         let found = self.find_value(slot, hash).filter(|handle| {
             self.log.entry(*handle).version() == version && !self.header(slot).copy.is_primary()
@@ -93,7 +91,6 @@ impl Shard {
 
     /// Appends the counts of the used entries in the part of a slot's table that covers the key
     /// hash `from`. Returns the number of entries in that part, and the start of the next one.
-    #[doc(hidden)]
     pub fn use_counts(
         &self,
         slot: Slot,
@@ -120,7 +117,6 @@ impl Shard {
     }
 
     /// Raises an entry's use count to the given one, such as that of its last primary.
-    #[doc(hidden)]
     pub fn inherit_uses(&mut self, UseCount { slot, hash, uses }: UseCount) {
         if let Some(handle) = self.find_value(slot, hash) {
             self.log.set_uses(handle, uses.max(self.log.entry(handle).uses()));
@@ -128,7 +124,6 @@ impl Shard {
     }
 
     /// Counts a use that a replica has reported, and returns the entry.
-    #[doc(hidden)]
     pub fn count_use(&mut self, slot: Slot, hash: u64) -> Option<EntryRef<'_>> {
         let handle = self.find_value(slot, hash)?;
         self.log.touch(handle);

@@ -66,13 +66,11 @@ impl WatchTable {
 
 impl Shard {
     /// Returns an upper bound of the terms and clocks of the values that a key may have lost.
-    #[doc(hidden)]
     pub fn removal_bound(&self, place: &KeyPlace) -> Version {
         self.header(place.slot()).removal_bound(db_of(place.stored()))
     }
 
     /// Returns the first version of a key's span, given the key's present state.
-    #[doc(hidden)]
     pub fn span_start(&self, place: &KeyPlace, state: WatchedState) -> Option<Version> {
         let hash = place.hash();
         let span = self.watches.spans.find(table_hash(hash), |span| span.hash == hash)?;
@@ -85,7 +83,6 @@ impl Shard {
     }
 
     /// Begins or refreshes the span of a key that has not changed since the version `first`.
-    #[doc(hidden)]
     pub fn begin_span(&mut self, place: &KeyPlace, state: WatchedState, first: Version) {
         let WatchedState { version: last, is_live, .. } = state;
         let term = self.header(place.slot()).copy.term();
@@ -97,7 +94,6 @@ impl Shard {
     }
 
     /// Records that a silent write has raised a key's version from `before` to `after`.
-    #[doc(hidden)]
     pub fn extend_span(&mut self, place: &KeyPlace, before: Version, after: Version) {
         if let Some(span) = self.watches.take(place.hash()).filter(|span| span.ends_at(before)) {
             self.watches.put(Span { last: after, ..span });
@@ -107,7 +103,6 @@ impl Shard {
     /// Records a write that counts, by the hash of its key. The edit of a collection needs no call,
     /// because its version is outside the span.
     #[inline]
-    #[doc(hidden)]
     pub fn end_span(&mut self, hash: u64) {
         if !self.watches.spans.is_empty() {
             self.watches.take(hash);

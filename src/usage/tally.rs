@@ -164,7 +164,6 @@ fn significance(counts: &PrefixCounts, total: &PrefixCounts) -> u128 {
 
 impl Outcome {
     /// Returns the counts for an `amount` of events with this outcome.
-    #[doc(hidden)]
     pub fn counts(self, amount: u64) -> PrefixCounts {
         let none = PrefixCounts::default();
         match self {

@@ -82,7 +82,6 @@ pub enum ProtocolError {
     #[error("ERR Protocol error: too big request")]
     TooBig,
     /// An argument exceeds `client.max_value_size`.
-    #[doc(hidden)]
     #[error("ERR Protocol error: invalid bulk length: raise client.max_value_size")]
     ValueSize,
 }

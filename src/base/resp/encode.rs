@@ -179,7 +179,6 @@ impl<'a> Encoder<'a> {
 
     /// Writes the header of a bulk string whose bytes and line break the caller sends. Returns
     /// whether the whole string fits.
-    #[doc(hidden)]
     pub fn bulk_header(&mut self, length: usize) -> bool {
         let fits = self.fits(length.saturating_add(FRAME));
         if fits {

@@ -136,7 +136,6 @@ impl Placement {
     }
 
     /// Returns whether [`Placement::compute`] gives this placement for these inputs.
-    #[doc(hidden)]
     pub fn is_of(&self, members: &[RingMember], replicas: u8, virtual_nodes: u16) -> bool {
         self.id == PlacementId::of(&normalized(members), replicas, virtual_nodes)
     }
@@ -192,7 +191,8 @@ impl Placement {
     }
 
     /// Returns a placement without members.
-    pub fn empty(replicas: u8, virtual_nodes: u16) -> Self {
+    #[cfg(test)]
+    pub(crate) fn empty(replicas: u8, virtual_nodes: u16) -> Self {
         Self::compute(&[], replicas, virtual_nodes)
     }
 
@@ -232,7 +232,6 @@ impl Placement {
     }
 
     /// Returns the slots whose replica sets have the node.
-    #[doc(hidden)]
     pub fn slots_of(&self, node: NodeId) -> &SlotSet {
         &self.slots[self.index_of(node).map_or(self.members.len(), usize::from)]
     }
@@ -244,7 +243,6 @@ impl Placement {
 
     /// Counts the slots that have all their copies in one zone, by the zone's tag. It counts none
     /// if no placement could do better: with only one zone, or only one copy.
-    #[doc(hidden)]
     pub fn slots_in_one_zone(&self) -> BTreeMap<u32, u32> {
         let mut counts = BTreeMap::new();
         if self.sharing_zone == 0 || self.members.windows(2).all(|it| it[0].zone == it[1].zone) {

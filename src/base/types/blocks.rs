@@ -148,7 +148,6 @@ impl<'a> BlocksRef<'a> {
 
     /// See [`Blocks::block_len`].
     #[inline]
-    #[doc(hidden)]
     pub fn block_len(self, number: usize) -> usize {
         match self {
             Self::One(_) | Self::Encoded(_) => self.block(number).len(),
@@ -159,7 +158,6 @@ impl<'a> BlocksRef<'a> {
 
     /// See [`Blocks::part`].
     #[inline]
-    #[doc(hidden)]
     pub fn part(self, number: usize, at: usize) -> (usize, &'a [u8]) {
         match self {
             Self::One(_) | Self::Encoded(_) => (0, self.block(number)),

@@ -16,7 +16,6 @@ pub struct ClusterId(pub u64);
 impl ClusterId {
     /// Derives the id of a cluster that has none yet. The origin of the facts comes from a random
     /// node id, and all members share it. So they derive the same id even during a network split.
-    #[doc(hidden)]
     pub fn derive(facts: &ClusterFacts) -> Self {
         Self(xxh3_64_with_seed(&facts.origin.to_le_bytes(), facts.revision))
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::Slot;
 
 /// The first byte of an intent table's stored key. Other keys have their database number there.
-pub const INTENT_TABLE_PREFIX: u8 = u8::MAX;
+pub(crate) const INTENT_TABLE_PREFIX: u8 = u8::MAX;
 
 /// Returns the stored key of a slot's intent table, the entry that holds its intents and commit
 /// records.
@@ -141,7 +141,7 @@ impl Key {
 
     /// Reads a key from its stored bytes; `None` if they are empty or name no database.
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
-    pub fn from_stored(bytes: Bytes) -> Option<Self> {
+    pub(crate) fn from_stored(bytes: Bytes) -> Option<Self> {
         Self::copy_of(&bytes)
     }
 

@@ -125,7 +125,6 @@ pub struct Identity {
 impl Identity {
     /// Returns whether this is a *placeholder*: it comes from a node file, and stands for a member
     /// that has not appeared since its cluster's restart. Any identity of a process replaces it.
-    #[doc(hidden)]
     pub const fn is_placeholder(&self) -> bool {
         self.generation.0 == 0
     }

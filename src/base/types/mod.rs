@@ -15,7 +15,6 @@ pub mod channel;
 mod cluster_id;
 mod draws;
 pub mod event;
-#[doc(hidden)]
 pub mod eviction;
 mod host_names;
 pub mod intent_index;
@@ -48,7 +47,7 @@ pub use cluster_id::ClusterId;
 pub use draws::Draws;
 pub use event::{Event, WriterTag};
 pub use host_names::{HostNameTable, HostNames, HostPort};
-pub use key::{Db, INTENT_TABLE_PREFIX, Key, intent_table_key, intent_table_slot};
+pub use key::{Db, Key, intent_table_key, intent_table_slot};
 pub use level::LevelReport;
 pub use member::{
     ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase, Quorum,
@@ -58,7 +57,6 @@ pub use notices::Notices;
 pub use peer_gate::PeerGate;
 pub use receipt::{CallId, Receipt, WriteId};
 pub use record::{Body, BodyRef, ChangeRef, PartRef, Record, RecordRef, RenameRef};
-#[doc(hidden)]
 pub use secret_ids::SecretIds;
 pub use slot::{SLOTS, Slot, SlotSet};
 pub use stats::{NodeStats, SPAN_SECONDS, Span, StatId};

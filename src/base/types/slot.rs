@@ -94,7 +94,6 @@ impl SlotSet {
     }
 
     /// Creates a set from a bitmap in which slot 0 is the lowest bit of the first word.
-    #[doc(hidden)]
     pub fn from_words(words: impl Iterator<Item = u64>) -> Self {
         let mut set = Self::new();
         set.0.iter_mut().zip(words).for_each(|(own, word)| *own = word);
@@ -178,7 +177,6 @@ impl SlotSet {
     }
 
     /// Returns the number of slots that are in this set and not in `other`.
-    #[doc(hidden)]
     pub fn count_outside(&self, other: &Self) -> usize {
         let words = self.0.iter().zip(other.0.iter());
         words.map(|(mine, theirs)| (mine & !theirs).count_ones() as usize).sum()
@@ -200,7 +198,6 @@ impl SlotSet {
     }
 
     /// Returns a hash of the set that is the same on all nodes.
-    #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(self.0.map(u64::to_le_bytes).as_flattened())
     }

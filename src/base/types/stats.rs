@@ -143,13 +143,10 @@ impl StatId {
     /// 1 while the node recovers with a snapshot after which only other nodes had served.
     pub const SNAPSHOT_OUTLIVED: Self = Self(26);
     /// The slots in which a copy that had missed writes took over on the node since its start.
-    #[doc(hidden)]
     pub const STALE_SLOTS: Self = Self(27);
     /// Those slots in the whole cluster recently, for nodes that have started since.
-    #[doc(hidden)]
     pub const RECENT_STALE_SLOTS: Self = Self(28);
     /// When the last of them was taken over, in milliseconds since 1970.
-    #[doc(hidden)]
     pub const STALE_SLOTS_AT: Self = Self(29);
     /// 1 if commands have mostly had to wait for a shard thread in the last seconds.
     pub const OVERLOADED: Self = Self(30);
@@ -174,52 +171,36 @@ impl StatId {
     /// The id of another cluster of the same name that the node has recently kept out.
     pub const FOREIGN_CLUSTER: Self = Self(40);
     /// 1 while the node recovers with a snapshot after which no absent member has served.
-    #[doc(hidden)]
     pub const SNAPSHOT_CURRENT: Self = Self(90);
     /// The milliseconds for which the node still waits for members that may have a snapshot.
-    #[doc(hidden)]
     pub const RESTART_WAIT_MILLIS: Self = Self(91);
     /// The hybrid clock of the newest write that the node's process has seen, and at least 1.
-    #[doc(hidden)]
     pub const NEWEST_WRITE: Self = Self(92);
     /// 1 if the node's cluster has ever held a key.
-    #[doc(hidden)]
     pub const HAS_HELD_KEYS: Self = Self(93);
     /// The snapshot files that the node has set aside.
-    #[doc(hidden)]
     pub const UNUSED_SNAPSHOTS: Self = Self(94);
     /// 1 while the node recovers with a snapshot that lists its empty slots too.
-    #[doc(hidden)]
     pub const SNAPSHOT_LISTS_EMPTY: Self = Self(95);
     /// 1 while the node would give up the slots that it has started empty, for a snapshot.
-    #[doc(hidden)]
     pub const IS_BLANK: Self = Self(96);
     /// 1 while the node loads its snapshot, and 2 if that has stalled.
-    #[doc(hidden)]
     pub const LOAD_STATE: Self = Self(97);
     /// When the node's previous process started, if that has handed all its roles over.
-    #[doc(hidden)]
     pub const HANDED_OVER_SINCE: Self = Self(98);
     /// A clock at which the node may have served before the crash from which it recovers.
-    #[doc(hidden)]
     pub const RAN_UNTIL: Self = Self(99);
     /// 1 if the node has started with a snapshot that it had taken without a majority.
-    #[doc(hidden)]
     pub const SNAPSHOT_ISOLATED: Self = Self(100);
     /// The clock from which the node lacked a majority that has not told it of its writes.
-    #[doc(hidden)]
     pub const ABSENT_FROM: Self = Self(101);
     /// The clock at which that absence has ended.
-    #[doc(hidden)]
     pub const ABSENT_UNTIL: Self = Self(102);
     /// The clock at which a restart of the cluster has last lost data.
-    #[doc(hidden)]
     pub const LAST_LOSS: Self = Self(103);
     /// The clock at which the node has last received an exclusion notice.
-    #[doc(hidden)]
     pub const TOLD_AT: Self = Self(104);
     /// 1 while the node recovers from a crash at which it had excluded a member.
-    #[doc(hidden)]
     pub const HAD_LEFT_OUT: Self = Self(105);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
@@ -228,41 +209,30 @@ impl StatId {
     /// 1 while the node cannot use its changed certificate files.
     pub const RENEWAL_FAILING: Self = Self(62);
     /// The fingerprints of the node's secrets.
-    #[doc(hidden)]
     pub const SECRETS: Self = Self(120);
     /// The step of a change of the secret, while the node has two secrets.
-    #[doc(hidden)]
     pub const SECRET_STEP: Self = Self(121);
     /// The fingerprints in its secret file, if they are others.
-    #[doc(hidden)]
     pub const SECRETS_IN_FILE: Self = Self(122);
     /// 1 if the node could not start with its secret file.
-    #[doc(hidden)]
     pub const SECRET_FILE_UNUSABLE: Self = Self(123);
     /// 1 if that file has changed, and only the service manager may read it.
-    #[doc(hidden)]
     pub const SECRET_FILE_UNVERIFIED: Self = Self(124);
     /// When the cluster's last export was complete, in milliseconds since 1970.
-    #[doc(hidden)]
     pub const EXPORTED_AT: Self = Self(125);
     /// The same for exports with `--keep`.
-    #[doc(hidden)]
     pub const BACKED_UP_AT: Self = Self(126);
     /// 1 if the node's log collector takes no lines, or lines were dropped in the last minute.
     pub const LOG_BLOCKED: Self = Self(63);
     /// The steps that the node has made since its start in loading, syncing and stopping.
-    #[doc(hidden)]
     pub const PROGRESS_STEPS: Self = Self(71);
     /// A keyed digest of the node's users, with their passwords and rights. It is never shown.
-    #[doc(hidden)]
     pub const USERS_DIGEST: Self = Self(75);
     /// The milliseconds by which the node's system clock is wrong. Each observer measures this
     /// itself, so no node sends it.
-    #[doc(hidden)]
     pub const CLOCK_ERROR_MILLIS: Self = Self(84);
 
     /// Returns the stat with the digest of a compared setting. These take 256 to 511.
-    #[doc(hidden)]
     pub const fn of_setting(number: u8) -> Self {
         Self(256 + number as u16)
     }
@@ -280,7 +250,6 @@ impl NodeStats {
     }
 
     /// Returns whether these stats differ from `earlier` ones by more than the passing of time.
-    #[doc(hidden)]
     pub fn has_news_since(&self, earlier: &Self) -> bool {
         let timeless = |stats: &Self| {
             let mut stats = stats.clone();
@@ -298,7 +267,6 @@ impl NodeStats {
     /// Updates the stats of a node that has reported no change for `elapsed`. Adds that time to
     /// the uptime. If the last span is idle, raises its number to that of the latest span whose
     /// activity would have been reported by `now`.
-    #[doc(hidden)]
     pub fn advance(&mut self, elapsed: Duration, now: WallMillis) {
         if let Some(uptime) = self.get(StatId::UPTIME_SECONDS) {
             self.set(StatId::UPTIME_SECONDS, uptime.saturating_add(elapsed.as_secs()));

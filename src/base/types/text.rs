@@ -31,7 +31,7 @@ pub fn escape_and_truncate(words: &impl fmt::Display) -> String {
 }
 
 /// Deserializes a text from another node and sanitizes it with [`escape_and_truncate`].
-pub fn deserialize_heard<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+pub(crate) fn deserialize_heard<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     String::deserialize(from).map(|words| escape_and_truncate(&words))
 }
 

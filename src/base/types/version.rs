@@ -65,10 +65,9 @@ impl Version {
     /// The highest version: at or above the version of every write.
     pub const MAX: Self = Self { term: u16::MAX, clock: (1 << 48) - 1, origin: u32::MAX };
     /// The size of an encoded version in bytes.
-    pub const BYTES: usize = 12;
+    pub(crate) const BYTES: usize = 12;
 
     /// Returns the higher term, clock and origin of two versions, each by itself.
-    #[doc(hidden)]
     #[must_use]
     pub fn upper_bound(self, other: Self) -> Self {
         Self {

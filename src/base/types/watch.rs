@@ -17,7 +17,7 @@ pub struct WatchedState {
 
 impl WatchedState {
     /// The encoded size in bytes.
-    pub const BYTES: usize = Version::BYTES + 1 + size_of::<u64>();
+    pub(crate) const BYTES: usize = Version::BYTES + 1 + size_of::<u64>();
 
     /// Creates the state of a key as it is stored, which no time ends.
     #[must_use]
@@ -54,7 +54,6 @@ impl WatchedState {
 
     /// Returns whether a key in this state counts as unchanged since a watch. `last_change` is the
     /// version after which the key has had no write that counts.
-    #[doc(hidden)]
     pub fn continues(self, watched: Self, last_change: Version, now: WallMillis) -> bool {
         let seen = watched.version;
         if self.is_live != watched.is_live || watched.valid_until.is_some_and(|end| end < now) {

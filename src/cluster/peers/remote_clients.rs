@@ -26,7 +26,6 @@ pub struct RemoteClients {
 
 impl RemoteClients {
     /// Sends a request to one node. Returns `None` if the node does not answer.
-    #[doc(hidden)]
     pub async fn ask(&self, node: NodeId, request: &ClientRequest) -> Option<ClientAnswer> {
         let request = Request::Clients(request.clone()).encode();
         let answers = self.links.answers_of(node);
@@ -37,7 +36,6 @@ impl RemoteClients {
     }
 
     /// Sends a request to all responsive peers, and returns the answers that arrive.
-    #[doc(hidden)]
     pub async fn ask_all(&self, request: &ClientRequest) -> Vec<(NodeId, ClientAnswer)> {
         let view = self.context.view();
         let nodes = view.peers().filter(|node| self.links.is_answering(&view, *node));
@@ -49,7 +47,6 @@ impl RemoteClients {
     /// Sends a request to each other member that may have clients. Returns their names in order,
     /// each with its answer, or with a phrase that says why there is none. A silent member that has
     /// announced its stop is left out: it closes its clients, or has exited.
-    #[doc(hidden)]
     pub async fn survey(
         &self,
         request: &ClientRequest,
@@ -91,7 +88,6 @@ impl RemoteClients {
     }
 
     /// Returns whether a node is dead or has left.
-    #[doc(hidden)]
     pub fn is_gone(&self, node: NodeId) -> bool {
         self.context.view().liveness(node) == Liveness::Gone
     }

@@ -80,7 +80,6 @@ pub struct Registry {
 
 impl Registry {
     /// Returns the users of `ACL SETUSER`.
-    #[doc(hidden)]
     pub const fn users(&self) -> &StoredUsers {
         &self.users
     }

@@ -119,7 +119,7 @@ impl<'a> HashRef<'a> {
     /// Returns the expiry of a field: `None` if the field is absent or expired, `Some(None)` if the
     /// field has no expiry.
     #[expect(clippy::option_option, reason = "both are different answers")]
-    pub fn ends_at(self, field: &[u8]) -> Option<Option<WallMillis>> {
+    pub(crate) fn ends_at(self, field: &[u8]) -> Option<Option<WallMillis>> {
         self.find(field).map(|item| ends_at(&item))
     }
 
@@ -142,7 +142,10 @@ impl<'a> HashRef<'a> {
     }
 
     /// Returns the fields at `positions` with their values, in that order.
-    pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], &'a [u8])> {
+    pub(crate) fn all_at(
+        self,
+        positions: impl Iterator<Item = usize>,
+    ) -> Vec<(&'a [u8], &'a [u8])> {
         if self.expired_len() != Some(0) {
             let all: Vec<_> = self.iter().collect();
             return positions.filter_map(|position| all.get(position).copied()).collect();
@@ -158,7 +161,7 @@ impl<'a> HashRef<'a> {
     }
 
     /// Takes one step of a scan over the fields.
-    pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
+    pub(crate) fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], &'a [u8])> {
         let Scanned { cursor, items } = self.items.scan(cursor, count);
         Scanned { cursor, items: items.into_iter().filter_map(|item| self.pair(item)).collect() }
     }
@@ -184,7 +187,7 @@ impl<'b> HashMut<'b> {
     }
 
     /// Returns a read-only view.
-    pub fn view(&self) -> HashRef<'_> {
+    pub(crate) fn view(&self) -> HashRef<'_> {
         HashRef { items: self.items.view(), now: self.now }
     }
 
@@ -194,7 +197,7 @@ impl<'b> HashMut<'b> {
     }
 
     /// Sets a field and keeps its expiry. Returns whether the field is new.
-    pub fn edit(&mut self, field: &[u8], value: &[u8]) -> bool {
+    pub(crate) fn edit(&mut self, field: &[u8], value: &[u8]) -> bool {
         let ends_at = self.view().ends_at(field).flatten();
         self.write(field, value, ends_at)
     }
@@ -280,7 +283,7 @@ impl<'b> HashMut<'b> {
     }
 
     /// Removes the expired fields in the leaf that holds `field`, or would hold it.
-    pub fn drop_ended(&mut self, field: &[u8]) {
+    pub(crate) fn drop_ended(&mut self, field: &[u8]) {
         let view = self.view();
         if !view.is_timed() {
             return;

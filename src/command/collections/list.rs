@@ -64,7 +64,7 @@ impl<'b> ListMut<'b> {
     }
 
     /// Returns a read-only view.
-    pub fn view(&self) -> ListRef<'_> {
+    pub(crate) fn view(&self) -> ListRef<'_> {
         ListRef(self.0.view())
     }
 
@@ -75,7 +75,7 @@ impl<'b> ListMut<'b> {
     }
 
     /// Prepends an element.
-    pub fn push_front(&mut self, element: &[u8]) {
+    pub(crate) fn push_front(&mut self, element: &[u8]) {
         self.put(Location::default(), element);
     }
 
@@ -108,7 +108,7 @@ impl<'b> ListMut<'b> {
     }
 
     /// Removes the first or the last element, unless it has more than `longest` bytes.
-    pub fn pop(&mut self, is_first: bool, longest: usize) -> Popped {
+    pub(crate) fn pop(&mut self, is_first: bool, longest: usize) -> Popped {
         let view = self.0.view();
         let location = if is_first { Location::default() } else { view.last() };
         let Some(item) = view.from(location).next() else { return Popped::Nothing };
@@ -124,7 +124,7 @@ impl<'b> ListMut<'b> {
 
     /// Removes the elements at `positions`, which must descend. If there are many, the list is
     /// rebuilt without them.
-    pub fn remove_all(&mut self, positions: &[usize]) {
+    pub(crate) fn remove_all(&mut self, positions: &[usize]) {
         if positions.len() <= SINGLE_REMOVALS_MAX {
             return positions.iter().for_each(|position| self.remove(*position, 1));
         }
@@ -140,7 +140,7 @@ impl<'b> ListMut<'b> {
     }
 
     /// Removes `count` elements starting at a position.
-    pub fn remove(&mut self, position: usize, count: usize) {
+    pub(crate) fn remove(&mut self, position: usize, count: usize) {
         self.0.remove_range(position, count);
         self.0.shrink();
     }

@@ -46,7 +46,7 @@ impl<'a> SetRef<'a> {
     }
 
     /// Returns the members at `positions`, in that order. A position is an index into `iter`.
-    pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<&'a [u8]> {
+    pub(crate) fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<&'a [u8]> {
         self.0.all_at(positions).into_iter().map(|item| item.name).collect()
     }
 
@@ -69,7 +69,8 @@ impl<'b> SetMut<'b> {
     }
 
     /// Returns a read-only view.
-    pub fn view(&self) -> SetRef<'_> {
+    #[cfg(test)]
+    pub(crate) fn view(&self) -> SetRef<'_> {
         SetRef(self.0.view())
     }
 

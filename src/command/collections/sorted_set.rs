@@ -107,12 +107,12 @@ impl<'a> SortedRef<'a> {
     }
 
     /// Returns the score of a member.
-    pub fn score(self, member: &[u8]) -> Option<f64> {
+    pub(crate) fn score(self, member: &[u8]) -> Option<f64> {
         self.by_name().find(member).1.map(|item| score::from_bytes(item.payload))
     }
 
     /// Returns the number of members before `member`; `None` if it is absent.
-    pub fn rank(self, member: &[u8]) -> Option<usize> {
+    pub(crate) fn rank(self, member: &[u8]) -> Option<usize> {
         let item = self.by_name().find(member).1?;
         Some(self.by_score().position(self.locate(item.payload, member)))
     }
@@ -127,7 +127,7 @@ impl<'a> SortedRef<'a> {
     }
 
     /// Returns the number of members before a bound.
-    pub fn position(self, bound: Bound<'_>) -> usize {
+    pub(crate) fn position(self, bound: Bound<'_>) -> usize {
         match bound {
             Bound::Start => 0,
             Bound::End => self.len(),
@@ -141,7 +141,7 @@ impl<'a> SortedRef<'a> {
     }
 
     /// Returns the members at `positions` with their scores, in that order.
-    pub fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], f64)> {
+    pub(crate) fn all_at(self, positions: impl Iterator<Item = usize>) -> Vec<(&'a [u8], f64)> {
         self.by_score().all_at(positions).into_iter().map(scored).collect()
     }
 
@@ -157,7 +157,7 @@ impl<'a> SortedRef<'a> {
 
     /// Takes one step of a scan over the members. A member whose score changes during the scan is
     /// still returned by one of its steps.
-    pub fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
+    pub(crate) fn scan(self, cursor: u64, count: usize) -> Scanned<(&'a [u8], f64)> {
         let mut members = self.by_name();
         // A cursor is a hash, even if the set has become small during the scan.
         members.shape.order = ItemOrder::Hashed(self.seed);
@@ -173,7 +173,7 @@ impl<'b> SortedMut<'b> {
     }
 
     /// Returns a read-only view.
-    pub fn view(&self) -> SortedRef<'_> {
+    pub(crate) fn view(&self) -> SortedRef<'_> {
         SortedRef { blocks: self.blocks.view(), seed: self.seed }
     }
 
@@ -192,7 +192,7 @@ impl<'b> SortedMut<'b> {
 
     /// Like [`SortedMut::put`], but sets the score only if `allows` accepts the member's current
     /// score, which is `None` for a new member. Returns the previous score in either case.
-    pub fn put_if(
+    pub(crate) fn put_if(
         &mut self,
         member: &[u8],
         score: f64,
@@ -257,7 +257,7 @@ impl<'b> SortedMut<'b> {
     }
 
     /// Removes `count` members starting at a position.
-    pub fn remove_range(&mut self, position: usize, count: usize) {
+    pub(crate) fn remove_range(&mut self, position: usize, count: usize) {
         let ranked = self.view().by_score();
         let from = |position| ranked.from(ranked.locate(position));
         if ranked.is_small() {
@@ -284,7 +284,7 @@ impl<'b> SortedMut<'b> {
     }
 
     /// Removes a member. Returns its score.
-    pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
+    pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let old = self.view().by_name().find(member).1?.payload.to_vec();
         if !self.view().by_score().is_small() {
             self.by_name().take(member);

@@ -119,9 +119,9 @@ type Entry<'a> = (EntryId, &'a [u8]);
 
 impl EntryId {
     /// The lowest id that an entry may have.
-    pub const FIRST: Self = Self { millis: 0, number: 1 };
+    pub(crate) const FIRST: Self = Self { millis: 0, number: 1 };
     /// The highest id.
-    pub const LAST: Self = Self { millis: u64::MAX, number: u64::MAX };
+    pub(crate) const LAST: Self = Self { millis: u64::MAX, number: u64::MAX };
 
     /// Returns the next id; `None` after the highest.
     pub fn next(self) -> Option<Self> {
@@ -132,7 +132,7 @@ impl EntryId {
     }
 
     /// Returns the previous id; `None` before 0-0.
-    pub fn previous(self) -> Option<Self> {
+    pub(crate) fn previous(self) -> Option<Self> {
         match self.number.checked_sub(1) {
             Some(number) => Some(Self { number, ..self }),
             None => Some(Self { millis: self.millis.checked_sub(1)?, number: u64::MAX }),
@@ -252,7 +252,7 @@ pub struct Progress {
 
 impl Progress {
     /// Returns the number of entries ever added up to and including `id`, if it can be determined.
-    pub fn until(&self, id: EntryId) -> Option<u64> {
+    pub(crate) fn until(&self, id: EntryId) -> Option<u64> {
         let Self { head, len, first } = *self;
         let before = head.added.saturating_sub(len);
         if head.added == 0 || len == 0 && id <= head.last {
@@ -275,7 +275,7 @@ impl Progress {
 
     /// Returns the new value of `Group::read` when the group's next entry, `id`, is delivered;
     /// `None` if that value cannot be determined.
-    pub fn advance(&self, group: &Group, id: EntryId) -> Option<u64> {
+    pub(crate) fn advance(&self, group: &Group, id: EntryId) -> Option<u64> {
         match group.read {
             Some(read) if group.last >= self.first && !self.has_gap_from(group.last) => {
                 Some(read.saturating_add(1))
@@ -285,7 +285,7 @@ impl Progress {
     }
 
     /// Returns the number of entries that a group has yet to read, if it can be determined.
-    pub fn lag(&self, group: &Group) -> Option<i64> {
+    pub(crate) fn lag(&self, group: &Group) -> Option<i64> {
         if self.len == 0 || group.last < self.first && self.head.removed < self.first {
             return Some(self.len.cast_signed());
         }
@@ -383,7 +383,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the number of leaves (the blocks that store the records) that hold entries.
-    pub fn leaves(self) -> usize {
+    pub(crate) fn leaves(self) -> usize {
         let first = self.0.at_item(self.locate(&[ENTRY])).leaf;
         if self.is_empty() { 0 } else { self.0.leaves().saturating_sub(first) }
     }
@@ -409,7 +409,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the data for computing read counts and lags.
-    pub fn progress(self) -> Progress {
+    pub(crate) fn progress(self) -> Progress {
         let first = self.from(EntryId::default()).next().map(|(id, _)| id);
         Progress { head: self.head(), len: self.len() as u64, first: first.unwrap_or_default() }
     }
@@ -420,7 +420,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Iterates backwards over the entries up to and including an id.
-    pub fn up_to(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
+    pub(crate) fn up_to(self, id: EntryId) -> impl Iterator<Item = Entry<'a>> {
         let location = id.next().map_or_else(|| self.0.end(), |next| self.locate(&entry_key(next)));
         self.0.before(location).map_while(entry)
     }
@@ -431,23 +431,23 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Iterates over the groups with their names.
-    pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
+    pub(crate) fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
         self.named(vec![GROUP]).map(|(name, group)| (name, Group::read(group)))
     }
 
     /// Returns the group with this name.
-    pub fn group(self, name: &[u8]) -> Option<Group> {
+    pub(crate) fn group(self, name: &[u8]) -> Option<Group> {
         self.find(&named_key(&[GROUP], name)).map(Group::read)
     }
 
     /// Iterates over the consumers of a group with their names.
-    pub fn consumers(self, group: u32) -> impl Iterator<Item = (&'a [u8], Consumer)> {
+    pub(crate) fn consumers(self, group: u32) -> impl Iterator<Item = (&'a [u8], Consumer)> {
         let consumers = self.named(group_key(CONSUMER, group));
         consumers.map(|(name, consumer)| (name, Consumer::read(consumer)))
     }
 
     /// Returns a group's consumer with this name.
-    pub fn consumer(self, group: u32, name: &[u8]) -> Option<Consumer> {
+    pub(crate) fn consumer(self, group: u32, name: &[u8]) -> Option<Consumer> {
         self.find(&named_key(&group_key(CONSUMER, group), name)).map(Consumer::read)
     }
 
@@ -457,7 +457,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Iterates over a group's pending entries from an id.
-    pub fn pending(
+    pub(crate) fn pending(
         self,
         group: u32,
         id: EntryId,
@@ -526,7 +526,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the number of pending entries in a group.
-    pub fn pending_len(self, group: u32) -> usize {
+    pub(crate) fn pending_len(self, group: u32) -> usize {
         let begin = self.position(&group_key(PENDING, group));
         let end = match group.checked_add(1) {
             Some(next) => self.position(&group_key(PENDING, next)),
@@ -536,7 +536,7 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the delivery state of an entry in a group; `None` if it is not pending.
-    pub fn pending_at(self, group: u32, id: EntryId) -> Option<Pending> {
+    pub(crate) fn pending_at(self, group: u32, id: EntryId) -> Option<Pending> {
         self.find(&pending_key(group, id)).map(Pending::read)
     }
 }
@@ -548,7 +548,7 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Returns a read-only view.
-    pub fn view(&self) -> StreamRef<'_> {
+    pub(crate) fn view(&self) -> StreamRef<'_> {
         StreamRef(self.0.view())
     }
 
@@ -598,7 +598,7 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Sets the stream's metadata.
-    pub fn set_head(&mut self, head: StreamHead) {
+    pub(crate) fn set_head(&mut self, head: StreamHead) {
         let value = head.to_bytes();
         match self.view().head_record() {
             Some(old) if old == value => {}
@@ -627,7 +627,7 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Removes an entry. Returns `false` if there is none with this id.
-    pub fn remove(&mut self, id: EntryId) -> bool {
+    pub(crate) fn remove(&mut self, id: EntryId) -> bool {
         let was_there = self.take(&entry_key(id));
         let head = self.view().head();
         if was_there && id > head.removed {
@@ -637,7 +637,7 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Removes the first `count` entries.
-    pub fn remove_first(&mut self, count: usize) {
+    pub(crate) fn remove_first(&mut self, count: usize) {
         let position = self.view().position(&[ENTRY]);
         let length = self.view().len();
         self.0.remove_range(position, count.min(length));
@@ -645,7 +645,12 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Creates a group without consumers. Returns `None` if the name exists.
-    pub fn add_group(&mut self, name: &[u8], last: EntryId, read: Option<u64>) -> Option<Group> {
+    pub(crate) fn add_group(
+        &mut self,
+        name: &[u8],
+        last: EntryId,
+        read: Option<u64>,
+    ) -> Option<Group> {
         if self.view().group(name).is_some() {
             return None;
         }
@@ -657,12 +662,12 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Stores the state of a group.
-    pub fn set_group(&mut self, name: &[u8], group: Group) {
+    pub(crate) fn set_group(&mut self, name: &[u8], group: Group) {
         self.put(&named_key(&[GROUP], name), &group.to_bytes());
     }
 
     /// Removes a group with its consumers and pending entries. Returns `false` if there is none.
-    pub fn remove_group(&mut self, name: &[u8]) -> bool {
+    pub(crate) fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.view().group(name) else { return false };
         self.take_all(&index_key(group.number));
         self.take_all(&group_key(PENDING, group.number));
@@ -697,7 +702,7 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Removes a consumer and its pending entries. Returns the number of those entries.
-    pub fn remove_consumer(&mut self, group: u32, name: &[u8]) -> usize {
+    pub(crate) fn remove_consumer(&mut self, group: u32, name: &[u8]) -> usize {
         let Some(consumer) = self.view().consumer(group, name) else { return 0 };
         let own = self.view().pending_of(group, consumer.number, EntryId::default());
         let own: Vec<EntryId> = own.map(|(id, _)| id).collect();
@@ -709,7 +714,7 @@ impl<'b> StreamMut<'b> {
     }
 
     /// Stores the delivery state of an entry.
-    pub fn set_pending(&mut self, group: u32, id: EntryId, pending: Pending) {
+    pub(crate) fn set_pending(&mut self, group: u32, id: EntryId, pending: Pending) {
         self.set_owner(group, id, Some(pending.consumer));
         self.put(&pending_key(group, id), &pending.to_bytes());
     }

@@ -48,7 +48,6 @@ impl<'a> Payload<'a> {
     }
 
     /// Like [`Self::open`], for a payload that ends after its version.
-    #[doc(hidden)]
     pub fn without_checksum(bytes: &'a [u8]) -> Result<Self, Error> {
         let damaged = Error { offset: bytes.len() as u64, fault: Fault::Checksum };
         let (body, version) = bytes.split_last_chunk().ok_or(damaged)?;
@@ -92,7 +91,7 @@ impl<'a> Payload<'a> {
     ///
     /// The items can be far larger than the payload, because of compression and because stream
     /// entries share their field names. A caller that keeps them must limit their total.
-    pub fn try_read<E: From<Error>>(
+    pub(crate) fn try_read<E: From<Error>>(
         &self,
         string_max: usize,
         expansion_max: usize,

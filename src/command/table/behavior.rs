@@ -117,21 +117,18 @@ impl Behavior {
 impl Id {
     /// Returns whether the command's row lists this property.
     #[inline]
-    #[doc(hidden)]
     pub const fn has(self, property: Property) -> bool {
         BEHAVIORS[self as usize].properties & property.bit() != 0
     }
 
     /// Returns the event for a value that the command writes.
     #[inline]
-    #[doc(hidden)]
     pub const fn write_event(self) -> Option<Event> {
         BEHAVIORS[self as usize].write_event
     }
 
     /// Returns the event for a key that the command removes.
     #[inline]
-    #[doc(hidden)]
     pub const fn removal_event(self) -> Event {
         BEHAVIORS[self as usize].removal_event
     }

@@ -1,7 +1,5 @@
 //! Lookup of commands by name and by number.
 
-use chickadee_base::types::Event;
-
 use crate::table::spec::{CommandSpec, Runs};
 use crate::table::{Id, NUMBERS, ROWS, TABLE};
 
@@ -129,16 +127,8 @@ pub fn by_number(number: u16) -> Option<&'static CommandSpec> {
 
 impl Id {
     /// Returns the command's spec. The table generates the id and the spec from the same row.
-    #[doc(hidden)]
-    #[doc(hidden)]
     pub fn spec(self) -> &'static CommandSpec {
         by_number(self.wire()).expect("BUG: a command without a spec")
-    }
-
-    /// Returns the keyspace event that has the command's name, or else `set`. The event that the
-    /// command sends is in its spec, and may differ.
-    pub fn event(self) -> Event {
-        by_number(self.wire()).and_then(|spec| Event::named(spec.name)).unwrap_or(Event::Set)
     }
 }
 

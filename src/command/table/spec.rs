@@ -87,7 +87,6 @@ impl CommandSpec {
     /// Returns whether a script may call the command. The table has the flags of Redis 7.0, which
     /// marks some blocking commands and `WAIT` as `NOSCRIPT`. As in Redis 7.2, a script may call
     /// them anyway, and they return without waiting.
-    #[doc(hidden)]
     pub const fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.has(Flags::NOSCRIPT)
             || self.flags.has(Flags::BLOCKING)
@@ -108,16 +107,7 @@ impl CommandSpec {
         matches!(self.id, Id::Append | Id::SetRange)
     }
 
-    /// Returns whether the command may access more than the slots of its keys. In a pipeline it
-    /// waits for earlier commands, and later ones wait for it.
-    pub const fn is_wide(&self) -> bool {
-        matches!(self.runs, Runs::Keyspace | Runs::Nodes | Runs::Script)
-            || matches!(self.id, Id::Sort | Id::SortRo)
-            || self.waits_for_nodes()
-    }
-
     /// Returns whether the command uses no keys, but its reply may wait for the other nodes.
-    #[doc(hidden)]
     pub const fn waits_for_nodes(&self) -> bool {
         matches!(
             self.id,
@@ -341,12 +331,12 @@ impl Keys {
     }
 
     /// Describes keys that follow the word `STREAMS`, as in `XREAD`.
-    pub const fn streams(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn streams(access: &'static [&'static str]) -> Self {
         Self { streams_from: 1, access, ..Self::NONE }
     }
 
     /// Describes keys that follow a consumer group and the word `STREAMS`, as in `XREADGROUP`.
-    pub const fn group_streams(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn group_streams(access: &'static [&'static str]) -> Self {
         Self { streams_from: 4, access, ..Self::NONE }
     }
 
@@ -376,32 +366,32 @@ impl Keys {
     }
 
     /// Describes keys in all arguments but the last, as in `BLPOP`.
-    pub const fn but_last(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn but_last(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: -2, step: 1, access, ..Self::NONE }
     }
 
     /// Describes keys that follow a count in the first argument, as in `ZUNION`.
-    pub const fn counted_first(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn counted_first(access: &'static [&'static str]) -> Self {
         Self { counted_at: 1, access, ..Self::NONE }
     }
 
     /// Describes pairs of a key and a value that follow their count, as in `MSETEX`.
-    pub const fn counted_pairs(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn counted_pairs(access: &'static [&'static str]) -> Self {
         Self { counted_at: 1, step: 2, access, ..Self::NONE }
     }
 
     /// Describes a destination key, then a count and that many keys, as in `ZUNIONSTORE`.
-    pub const fn target_counted(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn target_counted(access: &'static [&'static str]) -> Self {
         Self { first: 1, last: 1, step: 1, counted_at: 2, access, ..Self::NONE }
     }
 
     /// Describes keys that follow a count in the second argument, as in `EVAL`.
-    pub const fn counted(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn counted(access: &'static [&'static str]) -> Self {
         Self { counted_at: 2, access, ..Self::NONE }
     }
 
     /// Describes keys in all arguments but the first, as in `BITOP`.
-    pub const fn behind_first(access: &'static [&'static str]) -> Self {
+    pub(crate) const fn behind_first(access: &'static [&'static str]) -> Self {
         Self { first: 2, last: -1, step: 1, access, ..Self::NONE }
     }
 

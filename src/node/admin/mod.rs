@@ -74,7 +74,6 @@ pub trait AdminSource: Actions {
     fn members(&self) -> Vec<Member>;
 
     /// Returns the targets for Prometheus.
-    #[doc(hidden)]
     fn targets(&self) -> Vec<SdTarget> {
         sd_targets(&self.status().cluster, &self.members())
     }
@@ -87,7 +86,6 @@ pub trait AdminSource: Actions {
 
     /// Checks whether a caller over TCP may learn of keys. The default implementation is for a
     /// source whose clients need no login.
-    #[doc(hidden)]
     fn check_key_access(&self, _access: KeyAccess<'_>) -> Result<(), AccessRefusal> {
         Ok(())
     }
@@ -96,7 +94,6 @@ pub trait AdminSource: Actions {
     fn locate(&self, key: &[u8]) -> Located;
 
     /// Returns the number of databases that clients can use now.
-    #[doc(hidden)]
     fn database_count(&self) -> u8 {
         Db::COUNT
     }
@@ -151,7 +148,6 @@ pub trait AdminSource: Actions {
     }
 
     /// Asks all members for their slow commands, and lists the `count` newest.
-    #[doc(hidden)]
     fn slow_log(&self, _count: u8) -> BoxFuture<'_, SlowCommands> {
         Box::pin(async { SlowCommands::default() })
     }

@@ -586,7 +586,7 @@ impl SdTarget {
 /// A suspect or dead member stays a target, so that an alert fires, until another member replaces
 /// it. The replacement has the same admin address or name, has not left, and ranks first: members
 /// that are not dead rank before dead ones, and then higher generations before lower ones.
-pub fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
+pub(crate) fn sd_targets(cluster: &str, members: &[Member]) -> Vec<SdTarget> {
     let rank = |member: &Member| (member.state == MemberState::Dead, Reverse(member.generation));
     let replaces = |new: &Member, old: &Member| {
         let is_same_host = new.admin == old.admin || new.name == old.name;

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The name of the row that sums all keys without a row of their own.
-pub const OTHER: &str = "other";
+pub(crate) const OTHER: &str = "other";
 /// The highest `depth` of `/v1/usage`.
 pub const DEPTH_MAX: u8 = chickadee_usage::DEPTH_MAX;
 /// The highest `count` of `/v1/hotkeys`.
@@ -17,7 +17,7 @@ pub const COUNT_DEFAULT: u8 = 10;
 #[non_exhaustive]
 pub struct Coverage {
     /// The time that the rates cover.
-    pub window_seconds: f64,
+    pub(crate) window_seconds: f64,
     /// The names of the nodes whose stats are included.
     pub nodes: Vec<String>,
     /// The names of the live members that did not answer.
@@ -75,7 +75,7 @@ pub struct HitRatioCurve {
 #[non_exhaustive]
 pub struct CurvePoint {
     /// The assumed memory limit, as a multiple of the actual one.
-    pub memory_factor: f64,
+    pub(crate) memory_factor: f64,
     /// The assumed memory limit, summed over the nodes.
     pub limit_bytes: u64,
     /// The hit ratio.

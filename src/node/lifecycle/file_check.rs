@@ -46,7 +46,6 @@ impl FileGroup {
     ];
 
     /// The files that a starting node reads in its data folder.
-    #[doc(hidden)]
     pub const DATA_FILES: &[&str] = &[
         node_file::NAME,
         snapshot_file::NAME,

@@ -80,7 +80,7 @@ pub(crate) struct Owner {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     /// The revision of the voters in [`NodeFile::members`].
-    pub voters_revision: u64,
+    pub(crate) voters_revision: u64,
     /// The abandoned clusters.
     pub ancestry: Ancestry,
     /// The third trailer.
@@ -177,7 +177,10 @@ impl NodeFile {
 
     /// Checks that a release with these levels may start from the file, if there is one. It may
     /// start from any lower level.
-    pub fn check_level(storage: &dyn Storage, levels: Protocols) -> Result<(), NodeFileError> {
+    pub(crate) fn check_level(
+        storage: &dyn Storage,
+        levels: Protocols,
+    ) -> Result<(), NodeFileError> {
         let file = Self::read(storage)?;
         file.map_or(Ok(()), |file| file.check_levels(levels, storage.describe(NAME)))
     }

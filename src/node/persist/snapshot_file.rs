@@ -137,7 +137,7 @@ impl SnapshotReader {
     }
 
     /// Removes the file, if there is one.
-    pub fn discard(storage: &dyn Storage) -> Result<(), StorageError> {
+    pub(crate) fn discard(storage: &dyn Storage) -> Result<(), StorageError> {
         storage.remove(NAME)
     }
 

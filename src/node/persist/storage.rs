@@ -106,7 +106,6 @@ pub trait Storage: Send + Sync + 'static {
     }
 
     /// Lets another node use the storage. Only the first call has an effect.
-    #[doc(hidden)]
     fn release(&self) {}
 }
 

@@ -332,7 +332,6 @@ impl Transport {
     }
 
     /// Returns the first expiry among the authorities above an operator's certificate.
-    #[doc(hidden)]
     pub fn authority_end(&self) -> Option<WallMillis> {
         *lock(&self.authority_end)
     }
@@ -455,7 +454,6 @@ impl Transport {
     }
 
     /// Frees the peer port after [`Self::close`], so that another node of the process can bind it.
-    #[doc(hidden)]
     pub fn release_port(&self) {
         self.port.endpoint.release();
     }

@@ -96,7 +96,7 @@ impl FrameHeader {
     }
 
     /// Creates the header of any frame but a request.
-    pub const fn untimed(kind: FrameKind, id: u64, payload_len: usize) -> Self {
+    pub(crate) const fn untimed(kind: FrameKind, id: u64, payload_len: usize) -> Self {
         Self { id, kind, timeout: Duration::ZERO, sent: 0, payload_len }
     }
 
@@ -159,7 +159,7 @@ impl FrameHeader {
     }
 
     /// Returns the size of the whole frame.
-    pub const fn frame_len(&self) -> usize {
+    pub(crate) const fn frame_len(&self) -> usize {
         self.payload_len.saturating_add(HEADER_LEN)
     }
 }

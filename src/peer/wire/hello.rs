@@ -34,19 +34,18 @@ impl Protocols {
     pub const OWN: Self = Self { oldest: OLDEST_LEVEL, newest: NEWEST_LEVEL };
 
     /// Returns whether `version` is in the range.
-    pub const fn speak(self, version: u16) -> bool {
+    pub(crate) const fn speak(self, version: u16) -> bool {
         self.oldest <= version && version <= self.newest
     }
 
     /// Returns this range without the versions below `level`, which a cluster at that level no
     /// longer allows. The newest version always remains, even if it is below `level`.
     #[must_use]
-    pub fn at_level(self, level: u16) -> Self {
+    pub(crate) fn at_level(self, level: u16) -> Self {
         Self { oldest: self.oldest.max(level).min(self.newest), ..self }
     }
 
     /// Returns this range with both ends raised to at least the oldest version of this release.
-    #[doc(hidden)]
     #[must_use]
     pub fn raised_to_supported(self) -> Self {
         Self { oldest: self.oldest.max(OLDEST_LEVEL), newest: self.newest.max(OLDEST_LEVEL) }
@@ -209,7 +208,7 @@ pub(crate) fn is_answer_of_older_release(mismatch: &str, ours: Protocols) -> boo
 impl Hello {
     /// Checks that the dialler belongs to `cluster`, and returns the highest version that it has in
     /// common with `ours`. `proved` is the node id of its certificate.
-    pub fn negotiate(
+    pub(crate) fn negotiate(
         &self,
         ours: Protocols,
         cluster: &ClusterName,

@@ -56,7 +56,7 @@ pub struct Levels {
 
 /// How firmly a node belongs to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Attachment {
+pub(crate) enum Attachment {
     /// A starter without a cluster id, or the only member of a cluster that it has just formed.
     Unattached,
     /// A node that has just formed a cluster, which has other members too.
@@ -67,15 +67,15 @@ pub enum Attachment {
 
 /// The cluster that the sender of a [`Join`] belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Affiliation {
+pub(crate) struct Affiliation {
     /// The cluster's id; `None` for a new node.
     pub id: Option<ClusterId>,
     /// How firmly the sender belongs to that cluster.
-    pub attachment: Attachment,
+    pub(crate) attachment: Attachment,
     /// The id of another cluster that the sender asks to enter.
     pub choice: Option<ClusterId>,
     /// Whether the receiver's address comes from an operator, rather than from the node file.
-    pub is_to_seed: bool,
+    pub(crate) is_to_seed: bool,
 }
 
 /// The first forming of a cluster.
@@ -111,7 +111,7 @@ pub struct Ancestry {
 
 /// The past of the cluster that sends a [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Heritage {
+pub(crate) struct Heritage {
     /// The cluster's ancestry.
     pub ancestry: Ancestry,
     /// The cluster-wide settings.
@@ -154,13 +154,13 @@ pub struct Join {
     /// The sender's cluster level, and the levels that it and the members that it knows support.
     pub levels: Levels,
     /// The sender's cluster.
-    pub affiliation: Affiliation,
+    pub(crate) affiliation: Affiliation,
     /// That cluster's past.
-    pub heritage: Heritage,
+    pub(crate) heritage: Heritage,
     /// The sender's host names, if it has any.
     pub names: HostNames,
     /// The sender's stake.
-    pub stake: Stake,
+    pub(crate) stake: Stake,
 }
 
 /// Everything that one node knows about the membership.
@@ -268,7 +268,7 @@ pub enum JoinRefusal {
 
 impl JoinRefusal {
     /// Returns whether the releases of two nodes cannot work together.
-    pub const fn is_version_mismatch(&self) -> bool {
+    pub(crate) const fn is_version_mismatch(&self) -> bool {
         matches!(self, Self::ReleaseTooOld { .. } | Self::ReleaseTooNew { .. })
     }
 }

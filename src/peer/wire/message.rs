@@ -899,13 +899,11 @@ impl Request<'_> {
 
     /// Returns the bundle of a `RunAll`. Any other request is not decoded.
     #[inline]
-    #[doc(hidden)]
     pub fn decode_run_all(bytes: &[u8]) -> Option<&[u8]> {
         take_bytes(&mut bytes.strip_prefix(&[RUN_ALL])?)
     }
 
     /// Returns the fields of a `RunAllOnce`. Any other request is not decoded.
-    #[doc(hidden)]
     pub fn decode_run_all_once(bytes: &[u8]) -> Option<(&[u8], BundleReceipts)> {
         let rest = &mut bytes.strip_prefix(&[RUN_ALL_ONCE])?;
         let bundle = take_bytes(rest)?;
@@ -922,7 +920,6 @@ impl Request<'_> {
     }
 
     /// Like [`Self::run_all_in_place`], for a `RunAllOnce`.
-    #[doc(hidden)]
     pub fn run_all_once_in_place(bytes: &mut Vec<u8>, receipts: &BundleReceipts) -> usize {
         let start = put_head(bytes, [RUN_ALL_ONCE.into()]);
         let BundleReceipts { call, chained } = receipts;
@@ -939,7 +936,7 @@ impl Request<'_> {
 impl Response<'_> {
     /// Turns the reply after the reserved bytes into a `Reply`, or a `ReplyUnder` if `term` is not
     /// 0. Returns the offset of the message.
-    pub fn reply_in_place(term: u16, bytes: &mut [u8]) -> usize {
+    pub(crate) fn reply_in_place(term: u16, bytes: &mut [u8]) -> usize {
         match term {
             0 => put_head(bytes, [0]),
             _ => put_head(bytes, [1, term]),

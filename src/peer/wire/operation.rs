@@ -26,27 +26,20 @@ same slot, or all keys: that is for the client port\r\n";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperationContext {
     /// The tag for the key events of the writes, if the client uses client-side caching.
-    #[doc(hidden)]
     pub writer: Option<WriterTag>,
     /// Asks for the hits and misses after the reply. See `command::lookups`.
-    #[doc(hidden)]
     pub wants_lookup: bool,
     /// The encoded rights for each script of the operation, in order; `None` for a script that is
     /// unrestricted. The list may be empty if all are. The scripts of one `MULTI` can differ,
     /// because it can select another database or user. A command that lists keys has rights too.
-    #[doc(hidden)]
     pub rights: Vec<Option<Bytes>>,
     /// Asks for the trace of a script, with up to this many bytes of its commands.
-    #[doc(hidden)]
     pub trace: Option<u32>,
     /// Asks for the age of the slot's intent table.
-    #[doc(hidden)]
     pub wants_intent_age: bool,
     /// Lets a replica answer a read, if it has a lease.
-    #[doc(hidden)]
     pub accepts_replica: bool,
     /// Asks for a receipt.
-    #[doc(hidden)]
     pub receipt: Option<ReceiptRequest>,
 }
 
@@ -65,7 +58,6 @@ pub static NO_CONTEXT: OperationContext = OperationContext::plain(false);
 
 impl OperationContext {
     /// Creates a context that asks for hits and misses at most.
-    #[doc(hidden)]
     pub const fn plain(wants_lookup: bool) -> Self {
         Self {
             writer: None,
@@ -106,20 +98,12 @@ impl OperationContext {
 
     /// Returns the receipt for the operation's reply, if one is requested.
     #[inline]
-    #[doc(hidden)]
     pub fn receipt_for<'r>(&self, reply: &'r [u8]) -> Option<Receipt<'r>> {
         self.receipt.map(|request| Receipt { id: request.id, reply })
     }
 
-    /// Returns whether any script has limited rights.
-    #[doc(hidden)]
-    pub fn is_restricted(&self) -> bool {
-        self.rights.iter().any(Option::is_some)
-    }
-
     /// Returns the rights of the script with this index, or `None` if it is unrestricted. A script
     /// that a non-empty list omits has no rights at all.
-    #[doc(hidden)]
     pub fn rights_of(&self, script: usize) -> Option<&[u8]> {
         if self.rights.is_empty() {
             return None;
@@ -228,17 +212,14 @@ pub enum OperationOutcome {
 /// The data about an operation that its coordinator needs besides the client's reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyDetails {
-    #[doc(hidden)]
+    /// What has become of the operation.
     pub outcome: OperationOutcome,
     /// The hits and misses of a traced script, which its reply does not show.
-    #[doc(hidden)]
     pub lookups: Lookups,
     /// The commands of a script that ran to its end, if the context asked for them.
-    #[doc(hidden)]
     pub trace: Option<Box<ScriptTrace>>,
     /// The milliseconds since a transaction over several slots last changed the slot, if the
     /// context asked for them and one did so recently.
-    #[doc(hidden)]
     pub intent_age: Option<u64>,
 }
 
@@ -246,16 +227,14 @@ pub struct ReplyDetails {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationReply {
     /// The encoded reply for the client.
-    #[doc(hidden)]
     pub bytes: Bytes,
-    #[doc(hidden)]
+    /// What its coordinator needs beside those bytes.
     pub details: ReplyDetails,
 }
 
 impl OperationReply {
     /// Creates a reply whose only detail is its outcome.
     #[inline]
-    #[doc(hidden)]
     pub fn new(outcome: OperationOutcome, bytes: Bytes) -> Self {
         Self { bytes, details: ReplyDetails { outcome, ..ReplyDetails::default() } }
     }

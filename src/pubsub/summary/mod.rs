@@ -77,7 +77,6 @@ impl SharedSummary {
 impl Channels {
     /// Grants a lease on this node's summary, and returns the parts that the holder lacks. `known`
     /// is the version of the summary that the holder has.
-    #[doc(hidden)]
     pub fn lease_summary(
         &self,
         holder: NodeId,
@@ -97,28 +96,24 @@ impl Channels {
     }
 
     /// Waits until there may be entries to announce.
-    #[doc(hidden)]
     pub async fn summary_grown(&self) {
         self.summary.grown.notified().await;
     }
 
     /// Takes the entries to announce. Pass the result to [`Self::end_announcement`] before calling
     /// this again.
-    #[doc(hidden)]
     pub fn begin_announcement(&self, now: Instant) -> Announcement {
         lock(&self.summary.own).take_announcement(now)
     }
 
     /// Records that an announcement is complete: for each lease that it lists, either the holder
     /// has received the new entries or the lease has ended.
-    #[doc(hidden)]
     pub fn end_announcement(&self, announcement: &Announcement) {
         self.summary.announced.send_replace(announcement.sequence);
     }
 
     /// Returns a future that waits until all current subscriptions are announced; `None` if they
     /// already are.
-    #[doc(hidden)]
     pub fn pending_announcement(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let sequence = lock(&self.summary.own).sequence();
         if *self.summary.announced.borrow() >= sequence {

@@ -69,9 +69,9 @@ const EVENTS: [&str; 16] = [
 #[derive(Debug)]
 pub(crate) struct Library {
     /// The global table.
-    pub globals: Rc<Table>,
+    pub(crate) globals: Rc<Table>,
     /// The metatable of strings.
-    pub string_metatable: Rc<Table>,
+    pub(crate) string_metatable: Rc<Table>,
     events: [Text; EVENTS.len()],
     /// `math.random`, which keeps the state of its generator.
     random: Option<Rc<Native>>,

@@ -54,7 +54,7 @@ pub(crate) struct Native {
     /// The implementation.
     pub run: NativeFn,
     /// The state that persists between calls.
-    pub upvalues: RefCell<Vec<Value>>,
+    pub(crate) upvalues: RefCell<Vec<Value>>,
 }
 
 /// A variable that is shared with closures.

@@ -288,7 +288,7 @@ impl Clients {
     }
 
     /// Returns the number of clients on a port.
-    pub fn count_on(&self, port: Port) -> usize {
+    pub(crate) fn count_on(&self, port: Port) -> usize {
         self.connected().by_id.values().filter(|client| client.entrance.port == port).count()
     }
 

@@ -222,12 +222,6 @@ fn runs(topology: &Topology) -> Vec<SlotRun> {
 }
 
 impl Topology {
-    /// Returns the node to which clients are sent for a slot.
-    pub fn master(&self, slot: Slot) -> Option<&TopologyNode> {
-        let has = |run: &SlotRun| (run.first..=run.last).contains(&slot.get());
-        self.nodes.get(runs(self).into_iter().find(has)?.master)
-    }
-
     /// Returns the slots for which clients are sent to each node.
     pub fn slots_by_master(&self) -> BTreeMap<NodeId, SlotSet> {
         let masters = ranges_by_master(self).into_iter().filter_map(|(master, ranges)| {

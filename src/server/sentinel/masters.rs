@@ -93,6 +93,7 @@ impl Masters {
     }
 
     /// Removes nodes that have failed a check.
+    #[must_use]
     pub fn without(mut self, failed: &[NodeId]) -> Self {
         self.view.others.retain(|node| !failed.contains(&node.id));
         self.live.retain(|node| !failed.contains(&node.id));

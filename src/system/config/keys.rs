@@ -25,13 +25,13 @@ pub const SENTINEL_TLS_LISTEN: &str = "sentinel.tls_listen";
 /// The certificate that the node presents to clients.
 pub const TLS_CERT_FILE: &str = "client.tls_cert_file";
 /// Its key.
-pub const TLS_KEY_FILE: &str = "client.tls_key_file";
+pub(crate) const TLS_KEY_FILE: &str = "client.tls_key_file";
 /// The authorities that sign client certificates.
 pub const TLS_CLIENT_CA_FILE: &str = "client.tls_client_ca_file";
 /// The node's certificate for its peers.
 pub const CERT_FILE: &str = "security.cert_file";
 /// Its key.
-pub const KEY_FILE: &str = "security.key_file";
+pub(crate) const KEY_FILE: &str = "security.key_file";
 /// The authorities that sign peer certificates.
 pub const CA_FILE: &str = "security.ca_file";
 /// The ACL file.

@@ -20,7 +20,7 @@
 //! `client.tcp_keepalive` is a short example to follow.
 //!
 //! 1. Add a field to the struct of its section in this file.
-//! 2. Give the field a placeholder in `blank` or `blank_client` in `load/mod.rs`.
+//! 2. Give the field a placeholder in `blank`, or a function beside it, in `load/mod.rs`.
 //! 3. Add a row to `settings.rs`, among those of its section. It has either a `default`, spelled as
 //!    `config show` prints it, or a `fallback`. The environment variable, the flag, the example
 //!    file and the man page follow from the row. A rule between settings goes into `relations.rs`.

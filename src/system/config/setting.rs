@@ -53,7 +53,6 @@ pub struct Setting {
 
 impl Setting {
     /// Describes the valid values. [`Kind`] is closed to new variants, so a file mode is a name.
-    #[doc(hidden)]
     pub fn describe_values(&self) -> String {
         match self.key {
             "client.unix_socket_mode" => "octal 600 to 777".to_owned(),

@@ -140,7 +140,6 @@ pub struct Metrics {
     /// Clients.
     pub server: ServerMetrics,
     /// An embedding program.
-    #[doc(hidden)]
     pub library: LibraryMetrics,
     /// Cluster operations.
     pub cluster: ClusterMetrics,

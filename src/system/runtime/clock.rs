@@ -48,13 +48,11 @@ pub trait Clock: Send + Sync + 'static {
     }
 
     /// Like [`Clock::timer_elapsed`], given a fresh result of [`Clock::now`].
-    #[doc(hidden)]
     fn timer_elapsed_at(&self, _now: Instant) -> Duration {
         self.timer_elapsed()
     }
 
     /// Like [`Clock::wall`], given a fresh result of [`Clock::now`], which may spare a reading.
-    #[doc(hidden)]
     fn wall_at(&self, _now: Instant) -> WallMillis {
         self.wall()
     }

@@ -60,7 +60,6 @@ impl Net {
     /// Sends one byte to a UDP port, and waits until its host reports that no process listens
     /// there. Returns `false` if the probe fails in another way. The caller sets a timeout, because
     /// an open port sends nothing back.
-    #[doc(hidden)]
     pub async fn is_udp_port_closed(self, address: SocketAddr) -> bool {
         let probe = async {
             let any = match address {
@@ -84,7 +83,6 @@ impl Net {
 
     /// Listens on `address`. `all` has every address of the same listener setting, and determines
     /// whether an IPv6 wildcard accepts IPv4 too (see `os_tcp_listener`).
-    #[doc(hidden)]
     pub fn bind_tcp_among(
         self,
         address: SocketAddr,
@@ -160,7 +158,6 @@ impl Net {
 /// Resolves `host:port` in the operating system's order of preference. If that fails for a name of
 /// this host, returns loopback: many hosts know their own name only through a module of glibc that
 /// a static program cannot load.
-#[doc(hidden)]
 pub async fn os_resolve(host_port: &str) -> io::Result<Vec<SocketAddr>> {
     tokio::net::lookup_host(host_port).await.map(Iterator::collect).or_else(|error| {
         let system = rustix::system::uname();
@@ -289,15 +286,6 @@ impl TcpStream {
             }
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(()),
-        }
-    }
-
-    /// Returns the remote address.
-    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
-        match self {
-            Self::Os(stream) => stream.peer_addr(),
-            #[cfg(feature = "simulation")]
-            Self::Simulated(stream) => stream.peer_addr(),
         }
     }
 
@@ -453,7 +441,8 @@ impl UdpSocket {
     }
 
     /// Waits until a datagram is queued. May return spuriously.
-    pub async fn readable(&self) -> io::Result<()> {
+    #[cfg(test)]
+    pub(crate) async fn readable(&self) -> io::Result<()> {
         match self {
             Self::Os(socket) => socket.readable().await,
             #[cfg(feature = "simulation")]

@@ -203,7 +203,6 @@ pub enum Executor {
 
 impl Executor {
     /// Returns the executor of the calling thread.
-    #[doc(hidden)]
     pub fn current() -> Self {
         Self::Thread(tokio::runtime::Handle::current())
     }
@@ -228,7 +227,6 @@ impl Executor {
     }
 
     /// Returns a timer of this executor. Any thread may await it while the executor runs.
-    #[doc(hidden)]
     pub fn timer(&self, span: Duration) -> tokio::time::Sleep {
         let _context = match self {
             Self::Caller => None,

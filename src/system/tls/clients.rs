@@ -95,19 +95,16 @@ impl ClientTls {
     }
 
     /// Returns the period in which clients accept the certificate.
-    #[doc(hidden)]
     pub fn validity(&self) -> Range<WallMillis> {
         validity_of(&self.chain)
     }
 
     /// Returns whether both present the same certificates.
-    #[doc(hidden)]
     pub fn has_chain_of(&self, other: &Self) -> bool {
         self.chain == other.chain
     }
 
     /// Returns the first expiry among the authorities of the node's and the clients' certificates.
-    #[doc(hidden)]
     pub const fn authority_end(&self) -> Option<WallMillis> {
         self.authority_end
     }

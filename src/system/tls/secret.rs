@@ -175,7 +175,6 @@ impl Secret {
     }
 
     /// Derives the key of the digest by which nodes compare their users.
-    #[doc(hidden)]
     pub fn users_key(&self, cluster: &ClusterName) -> DerivedKey {
         self.lasting_key(LastingKey::Users, cluster)
     }

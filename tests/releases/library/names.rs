@@ -107,7 +107,7 @@ async fn every_part_of_the_status_is_read() -> Outcome {
         format!("{slot} {home_slot} {home_nodes:?} {age_seconds}")
     };
     assert_eq!(stalled_intent.map(describe), None);
-    assert_eq!(node.addresses().sentinel.or(node.addresses().sentinel_tls), None);
+    assert_eq!([node.addresses().sentinel, node.addresses().sentinel_tls], [None, None]);
     assert!(node.members()[0].supported_level.is_some());
     node.shutdown().await;
     Ok(())

@@ -1,12 +1,9 @@
 //! Routes a command to the node that this node believes to be the primary of its slot or, while
 //! that node is unresponsive, to the first responsive member of the replica set.
 
-use chickadee_base::ring::slot_of;
 use chickadee_base::types::{NodeId, Phase, Slot, SlotSet};
-use chickadee_command::table::parse::keys;
 
 use super::Roles;
-use crate::routing::call::CommandCall;
 use crate::routing::call::ordering::Route;
 use crate::view::View;
 
@@ -23,17 +20,6 @@ pub(crate) struct Target {
 }
 
 impl Roles {
-    /// Returns a command's slot and the node to which `route` would send it. Returns `None` if that
-    /// is this node or a stand-in for an unresponsive primary, or if the command's keys are not in
-    /// exactly one slot.
-    pub(crate) fn redirect_target(&self, call: &CommandCall<'_>) -> Option<(Slot, NodeId)> {
-        let mut slots = keys(call.spec, call.args).map(slot_of);
-        let slot = slots.next().filter(|slot| slots.all(|other| other == *slot))?;
-        let target = self.route(slot);
-        let node = target.node.filter(|_| !target.failover)?;
-        (node != self.context.options.me).then_some((slot, node))
-    }
-
     /// Returns the target for a slot: its last known primary, or the successor of a primary that is
     /// stopping. While the primary is unresponsive, returns the first responsive member of the
     /// replica set, for a failover.

@@ -118,7 +118,6 @@ impl PendingWrite {
     }
 
     /// Returns whether a replica may serve the value before this write until there is a verdict.
-    #[doc(hidden)]
     pub const fn is_leased(&self) -> bool {
         self.is_leased
     }
@@ -137,7 +136,6 @@ impl PendingWrite {
     }
 
     /// Like [`acknowledgements`], with a timer that the caller keeps from one batch to the next.
-    #[doc(hidden)]
     pub async fn await_all(mut writes: &[Self], alarm: &mut Alarm) {
         let Some(timeout) = writes.iter().map(Self::timeout).max() else { return };
         let deadline = timer_now() + timeout;

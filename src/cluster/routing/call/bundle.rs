@@ -43,13 +43,11 @@ pub(crate) type RunTimeSink = Arc<dyn Fn(&[&[u8]], Duration) + Send + Sync>;
 
 impl Bundles {
     /// Creates bundles that tell `slow_log` about each command that takes a measurable time.
-    #[doc(hidden)]
     pub fn with_slow_log(slow_log: impl Fn(&[&[u8]], Duration) + Send + Sync + 'static) -> Self {
         Self(Mutex::new(BundleList { slow_log: Some(Arc::new(slow_log)), ..BundleList::default() }))
     }
 
     /// Frees the memory that many concurrent bundles have used.
-    #[doc(hidden)]
     pub fn shrink(&self) {
         lock(&self.0).all.shrink_to(IDLE_BUNDLES_MAX);
     }

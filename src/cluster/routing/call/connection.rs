@@ -121,7 +121,6 @@ impl Drop for PartialReply {
 impl ConnectionState {
     /// Returns the bytes of the values that commands in flight have collected for their replies.
     #[inline]
-    #[doc(hidden)]
     pub fn partial_bytes(&self) -> usize {
         self.partial_bytes.load(Ordering::SeqCst)
     }
@@ -146,7 +145,6 @@ impl ConnectionState {
     }
 
     /// Frees the memory that a long pipeline has used, if no command is in flight.
-    #[doc(hidden)]
     pub fn shrink(&self) {
         self.commands.shrink();
     }
@@ -189,13 +187,11 @@ impl ConnectionState {
     /// Returns whether a program or a message is in flight, and new commands on keys would be
     /// queued behind it.
     #[inline]
-    #[doc(hidden)]
     pub fn has_backlog(&self) -> bool {
         self.backlog.is_open()
     }
 
     /// Queues the commands that `start` starts in the backlog, where they may run as group commits.
-    #[doc(hidden)]
     pub fn with_backlog(&self, start: impl FnOnce()) {
         let placeholder = self.backlog.push(RequestClass::Global);
         start();
@@ -203,7 +199,6 @@ impl ConnectionState {
     }
 
     /// Sets the order that the backlog keeps among writes.
-    #[doc(hidden)]
     pub fn set_write_order(&self, order: WriteOrder) {
         self.backlog.set_order(order);
     }
@@ -219,7 +214,6 @@ impl ConnectionState {
     }
 
     /// Records which copies may answer the connection's next command, if it is a read.
-    #[doc(hidden)]
     pub fn set_read_scope(&self, scope: ReadScope) {
         self.read_scope.store(scope as u8, Ordering::Relaxed);
     }
@@ -245,14 +239,12 @@ impl ConnectionState {
     }
 
     /// Like [`Self::unblock`], but the command makes no further attempt.
-    #[doc(hidden)]
     pub fn withdraw(&self) {
         self.is_withdrawn.store(true, Ordering::SeqCst);
         self.unblock();
     }
 
     /// Lets later commands block again, after a withdrawn one has ended.
-    #[doc(hidden)]
     pub fn end_withdrawal(&self) {
         self.is_withdrawn.store(false, Ordering::SeqCst);
     }
@@ -289,7 +281,6 @@ impl ConnectionState {
 
     /// Stops or resumes the start of waiting commands. Those that have started go on, because they
     /// may hold locks.
-    #[doc(hidden)]
     pub fn set_throttled(&self, is_throttled: bool) {
         self.is_throttled.store(is_throttled, Ordering::SeqCst);
         if !is_throttled {
@@ -356,7 +347,6 @@ impl ConnectionState {
     }
 
     /// Returns when a command has resumed after such a wait, if one has since the last call.
-    #[doc(hidden)]
     pub fn take_resumed(&self) -> Option<Duration> {
         (self.resumed_at.load(Ordering::Relaxed) != 0)
             .then(|| Duration::from_micros(self.resumed_at.swap(0, Ordering::Relaxed)))

@@ -83,8 +83,7 @@ impl<'a> CommandCall<'a> {
     }
 
     /// Ends the command with an error reply.
-    #[doc(hidden)]
-    pub fn refuse<R>(&self, text: &str, out: &mut Vec<u8>) -> StartResult<R> {
+    pub(crate) fn refuse<R>(&self, text: &str, out: &mut Vec<u8>) -> StartResult<R> {
         Encoder::new(out, self.proto).error(text);
         StartResult::Done
     }
@@ -162,8 +161,7 @@ impl LaterReply for OperationReply {
 
 impl<R: 'static> StartResult<R> {
     /// Changes the form of a reply that arrives later.
-    #[doc(hidden)]
-    pub fn convert<T: From<R>>(self) -> StartResult<T> {
+    pub(crate) fn convert<T: From<R>>(self) -> StartResult<T> {
         match self {
             Self::Done => StartResult::Done,
             Self::Written(awaited) => StartResult::Written(awaited),

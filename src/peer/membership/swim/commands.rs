@@ -147,7 +147,7 @@ impl Membership {
     }
 
     /// Announces a new phase of this node.
-    pub fn set_phase(&mut self, now: Instant, phase: Phase) {
+    pub(crate) fn set_phase(&mut self, now: Instant, phase: Phase) {
         let own = self.swim.identity();
         if self.life == Life::Member && own.phase != phase {
             let next = with_phase(own, phase);
@@ -159,7 +159,7 @@ impl Membership {
     /// and a dead generation never comes back. Does nothing if the generation is already higher. If
     /// the last renewal was less than a second ago, this one is postponed until that second has
     /// passed.
-    pub fn renew(&mut self, now: Instant, above: Generation) {
+    pub(crate) fn renew(&mut self, now: Instant, above: Generation) {
         if self.life != Life::Member || self.swim.identity().generation > above {
             return;
         }
@@ -218,7 +218,7 @@ impl Membership {
 
     /// Leaves the cluster permanently. Announces it five times over 800 ms, ignores all packets,
     /// and ends with [`Event::Left`].
-    pub fn leave(&mut self, now: Instant) {
+    pub(crate) fn leave(&mut self, now: Instant) {
         if self.life != Life::Member {
             return;
         }
@@ -243,7 +243,11 @@ impl Membership {
     }
 
     /// Answers a ping over QUIC. If the ping carries a suspicion of this node, refutes it.
-    pub fn handle_ping(&mut self, now: Instant, suspected: Option<(Generation, u16)>) -> Pong {
+    pub(crate) fn handle_ping(
+        &mut self,
+        now: Instant,
+        suspected: Option<(Generation, u16)>,
+    ) -> Pong {
         let own = self.swim.identity().clone();
         if let Some((generation, incarnation)) = suspected
             && generation == own.generation
@@ -258,7 +262,7 @@ impl Membership {
     }
 
     /// Handles the answer to an [`Event::FallbackPing`]. A late answer is ignored.
-    pub fn handle_ping_answer(&mut self, now: Instant, token: u64, pong: Pong) {
+    pub(crate) fn handle_ping_answer(&mut self, now: Instant, token: u64, pong: Pong) {
         let probe = self.back.with(|back| {
             back.probe()
                 .filter(|probe| probe.serial == token && probe.answered == ProbeAnswer::Never)
@@ -279,7 +283,7 @@ impl Membership {
     }
 
     /// Declares a member dead, cluster-wide, on evidence from outside of gossip.
-    pub fn declare_dead(&mut self, now: Instant, node: NodeId) {
+    pub(crate) fn declare_dead(&mut self, now: Instant, node: NodeId) {
         if let Some(member) = self.table.get(node).filter(|member| !member.is_gone()) {
             let dead = foca::Member::new(member.identity.clone(), member.incarnation, State::Down);
             self.drive(now, |swim, outbox| swim.apply_many(std::iter::once(dead), true, outbox));
@@ -288,7 +292,7 @@ impl Membership {
 
     /// Marks a dead member as left, cluster-wide, which frees its ring position and its name at
     /// once. Returns whether the member was known and dead.
-    pub fn forget(&mut self, now: Instant, node: NodeId) -> bool {
+    pub(crate) fn forget(&mut self, now: Instant, node: NodeId) -> bool {
         let Some(member) = self.table.get(node).filter(|m| m.state == MemberState::Dead) else {
             return false;
         };
@@ -299,7 +303,7 @@ impl Membership {
     }
 
     /// Changes how long dead members stay on the ring. Also applies to those that are already dead.
-    pub fn set_ring_grace(&mut self, now: Instant, ring_grace: Duration) {
+    pub(crate) fn set_ring_grace(&mut self, now: Instant, ring_grace: Duration) {
         self.ring_grace = ring_grace;
         self.schedule_removals(now);
     }
@@ -366,7 +370,7 @@ impl Membership {
     }
 
     /// Replaces the key ring.
-    pub fn set_key_ring(&mut self, ring: KeyRing) {
+    pub(crate) fn set_key_ring(&mut self, ring: KeyRing) {
         self.metrics.keys.set(level(ring.keys().count()));
         self.sealer.set_ring(ring);
     }

@@ -332,7 +332,7 @@ impl Membership {
     }
 
     /// Handles a datagram. One that cannot be opened or decoded is counted and dropped.
-    pub fn handle_packet(&mut self, now: Instant, from: SocketAddr, datagram: &mut [u8]) {
+    pub(crate) fn handle_packet(&mut self, now: Instant, from: SocketAddr, datagram: &mut [u8]) {
         if self.life != Life::Member {
             return;
         }
@@ -410,7 +410,7 @@ impl Membership {
     }
 
     /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout) next.
-    pub fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.timers.next()
     }
 
@@ -650,7 +650,7 @@ impl Membership {
     }
 
     /// Removes a dead member from the ring at once, and gossips the removal.
-    pub fn remove_and_announce(&mut self, node: NodeId, generation: Generation) {
+    pub(crate) fn remove_and_announce(&mut self, node: NodeId, generation: Generation) {
         if self.back.with(|back| back.note_removed(node, generation)) {
             self.swim
                 .add_broadcast(&removed_bytes(node, generation))

@@ -34,7 +34,7 @@ impl Member {
     }
 
     /// Returns whether it is dead or has left.
-    pub const fn is_gone(&self) -> bool {
+    pub(crate) const fn is_gone(&self) -> bool {
         matches!(self.state, MemberState::Dead | MemberState::Left)
     }
 }

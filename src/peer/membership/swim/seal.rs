@@ -150,7 +150,6 @@ impl KeyRing {
     }
 
     /// Sets the bindings of this node's secrets, beginning with that of the secret in use.
-    #[doc(hidden)]
     pub fn bind(&mut self, bindings: Vec<Option<GossipKey>>) {
         self.bindings = bindings;
     }
@@ -161,7 +160,7 @@ impl KeyRing {
 
     /// Adds a key under the next free id, and returns that id. A key that is already in the ring
     /// keeps its id.
-    pub fn add_next(&mut self, key: GossipKey) -> Result<u8, KeyRingError> {
+    pub(crate) fn add_next(&mut self, key: GossipKey) -> Result<u8, KeyRingError> {
         if let Some((id, _)) = self.keys.iter().find(|(_, known)| known.0 == key.0) {
             return Ok(*id);
         }
@@ -183,7 +182,7 @@ impl KeyRing {
     }
 
     /// Adds a key for opening packets.
-    pub fn add(&mut self, id: u8, key: GossipKey) -> Result<(), KeyRingError> {
+    pub(crate) fn add(&mut self, id: u8, key: GossipKey) -> Result<(), KeyRingError> {
         if let Some(known) = self.keys.get(&id) {
             return if known.0 == key.0 { Ok(()) } else { Err(KeyRingError::Taken(id)) };
         }
@@ -195,7 +194,7 @@ impl KeyRing {
     }
 
     /// Makes a key of the ring the one that seals.
-    pub fn use_key(&mut self, id: u8) -> Result<(), KeyRingError> {
+    pub(crate) fn use_key(&mut self, id: u8) -> Result<(), KeyRingError> {
         if !self.keys.contains_key(&id) {
             return Err(KeyRingError::Unknown(id));
         }
@@ -204,7 +203,7 @@ impl KeyRing {
     }
 
     /// Removes a key that does not seal.
-    pub fn remove(&mut self, id: u8) -> Result<(), KeyRingError> {
+    pub(crate) fn remove(&mut self, id: u8) -> Result<(), KeyRingError> {
         if id == self.primary {
             return Err(KeyRingError::InUse(id));
         }

@@ -196,7 +196,8 @@ pub const HOME_VARIABLE: &str = "HOME";
 pub const VARIABLE_PREFIX: &str = "CHICKADEE_";
 
 /// Variables with that prefix that are not settings.
-pub const OTHER_VARIABLES: &[&str] = &[PASSWORD_VARIABLE, USER_VARIABLE, SOURCE_PASSWORD_VARIABLE];
+pub(crate) const OTHER_VARIABLES: &[&str] =
+    &[PASSWORD_VARIABLE, USER_VARIABLE, SOURCE_PASSWORD_VARIABLE];
 
 /// The variable with the password for `get`, `set` and the other subcommands that read or write
 /// keys.
@@ -340,16 +341,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             profile: GossipProfile::Lan,
             probe_interval: None,
         },
-        peer: PeerConfig {
-            listen: none(),
-            advertise: None,
-            call_timeout: zero,
-            lanes: 0,
-            max_mtu: 0,
-            disable_gso: false,
-            sync_rate: ByteSize(0),
-            compression: Compression::Auto,
-        },
+        peer: blank_peer(),
         client: blank_client(),
         host_names: HostNames::NONE,
         sentinel: SentinelConfig::default(),
@@ -367,6 +359,19 @@ fn blank(machine: &Machine, form: bool) -> Config {
         script: ScriptConfig { time_limit: zero },
         snapshot: SnapshotConfig { enabled: true, interval: zero },
         log: LogConfig { level: String::new(), format: LogFormat::Auto },
+    }
+}
+
+fn blank_peer() -> PeerConfig {
+    PeerConfig {
+        listen: std::net::SocketAddr::from(([127, 0, 0, 1], 0)),
+        advertise: None,
+        call_timeout: std::time::Duration::ZERO,
+        lanes: 0,
+        max_mtu: 0,
+        disable_gso: false,
+        sync_rate: ByteSize(0),
+        compression: Compression::Auto,
     }
 }
 
