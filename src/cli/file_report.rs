@@ -6,8 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use chickadee_node::persist::{NodeFileError, StorageError};
-use chickadee_node::{Error, FileGroup};
-use chickadee_server::UsersError;
+use chickadee_node::{Error, FileGroup, UsersError};
 use chickadee_system::config::keys;
 use chickadee_system::config::load::{Loaded, Origin};
 use chickadee_system::runtime::tasks::lock;

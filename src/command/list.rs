@@ -423,8 +423,8 @@ pub(super) fn blocking_mpop(call: &mut Call<'_, '_>) -> CommandResult {
 }
 
 /// Runs `BLPOP` and `BRPOP`: pops from the first non-empty list. This function never blocks. If all
-/// lists are empty, it replies with null; `cluster/routing/dispatch/blocking` then makes the client wait,
-/// and retries the command.
+/// lists are empty, it replies with null; `cluster/routing/dispatch/blocking` then makes the client
+/// wait, and retries the command.
 pub(super) fn blocking_pop(call: &mut Call<'_, '_>) -> CommandResult {
     let ([], args) = call.first()?;
     let Some((timeout, keys)) = args.split_last() else {

@@ -87,6 +87,7 @@ use crate::persist::{DirectoryStorage, Files, Storage, StorageGuard};
 use crate::reload::Reloader;
 pub use crate::reload::secret_watch::SecretSource;
 use chickadee_server::Server;
+pub use chickadee_server::UsersError;
 use chickadee_server::stats::BUCKETS;
 
 /// A node's interfaces to its host. The simulation replaces them.

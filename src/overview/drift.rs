@@ -153,7 +153,7 @@ mod tests {
             }
             Some(observer.judge(input).said).filter(|said| said.contains("users"))
         };
-        // The last node runs a release that reports no digest.
+        // The last node has reported no digest.
         assert_eq!(said(0, [7, 7, 7, 0]), None);
         assert_eq!(said(200, [8, 7, 7, 0]), None);
         assert_eq!(said(300, [8, 8, 7, 0]), None);

@@ -115,8 +115,7 @@ pub struct Present {
     pub nodes: Vec<Row>,
     /// The transfers of slots that are in progress or planned.
     pub moves: Vec<Move>,
-    /// The keys that the answering nodes serve. Copies are not counted. `None` if the overview
-    /// comes from a release that does not send this count.
+    /// The keys that the answering nodes serve. Copies are not counted.
     #[serde(default)]
     pub keys: Option<u64>,
 }

@@ -119,8 +119,6 @@ impl LossTally {
             let run = Run::of(member);
             let count = (kind.count)(stats);
             let before = match self.last_counts.insert(member.node, (run, count)) {
-                // Releases that report no start retract nothing, so this one has restarted.
-                Some((_, before)) if run.started == 0 && count < before => 0,
                 Some((last, before)) if last == run => before,
                 _ if member.is_self || has_started_since(stats, own) => 0,
                 _ => count,
@@ -274,17 +272,6 @@ mod tests {
             assert_eq!(nodes.lost_after(MINUTE), [200; 3], "after the restart of {node}");
         }
         assert_eq!(nodes.lost_after(4 * MINUTE), [0; 3]);
-    }
-
-    #[test]
-    fn the_restart_of_an_older_release_retracts_nothing() {
-        let mut losses = Losses::default();
-        let mut input = health_input(3);
-        for lost in [0, 100, 0] {
-            input.members[1].figures.as_mut().unwrap().lost = lost;
-            losses.observe(&input);
-        }
-        assert_eq!(losses.slots(), Some((input.now, 100)));
     }
 
     #[test]

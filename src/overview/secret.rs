@@ -69,12 +69,10 @@ fn runs(member: &Member) -> bool {
     member.is_self || member.is_well()
 }
 
-/// Returns the secrets of the other running members. One of an older release reports none, and has
-/// only the secret that `member` uses.
+/// Returns the secrets of the other running members.
 fn peers_of(input: &HealthInput, member: &Member) -> impl Iterator<Item = SecretIds> {
-    let presumed = ids(member).map(|own| SecretIds { second: None, ..own });
     let others = input.members.iter().filter(|it| runs(it) && it.node != member.node);
-    others.filter(|it| it.figures.is_some()).filter_map(move |it| ids(it).or(presumed))
+    others.filter_map(ids)
 }
 
 /// Returns whether a running member would refuse the secrets that are now in the file of `member`.

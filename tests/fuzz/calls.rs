@@ -307,7 +307,7 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
             heard: u64::from(term.node),
             notice: Some(RoundNotice::Alarm),
         },
-        Request::HandoverWithEvents { slots: slots(), paused_at: WallMillis(0) },
+        Request::Handover { slots: slots(), paused_at: WallMillis(0) },
         Request::Keys(keys(Some(KeyNameFilter {
             visit_limit: 100,
             pattern: Raw(b"k*"),

@@ -236,7 +236,7 @@ fn a_node_without_an_address_to_advertise_warns_once() {
     ];
     let warnings = |settings: &[&str]| {
         let log = log_of_start(folder.path(), settings);
-        let warning = "WARN chickadee::node::ports: no address to advertise";
+        let warning = "WARN chickadee::node::lifecycle::ports: no address to advertise";
         log.into_iter().filter(|line| line.contains(warning)).collect::<Vec<_>>()
     };
     let found = warnings(&open);

@@ -198,7 +198,7 @@ const fn concerns_roles_or_copies(request: &Request<'_>) -> bool {
             | Request::SlotReport { .. }
             | Request::Exclude(_)
             | Request::Terms { .. }
-            | Request::HandoverWithEvents { .. }
+            | Request::Handover { .. }
             | Request::ReadLease(_)
             | Request::Nominate(_)
     )
@@ -288,7 +288,7 @@ impl PeerService {
                 ownership.handle_notice(from.node, notice);
                 respond_now(&ownership.answer_report(known, heard))
             }
-            Request::HandoverWithEvents { slots, paused_at } => {
+            Request::Handover { slots, paused_at } => {
                 services.reconciler.serve_handover(from.node, &slots, paused_at)
             }
             Request::UseCounts { slots, from: hash } => {

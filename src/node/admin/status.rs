@@ -52,10 +52,10 @@ pub struct Status {
     /// The health of the whole cluster, as this node sees it.
     #[serde(default)]
     pub verdict: Verdict,
-    /// The cluster level; `None` from a release that has no levels.
+    /// The cluster level.
     #[serde(default)]
     pub level: Option<ClusterLevel>,
-    /// The progress of a change of the secret; `None` without a secret, or from an older release.
+    /// The progress of a change of the secret; `None` without a secret.
     #[doc(hidden)]
     #[serde(default)]
     pub secret: Option<SecretStatus>,
@@ -67,7 +67,7 @@ pub struct Status {
     pub phase: Phase,
     /// The reason why it is fenced, or `None` if it is not.
     pub fenced: Option<String>,
-    /// The progress of long work; `None` from a release that does not report it.
+    /// The progress of long work.
     #[serde(default)]
     pub progress: Option<WorkProgress>,
     /// Members by state.
@@ -76,7 +76,7 @@ pub struct Status {
     pub ring: RingStatus,
     /// The store.
     pub store: StoreStatus,
-    /// The number of databases that its clients may use now; `None` from a release that has 16.
+    /// The number of databases that its clients may use now.
     #[serde(default)]
     pub databases: Option<u8>,
     /// Seconds since its start.
@@ -199,7 +199,7 @@ pub struct Facts {
     pub ring_grace_seconds: f64,
     /// The time for which a deletion is remembered for an absent replica.
     pub tombstone_grace_seconds: f64,
-    /// The cluster level; `None` from a release that has no levels.
+    /// The cluster level.
     #[serde(default)]
     pub level: Option<u16>,
     /// A counter that increases with each change.

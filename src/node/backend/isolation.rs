@@ -1,8 +1,8 @@
 //! Keeps disconnecting the subscribers of a node that is cut off from most of its cluster.
 //!
-//! The watch in `cluster/events/publisher` disconnects subscribers when members fall silent, and when they
-//! return. In between, it must assume that they are dead. But if they are the majority, they
-//! probably serve, and a client that subscribes here misses their messages.
+//! The watch in `cluster/events/publisher` disconnects subscribers when members fall silent, and
+//! when they return. In between, it must assume that they are dead. But if they are the majority,
+//! they probably serve, and a client that subscribes here misses their messages.
 //!
 //! They may still be gone for good. So the interval grows with the length of the silence, and a
 //! member whose port is closed does not count.

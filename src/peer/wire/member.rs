@@ -45,7 +45,7 @@ pub struct LevelSupport {
     pub ports: OptionalPorts,
 }
 
-/// The sender's knowledge of the cluster level. Releases that support only level 1 omit it.
+/// The sender's knowledge of the cluster level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Levels {
     /// The level; 0 if the sender has never been in a cluster.

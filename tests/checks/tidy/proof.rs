@@ -29,7 +29,7 @@ fn an_upward_import_is_found() {
         ("peer/membership/swim/x.rs", "use crate::membership::service::A;", 1),
         ("peer/wire/mod.rs", "use super::Peers;", 1),
         ("cluster/x.rs", "use chickadee_peer::{Peers, quic};", 1),
-        ("server/x.rs", "use crate::Node;", 1),
+        ("server/x.rs", "use chickadee_node::Node;", 1),
         ("base/hlc.rs", "fn f(_: crate::ring::Placement) {}", 1),
         ("base/ring/x.rs", "use crate::{types, tls};", 1),
         ("base/ring/mod.rs", "use super::tls;", 1),

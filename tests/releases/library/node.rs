@@ -161,8 +161,6 @@ async fn keys_are_written_and_read() -> Outcome {
 
     cache.set_many([("a", "1"), ("b", "2")], None).await?;
     assert_eq!(cache.get_many(["a", "none"]).await?, [Some("1".into()), None]);
-    let failed = cache.get_or_load("c", MINUTE, || async { Err::<String, _>("down") }).await;
-    assert!(matches!(failed, Err(LoadError::Loader("down"))));
     assert!(cache.delete("a").await? && cache.delete("b").await?);
 
     let last = Db::new(Db::COUNT - 1).ok_or("there are sixteen databases")?;
@@ -175,6 +173,9 @@ async fn keys_are_written_and_read() -> Outcome {
         node.stats();
     assert_eq!((keys, expired, evicted, clients), (2_u64, 0_u64, 0_u64, 0_usize));
     assert!(hits > 0 && misses > 0 && used_bytes < limit_bytes);
+
+    let failed = cache.get_or_load("c", MINUTE, || async { Err::<String, _>("down") }).await;
+    assert!(matches!(failed, Err(LoadError::Loader("down"))));
     node.shutdown().await;
     Ok(())
 }

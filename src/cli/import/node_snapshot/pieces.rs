@@ -1,4 +1,5 @@
-//! Finds the intact pieces of a snapshot file. `cluster/copies/recovery/snapshot.rs` has their layout.
+//! Finds the intact pieces of a snapshot file. `cluster/copies/recovery/snapshot.rs` has their
+//! layout.
 //!
 //! The file may be the last copy of its keys. So after damage, the reader searches byte by byte for
 //! the next piece with a valid checksum.

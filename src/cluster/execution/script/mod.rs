@@ -13,9 +13,9 @@
 //!    block other writers.
 //!
 //! A script that needs keys of several slots, or the whole keyspace, runs at its coordinator as a
-//! transaction (`cluster::execution::transaction`). A script that is stopped by `SCRIPT KILL`, or by its time
-//! or memory limit, loses its uncommitted writes. Writes before `KEYS`, `SCAN` and the like are
-//! committed already.
+//! transaction (`cluster::execution::transaction`). A script that is stopped by `SCRIPT KILL`, or
+//! by its time or memory limit, loses its uncommitted writes. Writes before `KEYS`, `SCAN` and the
+//! like are committed already.
 //!
 //! This module has the first step (`coordinator`), and the subcommands of `SCRIPT` (`sources`) and
 //! `FUNCTION` (`functions`). `function_call` turns `FCALL` into a script.

@@ -3,7 +3,7 @@
 //! Node A is the next primary, and B is the current one. A first fetches the slots' `use_counts`,
 //! for up to a second. It fetches any others after the handover, while B still has its copy.
 //!
-//! 1. A sends `HandoverWithEvents` with the slots. If both are primaries after a split, A first
+//! 1. A sends `Handover` with the slots. If both are primaries after a split, A first
 //!    compares their copies.
 //! 2. B checks in its own view that A is in the replica set, and that A precedes B, unless B is
 //!    paused or outside the set. It omits slots that are dirty or under repair for A, so A lacks no
@@ -72,13 +72,11 @@ impl Reconciler {
         }
         let mut attempt = self.ownership.attempt();
         let pause = self.ownership.observers.expiry_pauses.begin(&self.context.clock);
-        let request =
-            Request::HandoverWithEvents { slots: SlotSet::clone(slots), paused_at: pause.since };
+        let request = Request::Handover { slots: SlotSet::clone(slots), paused_at: pause.since };
         let call =
             self.calls.peers.call(primary, request.encode(), self.context.options.op_timeout);
         let Ok(answer) = call.await else { return };
-        let Some(Response::HandedOverWithEvents(handed_over, events)) = Response::decode(&answer)
-        else {
+        let Some(Response::HandedOver(handed_over, events)) = Response::decode(&answer) else {
             return;
         };
         if self.ownership.pending_handovers.contains(slots) {
@@ -106,7 +104,7 @@ impl Reconciler {
     ) -> ServerAnswer {
         let reconciler = Arc::clone(self);
         let Some(link) = reconciler.links.link(requester) else {
-            let nothing = Response::HandedOverWithEvents(Vec::new(), EventHandover::default());
+            let nothing = Response::HandedOver(Vec::new(), EventHandover::default());
             return ServerAnswer::Now(nothing.encode());
         };
         let drops = link.drops();
@@ -140,7 +138,7 @@ impl Reconciler {
             reconciler.replicator.drive(attempt.to_drive);
             handover
                 .retain(|handover| is_handed_over(&reconciler.context.store, handover, requester));
-            Response::HandedOverWithEvents(handover, events).encode()
+            Response::HandedOver(handover, events).encode()
         }))
     }
 }

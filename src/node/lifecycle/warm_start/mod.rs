@@ -1,11 +1,11 @@
 //! The warm restart: a node loads its snapshot file, so that its peers send only the changes since
 //! that snapshot.
 //!
-//! `cluster::failover::roles::restart` decides whether the file is used. One that is not, or that is not
-//! loaded completely, is *set aside*, that is, renamed (see `disk`), before the node may write a
-//! new one. A used file is removed once the wait is over and its slots have two copies in sync, or
-//! they have one and the cluster accepts writes. If a user has asked for snapshots it stays,
-//! because after a power cut it is the last saved state.
+//! `cluster::failover::roles::restart` decides whether the file is used. One that is not, or that
+//! is not loaded completely, is *set aside*, that is, renamed (see `disk`), before the node may
+//! write a new one. A used file is removed once the wait is over and its slots have two copies in
+//! sync, or they have one and the cluster accepts writes. If a user has asked for snapshots it
+//! stays, because after a power cut it is the last saved state.
 
 mod load;
 

@@ -240,7 +240,7 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
                 ..NodeStats::default()
             }))),
         },
-        Request::HandoverWithEvents { slots: slots(30), paused_at: WallMillis(420) },
+        Request::Handover { slots: slots(30), paused_at: WallMillis(420) },
         Request::Clients(ClientRequest::List(vec!["id".into(), "1".into()])),
         Request::Clients(ClientRequest::Kill(vec!["id".into(), "2".into()])),
         Request::Clients(ClientRequest::Unblock(vec!["3".into()])),
@@ -479,8 +479,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::Replicated(Vec::new()),
         Response::SlotReport(report, report_extras()),
         Response::Unchanged(report_extras()),
-        Response::HandedOver(vec![handed_over]),
-        Response::HandedOverWithEvents(Vec::new(), event_handover()),
+        Response::HandedOver(vec![handed_over], event_handover()),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         compare_answer(),
         Response::Fetched(Raw(b"records")),

@@ -533,7 +533,7 @@ async fn a_node_id_at_a_second_address_is_refused() {
         formed: false,
         first: false,
         levels: Levels::default(),
-        affiliation: NEW_NODE,
+        affiliation: Affiliation { attachment: Attachment::Established, ..NEW_NODE },
         heritage: no_heritage(&table),
         names: HostNames::NONE,
         stake: Stake::default(),
