@@ -130,6 +130,10 @@ impl AdminClient {
 
     /// Returns a client for an admin address, or for the URL of a page at that address.
     pub(super) fn tcp(given: &str) -> Result<Self, Failure> {
+        if given.contains('@') {
+            let why = "the admin address must have no login: set CHICKADEE_PASSWORD instead";
+            return Err(Failure::Usage(why.to_owned()));
+        }
         let in_url = given.strip_prefix("http://").and_then(|rest| rest.split('/').next());
         let address = in_url.unwrap_or(given);
         let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
@@ -360,6 +364,8 @@ mod tests {
     #[test]
     fn an_address_needs_its_port() {
         assert!(AdminClient::tcp("localhost:9400").is_ok());
+        let with_login = AdminClient::tcp("http://ada:hunter2@localhost:9400/");
+        assert!(matches!(with_login, Err(Failure::Usage(why)) if !why.contains("hunter2")));
         assert_eq!(AdminClient::tcp("[::1]:9400").unwrap().host(), "[::1]");
         for wrong in ["localhost", ":1", "a:0", "a:b", "", "http://a/", "redis://a:1"] {
             assert!(AdminClient::tcp(wrong).is_err(), "{wrong}");

@@ -80,6 +80,9 @@ impl fmt::Display for ByteSize {
     }
 }
 
+/// The most digits in a duration. As microseconds, they make 31 years.
+const SPAN_DIGITS_MAX: usize = 15;
+
 /// Parses a duration such as `250ms`, `10m` or `1h30m`. A bare number means seconds.
 pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
     let spelled = match split(text) {
@@ -88,7 +91,10 @@ pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
     };
     // Other programs read `M` as months.
     let is_ambiguous = text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M");
-    let span = humantime::parse_duration(&spelled).ok().filter(|_| !is_ambiguous);
+    // `humantime` panics if the parts add up to 2^64 seconds exactly, which takes more digits.
+    let is_short = text.bytes().filter(u8::is_ascii_digit).count() <= SPAN_DIGITS_MAX;
+    let span =
+        (is_short && !is_ambiguous).then(|| humantime::parse_duration(&spelled).ok()).flatten();
     // The bound keeps sums of times from overflowing.
     let nanos = span.and_then(|span| u64::try_from(span.as_nanos()).ok());
     let span = nanos.map(|nanos| Duration::from_micros(nanos / 1_000));
@@ -130,7 +136,7 @@ mod tests {
         {
             assert_eq!(parse_span(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for text in ["1h30", "1M", "1h,30m", "h", "213503d24h"] {
+        for text in ["1h30", "1M", "1h,30m", "h", "213503d24h", "18446744073709551615s1000ms"] {
             assert!(parse_span(text).is_err(), "{text}");
         }
         assert_eq!("1Gi".parse(), Ok(ByteSize(1 << 30)));

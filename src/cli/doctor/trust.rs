@@ -38,7 +38,8 @@ pub(super) fn secret(facts: &Facts) -> Vec<Finding> {
             Finding::fail(
                 CHECK,
                 format!("other nodes refuse the secret in {path}: a restart locks this node out"),
-                "put the previous file back, and follow the steps of `chickadee keygen --rotate`",
+                "put the previous file back: even a comment or a byte-order mark changes the secret. \
+                 To change it, follow the steps of `chickadee keygen --rotate`",
             )
         } else if running.peers.is_empty()
             && !running.waiting_for.is_empty()

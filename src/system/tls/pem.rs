@@ -100,9 +100,9 @@ pub enum PemError {
 }
 
 const MALFORMED: &str = "is not valid PEM: BEGIN and END each need a line of their own, without \
-                         indentation, and only base64 may be between them";
+                         blanks around them, and only base64 may be between them";
 const SKIPPED: &str = "has a certificate that cannot be read: each needs the lines BEGIN CERTIFICATE \
-                       and END CERTIFICATE, without indentation";
+                       and END CERTIFICATE, without blanks around them";
 const VERSION_1: &str = "is an X.509 version 1 certificate, and version 3 is needed: issue it with \
                          an extension such as subjectAltName (`openssl x509 -extfile`)";
 

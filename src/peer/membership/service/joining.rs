@@ -377,7 +377,7 @@ impl MembershipTask {
             self.core.set_phase(now, Phase::Active);
         }
         self.resume_ring(now);
-        log::info!(cluster = %self.facts.name, level = self.level.current(), "formed the cluster");
+        log::info!(cluster = %self.facts.name, cluster_level = self.level.current(), "formed the cluster");
     }
 
     /// Enters the placeholders of the former members.

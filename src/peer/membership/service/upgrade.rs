@@ -84,7 +84,7 @@ impl MembershipTask {
         if self.level.adopt(theirs.level) {
             self.changed = true;
             if had_level {
-                log::info!(level = theirs.level, "cluster level raised by another member");
+                log::info!(cluster_level = theirs.level, "cluster level raised by another member");
                 self.push_pull_with_some();
             }
         }
@@ -97,7 +97,10 @@ impl MembershipTask {
         let is_alone = self.core.members().next().is_none();
         let is_member = join.formed && join.cluster == self.facts.name;
         if is_alone && is_member && self.level.step_down(now, join.levels.clone().level) {
-            log::info!(level = self.level.current(), "adopted the level of an older cluster");
+            log::info!(
+                cluster_level = self.level.current(),
+                "adopted the level of an older cluster"
+            );
             self.changed = true;
             self.rounds.level = Some(now);
         }
@@ -168,7 +171,10 @@ impl MembershipTask {
 
     fn raise(&mut self, level: u16) {
         if self.level.adopt(level) {
-            log::info!(level, "cluster level raised: older releases cannot join any more");
+            log::info!(
+                cluster_level = level,
+                "cluster level raised: older releases cannot join any more"
+            );
             self.changed = true;
             self.push_pull_with_some();
         }
