@@ -12,12 +12,7 @@
 //! | `Renew` | member that disagrees with another on whether a node is dead | that node | `Done` |
 //!
 //! postcard encodes fields and variants by position, so existing ones must not change. To change a
-//! message, add a new variant at the end of its enum, or append a [`Trailer`]. The tests pin the
-//! bytes.
-//!
-//! `Join` and the member table end in trailers: one with the level and each member's supported
-//! range and optional ports, one with the cluster id, one for yielding, and one with any host
-//! names. `Join` has a last one with the sender's [`Stake`].
+//! message, add a new variant at the end of its enum. The tests pin the bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

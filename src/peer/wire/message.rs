@@ -409,8 +409,7 @@ pub struct BundleReceipts {
 pub enum RoundNotice {
     /// The sender has seen a change or a problem, so the receiver must return to full rounds.
     Alarm,
-    /// The sender's statistics have changed. Their encoding ends in a trailer, so the notice must
-    /// stay the last field of the request.
+    /// The sender's statistics have changed.
     Stats(Box<NodeStats>),
 }
 
@@ -544,9 +543,9 @@ pub struct ReportExtras {
     /// The responder's primary slots in which a replica still lacks writes. Sent only to a
     /// requester that has no report from the responder yet.
     pub lagging: SlotSet,
-    /// The responder's statistics. They end in a trailer, so only trailers may follow.
+    /// The responder's statistics.
     pub stats: NodeStats,
-    /// The responder's voters and late members. Present only if the trailer of `stats` is.
+    /// The responder's voters and late members.
     pub quorum_report: Option<Box<QuorumReport>>,
 }
 

@@ -102,7 +102,7 @@ pub enum PemError {
 const MALFORMED: &str = "is not valid PEM: BEGIN and END each need a line of their own, without \
                          blanks around them, and only base64 may be between them";
 const SKIPPED: &str = "has a certificate that cannot be read: each needs the lines BEGIN CERTIFICATE \
-                       and END CERTIFICATE, without blanks around them";
+                       and END CERTIFICATE, without blanks around them, and all must be in UTF-8";
 const VERSION_1: &str = "is an X.509 version 1 certificate, and version 3 is needed: issue it with \
                          an extension such as subjectAltName (`openssl x509 -extfile`)";
 
@@ -124,12 +124,16 @@ impl PemFile<'_> {
 
     /// Reads the certificates in the file, in order. There is at least one.
     pub(crate) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, PemError> {
-        let text = self.read(false)?;
+        let file = self.read(false)?;
+        let text = text_of(&file);
         let found: Result<Vec<_>, FormError> =
             CertificateDer::pem_slice_iter(text.as_bytes()).take(CERTIFICATES_MAX + 1).collect();
         let found = found.map_err(|_| self.unusable(&MALFORMED))?;
         // The parser skips what it does not recognize, which would drop an authority in silence.
-        let markers = text_file::entries(&text).filter(|(_, it)| it.contains("CERTIFICATE-----"));
+        // Without its zero bytes, a part in UTF-16 has the same markers as one in UTF-8.
+        let mut narrow = Zeroizing::new(String::from_utf8_lossy(file.bytes()).into_owned());
+        narrow.retain(|it| it != '\0');
+        let markers = text_file::entries(&narrow).filter(|(_, it)| it.contains("CERTIFICATE-----"));
         match found.len() {
             count if count > CERTIFICATES_MAX => Err(self.too_large()),
             count if markers.count() != 2 * count => Err(self.unusable(&SKIPPED)),
@@ -162,7 +166,7 @@ impl PemFile<'_> {
     /// Reads the private key. The file is refused if its group can write to it, or if other users
     /// have any access.
     pub(crate) fn private_key(self) -> Result<PrivateKeyDer<'static>, PemError> {
-        let text = self.read(true)?;
+        let text = text_of(&self.read(true)?);
         let without_passphrase = || self.nothing("private key without a passphrase");
         if text.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(without_passphrase());
@@ -189,7 +193,7 @@ impl PemFile<'_> {
         PemError::TooLarge { setting: self.setting, path: self.path.to_owned() }
     }
 
-    fn read(self, secret: bool) -> Result<Zeroizing<String>, PemError> {
+    fn read(self, secret: bool) -> Result<InputFile, PemError> {
         let Self { setting, path } = self;
         let file = InputFile::read(path, CERTIFICATE_FILE_MAX).map_err(|error| match error {
             ReadError::Io(source) => PemError::Read { setting, path: path.to_owned(), source },
@@ -199,10 +203,15 @@ impl PemFile<'_> {
         if secret && mode & FORBIDDEN_MODE != 0 {
             return Err(PemError::Exposed { setting, path: path.to_owned(), mode });
         }
-        // The text between the sections may have any encoding, and a joined file many marks.
-        let text = Zeroizing::new(text_file::decode_lossy(file.bytes()));
-        Ok(Zeroizing::new(text.replace('\u{feff}', "")))
+        Ok(file)
     }
+}
+
+/// Returns the text of a PEM file. That between the sections may have any encoding, and a joined
+/// file may have many byte-order marks.
+fn text_of(file: &InputFile) -> Zeroizing<String> {
+    let text = Zeroizing::new(text_file::decode_lossy(file.bytes()));
+    Zeroizing::new(text.replace('\u{feff}', ""))
 }
 
 pub(super) fn parsed<'a>(
@@ -352,9 +361,12 @@ mod tests {
             let error = count(format!("{first}{one}").as_bytes()).unwrap_err();
             assert!(error.ends_with(SKIPPED) || error.ends_with(MALFORMED), "{error}");
         }
-        for other in [&wide[2..], b"\x30\x82\x01\x0a"] {
-            assert!(count(other).unwrap_err().ends_with("holds no certificate in PEM form"));
+        let narrow = one.as_bytes();
+        for mixed in [[narrow, &wide].concat(), [&wide, narrow].concat(), wide[2..].to_vec()] {
+            assert!(count(&mixed).unwrap_err().ends_with(SKIPPED));
         }
+        let binary = count(b"\x30\x82\x01\x0a");
+        assert!(binary.unwrap_err().ends_with("holds no certificate in PEM form"));
         assert!(read(format!("\u{feff}{key}")).1.is_ok());
     }
 }

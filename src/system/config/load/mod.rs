@@ -547,7 +547,7 @@ fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<Strin
     let worst = name.chars().count() / 3 + 1;
     candidates
         .map(|candidate| (strsim::levenshtein(name, &candidate), candidate))
-        .filter(|(edit_distance, _)| *edit_distance <= worst)
+        .filter(|(edit_distance, _)| (1..=worst).contains(edit_distance))
         .min()
         .map(|(_, candidate)| candidate)
 }
