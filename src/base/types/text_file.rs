@@ -12,7 +12,11 @@ pub struct EncodingError(usize);
 /// Returns the text of a file, without a byte-order mark. The file is in UTF-8, or in UTF-16 with a
 /// byte-order mark, as Windows PowerShell writes it.
 pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
-    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    // A line that was appended in UTF-8 is valid UTF-16 too, and would vanish into the last one.
+    if encoding == encoding_rs::UTF_16LE && bytes.ends_with(b"\n") {
+        return Err(EncodingError(text.lines().count()));
+    }
     // A password file would take a line with a zero byte for a password.
     let is_wrong = |it| it == '\0' || has_errors && it == char::REPLACEMENT_CHARACTER;
     match text.split('\n').position(|line| line.contains(is_wrong)) {
@@ -60,6 +64,13 @@ mod tests {
 
     fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn a_line_that_was_appended_to_utf_16_in_utf_8_is_refused() {
+        let start = utf16("\u{feff}user app on\n# more", u16::to_le_bytes);
+        let mixed = [&start[..], b"\nuser default off\n"].concat();
+        assert_eq!(decode(&mixed), Err(EncodingError(2)));
     }
 
     #[test]
