@@ -89,8 +89,9 @@ pub fn parse_span(text: &str) -> Result<Duration, UnitError> {
         (number, "") => format!("{number}s"),
         _ => text.to_lowercase(),
     };
-    // Other programs read `M` as months.
-    let is_ambiguous = text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M");
+    // Other programs read `M` as months, and `humantime` reads `1 30m` as 130 minutes.
+    let is_ambiguous = text.split(|it: char| !it.is_alphabetic()).any(|unit| unit == "M")
+        || text.split(char::is_alphabetic).any(|number| number.split_whitespace().count() > 1);
     // `humantime` panics if the parts add up to 2^64 seconds exactly, which takes more digits.
     let is_short = text.bytes().filter(u8::is_ascii_digit).count() <= SPAN_DIGITS_MAX;
     let span =
@@ -136,7 +137,9 @@ mod tests {
         {
             assert_eq!(parse_span(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
-        for text in ["1h30", "1M", "1h,30m", "h", "213503d24h", "18446744073709551615s1000ms"] {
+        for text in
+            ["1h30", "1 30m", "1M", "1h,30m", "h", "213503d24h", "18446744073709551615s1000ms"]
+        {
             assert!(parse_span(text).is_err(), "{text}");
         }
         assert_eq!("1Gi".parse(), Ok(ByteSize(1 << 30)));
