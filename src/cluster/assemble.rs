@@ -61,6 +61,8 @@ pub struct ClusterParts {
     pub metrics: Metrics,
     /// The current member table.
     pub table: Arc<MemberTable>,
+    /// The contents of the roster's file; `None` if the node keeps no such file.
+    pub roster: Option<crate::StoredRoster>,
     /// The executor for long-running scripts.
     pub scripts: Executor,
     /// The executor for long-running scripts that start while `scripts` is busy.
@@ -77,6 +79,8 @@ impl ClusterState {
         // and transaction ids also from those of other nodes.
         let origin = parts.rng.next_u64() ^ u64::from(options.me.tag());
         let scripts = Scripts::new(parts.scripts, parts.spare_scripts, options.script_time, origin);
+        let roster =
+            parts.roster.as_ref().map(|it| Arc::clone(it.votes.roster())).unwrap_or_default();
         let context = Arc::new(NodeContext {
             database_limit: DatabaseLimit::new(),
             transient_memory: TransientMemory::new(parts.store.limit(), &parts.metrics.cluster),
@@ -86,12 +90,12 @@ impl ClusterState {
             running_clock: RunningClock::new(Arc::clone(&parts.clock) as SharedClock),
             rng: parts.rng,
             metrics: parts.metrics,
-            view: ArcSwap::from_pointee(View::build(parts.table, &BTreeMap::new(), None)),
+            view: ArcSwap::from_pointee(View::build(parts.table, roster, &BTreeMap::new(), None)),
         });
         let links = Links::new();
         let observers = Observers::new(&context);
         observers.channels.set_notices(context.options.notices);
-        let roles = Roles::new(&context, &links, &observers);
+        let roles = Roles::new(&context, &links, &observers, parts.roster);
         let replication = Replication::new(&context, &links, &roles);
         let usage = Usage::new(&context);
         let summaries = Arc::new(Summaries::new(context.clock.now()));
@@ -294,7 +298,6 @@ impl ClusterHandle {
             catalog: Arc::clone(&catalog),
         });
         let maintenance = Arc::new(Maintenance {
-            calls: Arc::clone(&calls),
             context: Arc::clone(&state.context),
             observers: Arc::clone(&state.observers),
             roles: Arc::clone(&state.roles),

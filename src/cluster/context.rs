@@ -10,11 +10,11 @@ use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::log;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{
-    ByteSize, Db, Generation, NodeId, Notices, Phase, Quorum, Slot, Term, WallMillis,
+    ByteSize, Db, Generation, NodeId, Notices, Phase, Slot, Term, WallMillis,
 };
 use chickadee_command::CommandError;
 use chickadee_peer::Caller;
-use chickadee_peer::membership::service::{MemberInfo, Members};
+use chickadee_peer::membership::service::Members;
 use chickadee_peer::wire::member::{MemberAnswer, MemberRequest};
 use chickadee_peer::wire::message::PrimaryHint;
 use chickadee_store::Store;
@@ -35,8 +35,12 @@ pub struct ClusterOptions {
     pub me: NodeId,
     /// The generation of the current run.
     pub generation: Generation,
-    /// The other voters at the time of the last shutdown; empty for a new node.
+    /// The other members at the time of the last shutdown; empty for a new node.
     pub former: BTreeSet<NodeId>,
+    /// A time that this node's previous run has reached; `None` for a new node.
+    pub ran_until: Option<WallMillis>,
+    /// How long a restarted cluster waits for absent members.
+    pub restart_wait: Duration,
     /// How many copies must have applied a write before the client gets its reply.
     pub acks: Acks,
     /// The policy for writes when too few copies are available.
@@ -71,8 +75,18 @@ pub trait MemberPort: Send + Sync + 'static {
     /// Announces the node's phase.
     fn announce(&self, phase: Phase) -> BoxFuture<'_, ()>;
 
-    /// Reports how much of the cluster answers the node.
-    fn report_quorum(&self, _quorum: Quorum) -> BoxFuture<'_, ()> {
+    /// Reports whether a quorum answers the node.
+    fn report_quorum(&self, _has_quorum: bool) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// Sets the dead members that stay on the ring until [`Self::end_wait`].
+    fn keep_on_ring(&self, _members: BTreeSet<NodeId>) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// Takes those members and the placeholders off the ring.
+    fn end_wait(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 
@@ -85,8 +99,16 @@ impl MemberPort for Members {
         Box::pin(self.set_phase(phase))
     }
 
-    fn report_quorum(&self, quorum: Quorum) -> BoxFuture<'_, ()> {
-        Box::pin(self.set_quorum(quorum))
+    fn report_quorum(&self, has_quorum: bool) -> BoxFuture<'_, ()> {
+        Box::pin(self.set_quorum(has_quorum))
+    }
+
+    fn keep_on_ring(&self, members: BTreeSet<NodeId>) -> BoxFuture<'_, ()> {
+        Box::pin(self.set_awaited(members))
+    }
+
+    fn end_wait(&self) -> BoxFuture<'_, ()> {
+        Box::pin(Self::end_wait(self))
     }
 
     fn serve(&self, from: Caller, request: MemberRequest) -> BoxFuture<'static, MemberAnswer> {
@@ -148,7 +170,7 @@ impl NodeContext {
 
     /// Returns a member's name, for logs.
     pub(super) fn name(&self, node: NodeId) -> String {
-        self.view.load().table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
+        self.view.load().name_of(node)
     }
 
     /// Returns the node's wall-clock time.

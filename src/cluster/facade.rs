@@ -2,8 +2,7 @@
 //!
 //! The public methods are released: their names and signatures stay.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::Proto;
 use chickadee_base::types::{
-    ByteSize, Db, Generation, Instant, NodeId, NodeStats, Phase, Slot, SlotSet, Span, WallMillis,
+    ByteSize, Db, Generation, Instant, NodeId, NodeStats, Slot, SlotSet, Span, WallMillis,
 };
 use chickadee_command::CommandError;
 use chickadee_overview::{HealthInput, Minority};
@@ -19,7 +18,6 @@ use chickadee_peer::membership::service::MemberTable;
 use chickadee_peer::wire::message::Request;
 use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext, OperationReply};
 use chickadee_peer::wire::snapshot::DecodeError;
-use chickadee_peer::wire::split::Resumption;
 use chickadee_peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
 use chickadee_pubsub::Channels;
 use chickadee_store::{KeyPlace, Store};
@@ -36,9 +34,6 @@ use crate::failover::ownership::agreement::Agreement;
 use crate::failover::ownership::progress::Progress;
 use crate::failover::roles::fence::FenceReason;
 use crate::failover::roles::flush_log::{FlushLog, floors_in};
-use crate::failover::roles::provisional::restart::SavedJournal;
-use crate::failover::roles::restart::decision::{Decision, OlderSlots, Rejection, SnapshotFacts};
-use crate::failover::roles::restart::wait::{RestartOptions, RestartWait};
 use crate::peers::link::quorum::PendingWrite;
 use crate::peers::link::waits::WaitSample;
 use crate::peers::remote_clients::RemoteClients;
@@ -215,294 +210,6 @@ impl ClusterState {
         self.roles.reports().known(node).map(|(generation, _)| generation)
     }
 
-    /// Returns the hybrid clock of a snapshot taken now; `None` while one is being loaded, or set
-    /// aside.
-    pub fn snapshot_clock(&self) -> Option<u64> {
-        self.roles.snapshot_clock()
-    }
-
-    /// Returns whether the store may have writes that were acknowledged without a majority.
-    pub fn has_provisional_data(&self) -> bool {
-        self.roles.has_provisional_data()
-    }
-
-    /// Returns whether another member may still accept writes.
-    pub fn has_serving_peer(&self) -> bool {
-        !self.roles.serving_peers(&self.context.view()).is_empty()
-    }
-
-    /// Stops expecting the members of the earlier run. Returns whether this node did expect them.
-    pub fn give_up_former_members(&self) -> bool {
-        self.roles.give_up_unseen_voters()
-    }
-
-    /// Returns a number that changes whenever [`Self::provisional_summary`] may.
-    pub fn provisional_revision(&self) -> u64 {
-        self.roles.provisional.revision()
-    }
-
-    /// Returns the number of provisional writes in each slot.
-    pub fn provisional_summary(&self) -> SavedJournal {
-        self.roles.provisional.summary()
-    }
-
-    /// Removes and returns all provisional writes, because the node stops.
-    pub fn take_provisional_writes(&self) -> SavedJournal {
-        self.roles.provisional.take_all(&self.context.store)
-    }
-
-    /// Takes over the provisional writes of the run before the restart.
-    pub fn inherit_provisional_writes(&self, saved: SavedJournal) {
-        for gap in saved.gaps.0.iter().flatten() {
-            for node in &gap.absent {
-                self.roles.restore_late_member(*node, gap.bounds.into());
-            }
-        }
-        self.roles.provisional.inherit(saved);
-    }
-
-    /// Records that this node ran before. No write of that run had a clock above `last_write`.
-    pub fn note_restart(&self, last_write: u64) {
-        self.roles.warm_restart().note_restart(last_write);
-    }
-
-    /// Returns the other voters, and the revision of the set.
-    pub fn voters(&self) -> (BTreeSet<NodeId>, u64) {
-        self.roles.voters()
-    }
-
-    /// Sets the revision of the stored voters. Must be called before the node joins.
-    pub fn restore_voters(&self, revision: u64) {
-        self.roles.restore_voters(revision);
-    }
-
-    /// Sets the clock from which the previous process lacked a majority until its stop. Must be
-    /// called before the node joins.
-    pub fn restore_isolation(&self, since: Option<u64>) {
-        self.roles.restore_isolation(since);
-    }
-
-    /// Adds the voters that other nodes have stored, before this node forms their cluster.
-    pub fn expect_voters(&self, voters: &BTreeSet<NodeId>) {
-        self.roles.expect_voters(voters);
-    }
-
-    /// Returns whether a responsive replica lacks writes of this primary, and does not know it.
-    pub fn has_stale_replicas(&self) -> bool {
-        self.replication.has_stale_replicas()
-    }
-
-    /// Returns whether this node has copies in sync, and a peer still lists it as a late member.
-    pub fn is_return_unnoticed(&self) -> bool {
-        self.roles.resumed_without_this_node().is_some()
-            && !self.roles.own_report().in_sync.is_empty()
-    }
-
-    /// Drops all primary roles for good, so that the final snapshot misses no write.
-    pub fn resign(&self) {
-        self.roles.resign();
-    }
-
-    /// Gives up all copies, because this node has abandoned its cluster.
-    pub fn start_over(&self) {
-        self.roles.start_over();
-        self.roles.flush_log.clear();
-        self.registry.start_over();
-        let RestartOptions { wait, has_snapshots, had_snapshot, .. } = self.roles.restart_options();
-        self.roles.expect_restart(RestartOptions {
-            wait,
-            has_snapshots,
-            had_snapshot,
-            ..RestartOptions::default()
-        });
-    }
-
-    /// Returns whether this node has copies from a snapshot that are not in sync yet.
-    pub fn has_unproved_copies(&self) -> bool {
-        self.roles.has_unproved_copies()
-    }
-
-    /// Counts the absent members for which a restarted cluster waits.
-    pub fn awaited_members(&self) -> usize {
-        self.roles.restart_wait(&self.context.view()).map_or(0, |wait| wait.missing.len())
-    }
-
-    /// Returns whether the cluster waits for absent members that may have snapshots.
-    pub fn awaits_snapshots(&self) -> bool {
-        self.roles.restart_wait(&self.context.view()).is_some_and(|wait| wait.is_for_snapshots)
-    }
-
-    /// Records that a member has a snapshot, so that a wait lasts `cluster.restart_wait`.
-    pub fn expect_snapshots(&self) {
-        self.roles.expect_snapshots();
-    }
-
-    /// Sets what this node knows about a restart of its cluster. Must be called before it joins.
-    pub fn expect_restart(&self, options: RestartOptions) {
-        self.roles.expect_restart(options);
-    }
-
-    /// Returns the wait for absent members, after ending it if its time is up.
-    pub fn review_restart_wait(&self) -> Option<RestartWait> {
-        self.roles.review_restart_wait()
-    }
-
-    /// Ends the wait for absent members.
-    pub fn end_restart_wait(&self) {
-        self.roles.end_restart_wait();
-    }
-
-    /// Returns whether that wait has ended, or is not needed any more.
-    pub fn is_wait_over(&self) -> bool {
-        self.roles.is_wait_over()
-    }
-
-    /// Returns the other members that have stopped, or accept no more writes.
-    pub fn stopped_members(&self) -> BTreeSet<NodeId> {
-        self.roles.stopped_members(&self.context.view())
-    }
-
-    /// Returns whether only stopping members still accept writes, and asks for their reports if so.
-    pub fn awaits_resignations(&self) -> bool {
-        let view = self.context.view();
-        let serving = self.roles.serving_peers(&view);
-        let awaits = !serving.is_empty()
-            && serving.iter().all(|node| view.phase_of(*node) == Some(Phase::Paused));
-        if awaits {
-            self.roles.request_round();
-        }
-        awaits
-    }
-
-    /// Returns the members without whose copies slots have started.
-    pub fn late_members(&self) -> BTreeMap<NodeId, Resumption> {
-        self.roles.late_members()
-    }
-
-    /// Adds a late member from the node file.
-    pub fn restore_late_member(&self, node: NodeId, resumption: Resumption) {
-        self.roles.restore_late_member(node, resumption);
-    }
-
-    /// Begins the review of the snapshot that is about to be loaded.
-    pub fn open_snapshot(&self, facts: SnapshotFacts) {
-        self.roles.warm_restart().open(facts);
-    }
-
-    /// Returns the reason to set the snapshot aside, if there is one. `stall` is the duration of a
-    /// stall of its load.
-    pub fn review_snapshot(&self, stall: Duration) -> Option<Rejection> {
-        self.roles.warm_restart().note_stall(stall);
-        match self.roles.review_restart(&self.context.view(), false) {
-            Decision::SetAside(rejection) => Some(rejection),
-            Decision::Wait(_) | Decision::Use | Decision::UseAndReport => None,
-        }
-    }
-
-    /// Returns whether this node serves, and every copy of its snapshot is in sync or dropped.
-    pub fn is_snapshot_used(&self) -> bool {
-        let own = self.roles.own_report();
-        self.context.view().phase == Phase::Active
-            && !own.in_sync.is_empty()
-            && own.kept_slots.is_empty()
-    }
-
-    /// Returns whether a used snapshot is still current, and a member or a second copy is missing.
-    pub fn is_snapshot_only_spare(&self) -> bool {
-        self.roles.is_snapshot_only_spare()
-    }
-
-    /// Returns the slots that the snapshot of this node's stop takes over from the loaded one.
-    pub fn older_slots(&self) -> Option<OlderSlots> {
-        self.roles.warm_restart().older_slots()
-    }
-
-    /// Returns whether members that were cut off have served without the snapshot's last writes.
-    pub fn is_snapshot_undone(&self) -> bool {
-        self.roles.warm_restart().is_undone()
-    }
-
-    /// Records that no further slot will start from the snapshot.
-    pub fn end_snapshot_review(&self) {
-        self.roles.warm_restart().end_review();
-    }
-
-    /// Drops the copies of a snapshot that is set aside.
-    pub fn give_up_snapshot(&self) {
-        self.roles.give_up_snapshot();
-    }
-
-    /// Returns whether this process has been the primary of a slot.
-    pub fn has_served(&self) -> bool {
-        self.roles.warm_restart().has_served()
-    }
-
-    /// Returns whether this node has lost writes in a crash, and a slot has had no primary since.
-    pub fn recovers_from_crash(&self) -> bool {
-        self.roles.recovers_from_crash()
-    }
-
-    /// Returns whether this node may have a copy that no other node can replace.
-    pub fn has_last_copies(&self) -> bool {
-        self.roles.has_last_copies()
-    }
-
-    /// Prepares a snapshot, and returns whether to write it. `is_final` says whether it is that of
-    /// the stop.
-    pub fn prepare_snapshot(&self, is_final: bool) -> bool {
-        if is_final {
-            return self.roles.prepare_final_snapshot();
-        }
-        // An empty file would suggest that the cluster has served at its time.
-        if self.view().table.formed && self.own_held() == 0 && !self.has_unproved_copies() {
-            return false;
-        }
-        // The file will outrank older ones, although it lacks their keys.
-        self.roles.confirm_empty_start();
-        true
-    }
-
-    /// Returns the clock from which this node has lacked a majority, if it does.
-    pub fn isolated_since(&self) -> Option<u64> {
-        self.roles.isolated_since()
-    }
-
-    /// Returns the clocks of the last absence after which this node has regained a majority.
-    pub fn last_absence(&self) -> Option<Range<u64>> {
-        self.roles.last_absence()
-    }
-
-    /// Sets the last absence from the node file.
-    pub fn restore_absence(&self, last: Option<Range<u64>>) {
-        self.roles.restore_absence(last);
-    }
-
-    /// Returns what is known about the snapshot, while it is under review.
-    pub fn snapshot_under_review(&self) -> Option<SnapshotFacts> {
-        self.roles.warm_restart().facts()
-    }
-
-    /// Returns the slots whose roles this node has dropped, rather than handed over.
-    pub fn dropped_roles(&self) -> SlotSet {
-        // A fence and the resignation both leave doubtful copies.
-        self.roles.own_report().doubtful
-    }
-
-    /// Returns when this process started, if it has resigned without any role left; otherwise 0.
-    pub fn handed_over_since(&self) -> u64 {
-        if self.dropped_roles().is_empty() { self.roles.stats.started.0 } else { 0 }
-    }
-
-    /// Returns the other members that serve, or have copies with which they may do so.
-    pub fn outliving_members(&self) -> BTreeSet<NodeId> {
-        self.roles.outliving_members(&self.context.view())
-    }
-
-    /// Returns the joining members that have the only copies of some slots.
-    pub fn indispensable_joiners(&self) -> BTreeSet<NodeId> {
-        self.roles.indispensable_joiners(&self.context.view())
-    }
-
     /// Returns a receiver that is notified whenever a round ends.
     pub fn completed_rounds(&self) -> tokio::sync::watch::Receiver<u64> {
         self.roles.completed_rounds()
@@ -520,68 +227,6 @@ impl ClusterState {
         }
     }
 
-    /// Waits until this node must store that it may serve.
-    pub async fn activation_requested(&self) {
-        self.roles.activation.requested().await;
-    }
-
-    /// Lets this node promote copies, because its activation is on disk or overdue.
-    pub fn finish_activation(&self) {
-        self.roles.activation.finish();
-        self.roles.request_round();
-    }
-
-    /// Returns the clock of the last activation that no orderly stop has followed, or 0.
-    pub fn activated_at(&self) -> u64 {
-        self.roles.activated_at()
-    }
-
-    /// Returns the members without which this node serves, with the clocks from which it does.
-    pub fn left_out_members(&self) -> BTreeMap<NodeId, u64> {
-        self.roles.left_out_members()
-    }
-
-    /// Returns whether this node has only started slots empty, and has accepted no write.
-    pub fn is_blank(&self) -> bool {
-        self.roles.is_blank()
-    }
-
-    /// Waits until this node has left out another member.
-    pub async fn member_left_out(&self) {
-        self.roles.left_out.grown().await;
-    }
-
-    /// Returns the clock at which a restart has last lost data for good, or 0.
-    pub fn lasting_loss(&self) -> u64 {
-        self.roles.lasting_loss()
-    }
-
-    /// Sets that clock from the node file.
-    pub fn restore_loss(&self, clock: u64) {
-        self.roles.settle_loss(clock);
-    }
-
-    /// Returns the clock of the last write, if the data is still that of the loaded snapshot.
-    pub fn unchanged_since(&self) -> Option<u64> {
-        self.roles.unchanged_since()
-    }
-
-    /// Returns whether the loaded snapshot could bring old values back, and has no last copy.
-    pub fn is_snapshot_overtaken(&self) -> bool {
-        self.roles.is_snapshot_overtaken()
-    }
-
-    /// Waits until this node's copies must be set aside.
-    pub async fn set_aside_requested(&self) {
-        self.roles.set_aside.requested().await;
-    }
-
-    /// Lets this node give up the copies that were to be set aside.
-    pub fn finish_set_aside(&self) {
-        self.roles.set_aside.finish();
-        self.roles.request_round();
-    }
-
     /// Records that the cluster has held a key before this node's start.
     pub fn note_held_keys(&self) {
         self.roles.note_held_keys();
@@ -595,18 +240,6 @@ impl ClusterState {
     /// Like [`Self::has_held_keys`], but also `true` if a member has not told.
     pub fn may_have_held_keys(&self) -> bool {
         self.roles.may_have_held_keys()
-    }
-
-    /// Records that a snapshot is about to be loaded. Nothing is synced or promoted before
-    /// [`loaded`](Self::loaded).
-    pub fn begin_loading(&self) {
-        self.roles.warm_restart().begin_loading();
-    }
-
-    /// Records that the snapshot with this clock was loaded, as far as it was intact. `clock` is 0
-    /// if there was none.
-    pub fn loaded(&self, clock: u64) {
-        self.roles.loaded(clock);
     }
 
     /// Applies `peer.compression`.
@@ -779,11 +412,6 @@ impl ClusterState {
         self.status.newest_stamp()
     }
 
-    /// Returns the highest timestamp of a write, even if this node's clock has not followed it.
-    pub fn newest_write(&self) -> u64 {
-        self.roles.newest_write()
-    }
-
     /// Updates the metrics that are derived from the store and its slot headers.
     pub fn show_gauges(&self) {
         self.status.show_gauges();
@@ -907,7 +535,7 @@ impl ClusterHandle {
     /// Returns the silent voters if they are more than half of all, and the age of that state.
     pub fn silent_majority(&self) -> Option<(Vec<NodeId>, Duration)> {
         let (tally, age) = self.state.roles.tally();
-        (tally.silent.len() * 2 > tally.voters).then(|| (tally.silent.into_iter().collect(), age))
+        tally.is_lost.then(|| (tally.silent.into_iter().collect(), age))
     }
 
     /// Asks all live members to write their snapshots. If the command arrived on the cluster port,
@@ -950,11 +578,6 @@ impl ClusterHandle {
     /// Asks all nodes for the sizes of their copies.
     pub async fn survey_room(&self) -> Survey {
         self.services.room_surveyor.survey().await
-    }
-
-    /// Names the absent members that keep their places because the others lack room.
-    pub fn set_kept_for_room(&self, members: BTreeSet<NodeId>) {
-        self.services.room_surveyor.roles.set_kept_for_room(members);
     }
 
     /// Applies changes at this node, and sends them to all live members. The future waits until

@@ -54,8 +54,6 @@ pub enum Rule {
     /// A node that loses the primary role wakes the commands that are blocked on the slot, so that
     /// they go to the next primary.
     RedirectBlocked,
-    /// No copy is promoted while a paused member may return with a newer one.
-    PausedIsAwaited,
     /// A stopping node gives the last copy of a slot to a node that stays.
     Custody,
     /// Writes to several slots are stored as intents before any is applied.
@@ -103,39 +101,45 @@ pub enum Rule {
     ReadLeases,
     /// A primary shows a value to another node only when the holders of read leases have it.
     HeldReads,
-    /// A write is acknowledged without a silent replica only after a quorum has answered.
-    WitnessedAcks,
-    /// A node without a quorum serves nothing and takes no role.
-    MinorityWaits,
-    /// A member counts again only after it has learned that others continued without it.
-    Exclusions,
-    /// Copies that may all be in a minority do not acknowledge a write without the other copies.
-    MinorityOfCopies,
-    /// A copy that has missed writes is not claimed while the member that has them may return.
-    MissedWritesAreAwaited,
-    /// The copies of a minority are replaced by those of the majority.
-    MajorityWins,
-    /// The unconditional writes of a minority are repeated at the majority.
-    CarryOver,
-    /// Slots that have started empty yield to a snapshot until the first write.
-    EmptyStartYields,
-    /// A snapshot is set aside if slots have started without its writes.
-    LateStaysOut,
-    /// A node gives up a load that has stalled.
-    StalledLoadEnds,
-    /// No slot starts while an absent member may have a newer copy.
+    /// A proposer completes the change that a voter has accepted.
+    AcceptedIsCompleted,
+    /// A vote is on disk before it is sent.
+    VotesAreStored,
+    /// A roster is confirmed only by voters that have accepted no change of it.
+    Confirmation,
+    /// A node without a quorum serves nothing.
+    QuorumIsNeeded,
+    /// A stopping node leaves the running ones a quorum.
+    StopKeepsQuorum,
+    /// A write waits for every holder, until that is struck.
+    HoldersAreAwaited,
+    /// A claim hears or strikes every holder.
+    ClaimStrikes,
+    /// A node answers only the writes of a holder, and none under an unconfirmed roster.
+    OnlyHoldersWrite,
+    /// A holder is struck only from slots with another current copy.
+    StrikeKeepsCopy,
+    /// The copy of a node that is no holder is not current.
+    StruckIsOld,
+    /// A node refuses writes before its final snapshot.
+    FinalRefusesWrites,
+    /// A node revokes the mark of its final snapshot before it answers a write.
+    MarkIsRevoked,
+    /// A slot without a current copy waits for its absent holders.
     AbsentIsAwaited,
-    /// No slot starts from a snapshot after which the cluster has resumed and accepted writes.
-    BypassedStaysOut,
-    /// No slot starts from a snapshot that may lack the writes of a long time.
-    OutdatedStaysOut,
-    /// Slots that start from a snapshot are reported if writes may be missing.
-    RollbackIsReported,
+    /// By default, no slot starts from a copy that has missed writes.
+    OldStaysOut,
+    /// A slot that starts without a current copy is reported.
+    LossIsReported,
+    /// An old copy that may have the last of some keys is set aside.
+    SetAside,
+    /// The nodes of a losing history give up their copies.
+    LoserSetsAside,
 }
 
 impl Rule {
     /// The rules whose violation the simulation of whole clusters must detect.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 26] = [
         Self::PrimaryRole,
         Self::Handover,
         Self::FailoverPings,
@@ -158,33 +162,32 @@ impl Rule {
         Self::PartsFollowChanges,
         Self::WakeBlocked,
         Self::RedirectBlocked,
-        Self::PausedIsAwaited,
         Self::Custody,
         Self::SyncIsVerified,
         Self::ReadLeases,
         Self::HeldReads,
     ];
 
-    /// The rules of network splits. Each has a scenario in the simulation.
-    pub const OF_SPLITS: [Self; 7] = [
-        Self::WitnessedAcks,
-        Self::MinorityWaits,
-        Self::Exclusions,
-        Self::MinorityOfCopies,
-        Self::MissedWritesAreAwaited,
-        Self::MajorityWins,
-        Self::CarryOver,
-    ];
-
-    /// The rules of the decision on a snapshot.
-    pub const OF_RESTARTS: [Self; 7] = [
-        Self::EmptyStartYields,
-        Self::LateStaysOut,
-        Self::StalledLoadEnds,
+    /// The rules of the roster. Each has a story in the simulation, or breaks the model of the
+    /// agreement.
+    pub const OF_ROSTER: [Self; 17] = [
+        Self::AcceptedIsCompleted,
+        Self::VotesAreStored,
+        Self::Confirmation,
+        Self::QuorumIsNeeded,
+        Self::StopKeepsQuorum,
+        Self::HoldersAreAwaited,
+        Self::ClaimStrikes,
+        Self::OnlyHoldersWrite,
+        Self::StrikeKeepsCopy,
+        Self::StruckIsOld,
+        Self::FinalRefusesWrites,
+        Self::MarkIsRevoked,
         Self::AbsentIsAwaited,
-        Self::BypassedStaysOut,
-        Self::OutdatedStaysOut,
-        Self::RollbackIsReported,
+        Self::OldStaysOut,
+        Self::LossIsReported,
+        Self::SetAside,
+        Self::LoserSetsAside,
     ];
 
     /// The rules of transactions. Breaking most of them has an effect only if something happens

@@ -59,7 +59,8 @@
 //! | `copies/room` | `RoomSurveyor`\* | whether the copies of an absent member fit into the other nodes |
 //! | `peers/remote_clients` | `RemoteClients`\* | asks other nodes about their clients |
 //! | `peers/peer_calls` | `PeerCalls`\* | calls other nodes, and notes whether they answer |
-//! | `failover/roles` | `Roles` | who is the primary of each slot; routing; the quorum and the fence; provisional writes |
+//! | `failover/roles` | `Roles` | who is the primary of each slot; routing; the stored roster, the quorum and the fence |
+//! | `failover/roster` | | the rules of the roster, without I/O |
 //! | `events/observers` | `Observers` | what is told about changed keys: events, blocked clients |
 //! | `peers/links` | `Links` | the link to each member |
 //! | `routing/call` | | a command, its plan, its order in the connection, and its outcome |
@@ -105,6 +106,7 @@ mod failover;
 pub mod fault_injection;
 #[cfg(test)]
 mod golden;
+mod lifecycle;
 pub mod limits;
 mod peers;
 mod registry;
@@ -146,14 +148,14 @@ pub use execution::program::group_commit::GROUP_PROGRAMS_MAX;
 pub use execution::transaction::recovery::StalledIntent;
 pub use failover::ownership::agreement::{Agreement, MemberProblem};
 pub use failover::ownership::progress::Progress;
-use failover::ownership::reconcile;
+use failover::ownership::{proposer, reconcile};
 use failover::roles::fence;
 pub use failover::roles::fence::FenceReason;
 pub use failover::roles::flush_log::FlushLog;
-pub use failover::roles::provisional::restart::SavedJournal;
-pub use failover::roles::restart::decision::{OlderSlots, Rejection, SnapshotFacts, SnapshotLag};
-pub use failover::roles::restart::wait::{RestartOptions, RestartWait};
-pub use failover::roles::restart::warm_restart::UNKNOWN_CLOCK;
+pub use failover::roles::old_copies::SetAside;
+pub use failover::roles::roster_store::{RosterStore, SnapshotId, StoredRoster};
+pub use failover::roles::snapshot_seal::SnapshotContents;
+pub use failover::roles::standing::{FormRefusal, Formed, RestartWait, Tally};
 pub use peers::link::peer_health::Liveness;
 pub use peers::link::quorum::PendingWrite;
 pub use peers::link::waits::WaitSample;
@@ -194,11 +196,8 @@ impl ClusterHandle {
             .spawn("repair", repair::run(Arc::clone(&self.services.transfer), tasks.stop_signal()));
         tasks.spawn("tick", fence::run(Arc::clone(&self.state.roles), tasks.stop_signal()));
         tasks.spawn(
-            "carry-over",
-            maintenance::carry_over::run(
-                Arc::clone(&self.services.maintenance),
-                tasks.stop_signal(),
-            ),
+            "propose",
+            proposer::run(Arc::clone(&self.services.reconciler), tasks.stop_signal()),
         );
         tasks.spawn(
             "upkeep",

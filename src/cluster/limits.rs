@@ -156,26 +156,6 @@ const _: () = assert!(PING_TIMEOUT.as_millis() < PROBE_TIMEOUT.as_millis());
 /// How often a node checks whether slots must move, if no event triggers a check.
 pub(crate) const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The list of provisionally written keys may take the memory budget divided by this number, beyond
-/// that budget. So may their values, while they are carried over.
-pub(crate) const PROVISIONAL_DIVISOR: u64 = 16;
-
-/// The size that this list may have under any budget: about 50,000 short keys.
-pub(crate) const PROVISIONAL_BYTES_MIN: u64 = 4 << 20;
-
-/// The largest size of this list, which a round walks in one step after a split.
-pub(crate) const PROVISIONAL_BYTES_MAX: u64 = 128 << 20;
-
-/// How long a restarted node expects a voter that has not appeared. A majority keeps dead members
-/// in its table as long.
-pub(crate) const ABSENCE_MAX: Duration = Duration::from_hours(24);
-
-/// The most absent nodes that are remembered as a possible second majority. Each report names them.
-pub(crate) const RIVALS_MAX: usize = 64;
-
-/// The most late members that a node remembers. It keeps the latest.
-pub(crate) const LATE_MEMBERS_MAX: usize = 128;
-
 const _: () = assert!(REPLICATION_BATCH_MAX < LANE_PAYLOAD_MAX);
 
 // --- commands in flight -------------------------------------------------------------------------
@@ -332,8 +312,11 @@ pub const CLOCK_RESERVE: Duration = Duration::from_secs(10);
 /// The time within which the nodes that look for a cluster join it, once it is formed.
 pub const JOIN_DELAY: Duration = Duration::from_secs(2);
 
+/// How long a voter's disk may take to store a vote.
+pub const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long a stopping node waits for others that are stopping too to drop their roles. Their
-/// snapshots then have the same writes.
+/// last writes then strike nobody.
 pub const RESIGN_WAIT: Duration = Duration::from_secs(5);
 
 /// Maximum attempts of a write to reserve memory. Other writes may take the memory that was freed

@@ -28,6 +28,7 @@ use chickadee_system::runtime::tasks::{BoxFuture, Executor};
 use super::*;
 use crate::copies::recovery::repair::fetch_records;
 use crate::copies::replication::followers::forget_follower;
+use crate::copies::replication::queue::queue;
 use crate::events::observers::event_handover::FinalExpiries;
 use crate::failover::ownership::handover::is_handed_over;
 use crate::peers::link::write_batch::WriteBatch;
@@ -245,7 +246,7 @@ fn a_former_replica_gets_writes_until_it_reports_no_copy() {
         let item = chickadee_peer::wire::replication::Item { slot, term, op };
         let write_batch = WriteBatch::of(&item);
         let shard = state.context.store.lock(slot);
-        state.replication.queue(&state.view(), &shard, slot, &write_batch, &mut ToDrive::new());
+        queue(&state.view(), slot, &write_batch, &mut ToDrive::new());
         [former, newcomer].map(|node| state.queued_bytes(node))
     };
     {

@@ -1,4 +1,4 @@
-//! The view: the members and the placement, as one node knows them at one moment. It is published
+//! The view: the members, the placement and the roster, as one node knows them at one moment. It is published
 //! as one immutable value that hot paths read without a lock.
 //!
 //! A view says which node *should* hold a slot and be its primary. The slot's header says whether
@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chickadee_base::ring::{Placement, RingMember};
-use chickadee_base::types::{ClusterFacts, MemberState, NodeId, Phase, Slot};
+use chickadee_base::types::{ClusterFacts, MemberState, NodeId, Phase, Slot, SlotSet};
 use chickadee_peer::membership::service::{MemberInfo, MemberTable};
+use chickadee_peer::wire::roster::Roster;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::fault_injection::Rule;
@@ -30,9 +31,18 @@ pub struct Placed {
     pub(super) link: Option<Arc<Link>>,
     pub(super) handles: ThreadHandles,
     is_active: bool,
+    /// The slots for which it gets writes in this capacity; `None` if those are all of its replica
+    /// sets.
+    held: Option<SlotSet>,
 }
 
 impl Placed {
+    /// Returns whether the member is a holder of a slot of its replica sets.
+    #[inline]
+    pub(super) fn holds(&self, slot: Slot) -> bool {
+        self.held.as_ref().is_none_or(|held| held.contains(slot))
+    }
+
     /// Returns whether the member is another node that is active and answers.
     #[inline]
     pub(super) fn is_serving_peer(&self) -> bool {
@@ -53,14 +63,16 @@ pub struct View {
     pub table: Arc<MemberTable>,
     /// The assignment of slots to nodes.
     pub placement: Arc<Placement>,
-    /// The number of times that the placement has changed.
-    pub(super) changes: u64,
+    /// The voters and the holders.
+    pub roster: Arc<Roster>,
     /// The placement that is expected once this node is on the ring. In a *mass join*, where more
     /// than `SMALL_CLUSTER` nodes join at once, it includes the other joining nodes. It equals
     /// `placement` unless this node is joining.
     pub target: Arc<Placement>,
     /// The members of `placement`, in its order.
     placed: Vec<Placed>,
+    /// The other holders of slots whose replica sets they are not in: joining and former replicas.
+    surplus: Vec<Placed>,
     live_fingerprint: u64,
     /// Whether `target` leaves out all other joining members, even in a mass join.
     joins_alone: bool,
@@ -85,7 +97,9 @@ pub(super) fn liveness_of(member: &MemberInfo) -> Liveness {
 /// gets them back when it returns.
 fn is_placed(table: &MemberTable, member: &MemberInfo) -> bool {
     let only_copies = table.facts.replicas == 1;
-    member.is_placed() && !(only_copies && member.identity.phase == Phase::Paused)
+    member.is_placed()
+        && member.identity.weight.get() > 0
+        && !(only_copies && member.identity.phase == Phase::Paused)
 }
 
 fn ring_member(member: &MemberInfo) -> RingMember {
@@ -105,13 +119,14 @@ fn ring_member(member: &MemberInfo) -> RingMember {
 /// others, it is assigned more slots than it has synced. It syncs the additional slots as it would
 /// after the death of a member.
 fn joining_together(table: &MemberTable, alone: bool) -> Vec<&MemberInfo> {
-    let is_joining = |it: &&MemberInfo| it.identity.phase == Phase::Joining && !it.is_gone();
-    let joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
-    if joiners.len() > SMALL_CLUSTER && !alone {
-        joiners
-    } else {
-        table.get(table.me).into_iter().collect()
+    let is_joining = |it: &&MemberInfo| {
+        it.identity.phase == Phase::Joining && !it.is_gone() && it.identity.weight.get() > 0
+    };
+    let mut joiners: Vec<_> = table.members.iter().filter(is_joining).collect();
+    if joiners.len() <= SMALL_CLUSTER || alone {
+        joiners.retain(|it| it.identity.node == table.me);
     }
+    joiners
 }
 
 /// Assigns a custodian to each slot of which every replica set member is paused or dead, and at
@@ -121,9 +136,7 @@ fn with_custodians(placement: Placement, table: &MemberTable) -> Placement {
     let is_paused = |member: &MemberInfo| member.identity.phase == Phase::Paused;
     let members: Vec<&MemberInfo> =
         placement.members().iter().filter_map(|member| table.get(member.node)).collect();
-    // Waiting for a paused member matters only if no custodian has its copy.
-    let is_disabled = Rule::Custody.is_broken() || Rule::PausedIsAwaited.is_broken();
-    if is_disabled || !members.iter().copied().any(is_paused) {
+    if Rule::Custody.is_broken() || !members.iter().copied().any(is_paused) {
         return placement;
     }
     let is_absent = |member: &MemberInfo| is_paused(member) || member.is_gone();
@@ -144,16 +157,23 @@ impl View {
     /// same.
     pub(super) fn build(
         table: Arc<MemberTable>,
+        roster: Arc<Roster>,
         links: &BTreeMap<NodeId, Arc<Link>>,
         last: Option<&Self>,
     ) -> Self {
-        Self::build_for_join(table, links, last, last.is_some_and(|last| last.joins_alone))
+        Self::build_for_join(table, roster, links, last, last.is_some_and(|last| last.joins_alone))
     }
 
     /// Returns this view with a `target` that leaves out the other joining members. Later views
     /// that are built from the result leave them out too.
     pub(super) fn without_other_joiners(&self, links: &BTreeMap<NodeId, Arc<Link>>) -> Self {
-        Self::build_for_join(Arc::clone(&self.table), links, Some(self), true)
+        Self::build_for_join(
+            Arc::clone(&self.table),
+            Arc::clone(&self.roster),
+            links,
+            Some(self),
+            true,
+        )
     }
 
     /// Returns whether `target` has other joining members.
@@ -163,6 +183,7 @@ impl View {
 
     fn build_for_join(
         table: Arc<MemberTable>,
+        roster: Arc<Roster>,
         links: &BTreeMap<NodeId, Arc<Link>>,
         last: Option<&Self>,
         joins_alone: bool,
@@ -196,32 +217,37 @@ impl View {
         } else {
             Arc::clone(&placement)
         };
-        let placed = placement
-            .members()
-            .iter()
-            .map(|member| Placed {
-                node: member.node,
-                liveness: table.get(member.node).map_or(Liveness::Gone, liveness_of),
-                link: links.get(&member.node).cloned(),
-                handles: ThreadHandles::default(),
-                is_active: table
-                    .get(member.node)
-                    .is_some_and(|it| it.identity.phase == Phase::Active),
-            })
-            .collect();
+        let placed_as = |node: NodeId, held| Placed {
+            node,
+            liveness: table.get(node).map_or(Liveness::Gone, liveness_of),
+            link: links.get(&node).cloned(),
+            handles: ThreadHandles::default(),
+            is_active: table.get(node).is_some_and(|it| it.identity.phase == Phase::Active),
+            held,
+        };
+        let placed = placement.members().iter().map(|member| {
+            let held = roster.slots_of(member.node);
+            let lacks_some = placement.slots_of(member.node).count_outside(held) > 0;
+            placed_as(member.node, lacks_some.then(|| held.clone()))
+        });
+        let surplus = roster.holders.iter().filter_map(|(node, held)| {
+            let mut held = held.clone();
+            held.subtract(placement.slots_of(*node));
+            (*node != me && !held.is_empty()).then(|| placed_as(*node, Some(held)))
+        });
+        let (placed, surplus) = (placed.collect(), surplus.collect());
         let mut is_present = Xxh3Default::new();
         live_members_in(&table).for_each(|node| is_present.update(&node.0.to_le_bytes()));
         let heard_fingerprint = is_present.digest();
-        let changes =
-            last.map_or(0, |last| last.changes + u64::from(last.placement.id() != placement.id()));
         Self {
             me,
             phase,
             table,
             placement,
-            changes,
+            roster,
             target,
             placed,
+            surplus,
             live_fingerprint: heard_fingerprint,
             joins_alone,
         }
@@ -240,11 +266,9 @@ impl View {
         self.placement.custodian(slot) == Some(self.me)
     }
 
-    /// Returns whether another member is paused and still on the ring. That member's snapshot file
-    /// may hold the newest copy of any slot, because a primary need not be in the replica set.
-    pub(super) fn awaits_paused(&self, excused: &BTreeSet<NodeId>) -> bool {
-        let is_other = |node| node != self.me && !excused.contains(&node);
-        let mut others = self.table.members.iter().filter(|it| is_other(it.identity.node));
+    /// Returns whether another member is paused and still on the ring.
+    pub(super) fn has_paused_member(&self) -> bool {
+        let mut others = self.table.members.iter().filter(|it| it.identity.node != self.me);
         others.any(|member| member.identity.phase == Phase::Paused && member.is_placed())
     }
 
@@ -320,9 +344,28 @@ impl View {
         in_phase(Phase::Joining).filter(|_| is_mass_join).map(|it| it.identity.node).collect()
     }
 
-    /// Returns the links to the other members of a slot's replica set.
+    /// Returns the other holders of a slot, each with its link. They get its writes.
+    #[inline]
+    pub(super) fn holders(&self, slot: Slot) -> impl Iterator<Item = (&Placed, &Arc<Link>)> {
+        let candidates = self.replica_set(slot).chain(&self.surplus);
+        candidates.filter_map(move |it| Some((it, it.link.as_ref().filter(|_| it.holds(slot))?)))
+    }
+
+    /// Returns the links to the other holders of a slot.
     pub(super) fn links(&self, slot: Slot) -> impl Iterator<Item = &Arc<Link>> {
-        self.replica_set(slot).filter_map(|placed| placed.link.as_ref())
+        self.holders(slot).map(|(_, link)| link)
+    }
+
+    /// Returns whether another node holds a slot whose replica set it is not in.
+    pub(super) const fn has_surplus_holders(&self) -> bool {
+        !self.surplus.is_empty()
+    }
+
+    /// Returns a node's name, or its id if no name is known.
+    pub fn name_of(&self, node: NodeId) -> String {
+        let voter = self.roster.voters.iter().find(|voter| voter.node == node);
+        let as_voter = || voter.map_or_else(|| node.to_string(), |voter| voter.name.to_string());
+        self.table.get(node).filter(|it| it.meta.is_some()).map_or_else(as_voter, MemberInfo::name)
     }
 
     /// Returns whether there are other members that have not left, and none of them is alive.
@@ -335,13 +378,6 @@ impl View {
     /// Returns whether any other member is neither gone nor paused.
     pub(super) fn expects_answers(&self) -> bool {
         self.others().any(|member| member.identity.phase != Phase::Paused)
-    }
-
-    /// Returns the dead members that are still on the ring.
-    pub(super) fn dead_ring_members(&self) -> impl Iterator<Item = NodeId> {
-        let is_missed =
-            |it: &&MemberInfo| it.state == MemberState::Dead && is_placed(&self.table, it);
-        self.table.members.iter().filter(is_missed).map(|member| member.identity.node)
     }
 
     /// Returns the address at which peers reach a node.

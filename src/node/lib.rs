@@ -353,10 +353,7 @@ impl Drop for Node {
 impl NodeState {
     /// Writes the node file if it is out of date.
     async fn update_node_file(&self) {
-        let served = self.snapshots.serving_clock();
-        self.node_file
-            .refresh(&self.cluster_state, &self.members, &self.config.node.name, served)
-            .await;
+        self.node_file.refresh(&self.cluster_state, &self.members, &self.config.node.name).await;
     }
 
     fn uptime(&self) -> Duration {

@@ -17,9 +17,6 @@ pub(crate) const ADMIN_CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long saving, loading or handing over may make no progress. It outlasts a failover.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the first promotion after a restart waits for the disk to store the activation.
-pub(crate) const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// How long large responses of one kind may be generated without a pause. After that, each new one
 /// is followed by a pause as long as it took to generate, during which it is reused. A flood of
 /// readers therefore takes at most half of the admin thread.

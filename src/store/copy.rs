@@ -1,29 +1,17 @@
-//! The state machine of a slot's copy at one node: five states and their transitions.
+//! The state machine of a slot's copy at one node: three states and their transitions.
 //!
 //! ```text
-//!                  synced                 take
-//! OUT OF SYNC ─────────────► IN SYNC ──────────────► PRIMARY
-//!   ▲   ▲      (or declared)  │ ▲ ▲                  │ │ │
-//!   │   │                     │ │ └──── hand over ───┘ │ │
-//!   │   └──── drop ◄──────────┤ └─ keep ─ FENCED ◄─────┘ │
-//!   │        (any but         │             ▲ │    fence │
-//! STALE       the primary)    └─── fence ───┘ │          │
-//!   ▲                                         │          │
-//!   └────── others continued without it ──────┴──────────┘
+//!             synced, restored or declared             take
+//! OUT OF SYNC ────────────────────────────► IN SYNC ─────────► PRIMARY
+//!      ▲                                     │   ▲                │
+//!      └────────── demote, or drop ──────────┘   └────────────────┘
+//!                                                hand over, or fence
 //! ```
 //!
-//! In the diagram, *declared* is `declare_in_sync`, and *keep* is an `end_fence` after which the
-//! copy is still in sync.
-//!
-//! A stale copy is out of sync too. It was in sync until the other nodes continued to write without
-//! it, so it may have writes that no other copy has. A node that takes over a slot without a
-//! primary merges the records of stale copies.
-//!
-//! A slot that starts empty while members are dead goes directly from *out of sync* to *primary*.
+//! A copy that is out of sync but whole is *old*: it was demoted, or comes from a snapshot.
 //!
 //! Each transition is a method below, documented with its source and target states. In any other
-//! state it leaves the state unchanged. A transition from *out of sync* also applies to a stale
-//! copy. No other code can change the state.
+//! state it leaves the state unchanged. No other code can change the state.
 
 use chickadee_base::types::{NodeId, Term};
 
@@ -33,13 +21,8 @@ enum CopyState {
     /// The copy may lack any write, or does not exist.
     #[default]
     OutOfSync,
-    /// The copy was in sync until the other nodes continued without it.
-    Stale,
     /// The copy has every acknowledged write.
     InSync,
-    /// The copy was in sync when the node was fenced. Whether the other nodes continued without it
-    /// is not known yet.
-    Fenced,
     /// The copy is in sync, and this node is the slot's primary.
     Primary,
 }
@@ -85,8 +68,6 @@ impl SlotCopy {
     pub const IN_SYNC: Self = Self::at(CopyState::InSync);
     /// The copy of a primary.
     pub const PRIMARY: Self = Self::at(CopyState::Primary);
-    /// A stale copy.
-    pub const STALE: Self = Self::at(CopyState::Stale);
 
     const fn at(state: CopyState) -> Self {
         let none = Term { counter: 0, node: 0 };
@@ -116,7 +97,7 @@ impl SlotCopy {
 impl SlotCopy {
     /// Returns whether the copy has every acknowledged write, as far as its node knows.
     pub const fn is_in_sync(&self) -> bool {
-        matches!(self.state, CopyState::InSync | CopyState::Fenced | CopyState::Primary)
+        matches!(self.state, CopyState::InSync | CopyState::Primary)
     }
 
     /// Returns whether this node is the slot's primary.
@@ -124,16 +105,10 @@ impl SlotCopy {
         matches!(self.state, CopyState::Primary)
     }
 
-    /// Returns whether the copy is fenced: its node does not know yet whether the other nodes
-    /// continued without this copy.
-    pub const fn is_fenced(&self) -> bool {
-        matches!(self.state, CopyState::Fenced)
-    }
-
     /// Returns whether the copy counts as in sync, but has not been compared with the primary's
     /// since a fence, so that it may have missed writes.
     pub const fn is_doubtful(&self) -> bool {
-        self.is_doubtful && matches!(self.state, CopyState::InSync | CopyState::Fenced)
+        self.is_doubtful && matches!(self.state, CopyState::InSync)
     }
 
     /// Returns whether the copy is a replica that follows the node with the tag `primary`, and is
@@ -150,9 +125,9 @@ impl SlotCopy {
         !matches!(self.leased_reads, LeasedReads::Allowed)
     }
 
-    /// Returns whether the copy was in sync until the others continued without it.
-    pub const fn is_stale(&self) -> bool {
-        matches!(self.state, CopyState::Stale)
+    /// Returns whether the copy is out of sync, but had every write up to [`Self::as_of`].
+    pub const fn is_old(&self) -> bool {
+        !self.is_in_sync() && self.as_of != 0
     }
 
     /// Returns the term that the copy follows. On the primary, this is the node's own term.
@@ -266,19 +241,6 @@ impl SlotCopy {
         }
     }
 
-    /// *Out of sync* → *primary*: the slot starts empty while members that may have its data are
-    /// dead, so it gets the lowest term. Like [`SlotCopy::take`], it fails if another node has
-    /// claimed the slot after `since`.
-    pub fn begin_hollow(&mut self, me: NodeId, since: Moment) -> bool {
-        let may_begin = !self.is_in_sync() && self.claimed <= since;
-        if may_begin {
-            self.state = CopyState::Primary;
-            self.set_term(Term { counter: Term::HOLLOW, node: me.tag() });
-            self.set_successor(Some(me));
-        }
-        may_begin
-    }
-
     /// *In sync* → *primary*, under a term above all known terms and above `newest`, the highest
     /// term counter of the copy's own records. `since` is the moment at which this node began its
     /// attempt. Fails if another node has claimed the slot after that moment. Returns whether the
@@ -321,7 +283,7 @@ impl SlotCopy {
             self.claimed = now;
             // The next primary does not know the leases of the last one.
             self.suspend_reads();
-            self.has_promised |= !self.term.is_hollow() && !reaches(self.term.node);
+            self.has_promised |= self.term.is_known() && !reaches(self.term.node);
             self.set_successor(None);
         }
     }
@@ -331,75 +293,51 @@ impl SlotCopy {
         if self.has_promised { self.term.next(0) } else { self.term }
     }
 
-    /// *In sync* or *primary* → *fenced*: the node may have been cut off or stalled. The copy is
-    /// doubtful until the primary confirms it. Returns whether the node was the primary.
+    /// *Primary* → *in sync*: the node may have been cut off or stalled. Any copy in sync is doubtful
+    /// until the primary confirms it. Returns whether the node was the primary.
     pub fn fence(&mut self) -> bool {
         let was_primary = self.is_primary();
         if self.is_in_sync() {
-            self.state = CopyState::Fenced;
+            self.state = CopyState::InSync;
             self.is_doubtful = true;
             self.set_successor(None);
         }
         was_primary
     }
 
-    /// *Fenced* → *in sync*, or *stale* if `overruled_by` is set. That is a term that prevails over
-    /// the copy's own: more in-sync copies follow it, or as many do and it is higher. `highest` is
-    /// the highest term that the other nodes reported. Returns whether the copy became stale.
-    pub fn end_fence(&mut self, highest: Term, overruled_by: Option<Term>) -> bool {
-        if !self.is_fenced() {
-            return false;
-        }
-        self.highest_seen = self.highest_term().max(highest);
-        self.state = CopyState::InSync;
-        if let Some(term) = overruled_by {
-            self.state = CopyState::Stale;
-            self.set_term(term);
-        }
-        overruled_by.is_some()
+    /// *Out of sync* → *in sync*: the copy comes from a final snapshot, and has missed no
+    /// acknowledged write. It is doubtful, and knows no term.
+    pub const fn restore(&mut self) {
+        self.declare_in_sync();
+        self.is_doubtful = true;
     }
 
-    /// Returns whether a copy under `term` with the write count `writes` has the same data as this
-    /// one: both have had the same number of writes from the same primary.
-    pub const fn goes_on_as(&self, term: Term, writes: u32) -> bool {
-        term.node == self.term.node && writes == self.writes
-    }
-
-    /// Follows another node that is the primary under a higher term: *primary* or *fenced* →
-    /// *stale*.
-    ///
-    /// In any other state, the copy adopts the term and keeps its state. A *fenced* copy also stays
-    /// fenced if the primary's write count `writes` is known, and the copy has received all those
-    /// writes from that same primary. Returns whether the node lost the primary role.
-    pub fn follow(&mut self, term: Term, primary: Option<NodeId>, writes: Option<u32>) -> bool {
-        let was_primary = self.is_primary();
-        let has_all = writes.is_some_and(|writes| self.goes_on_as(term, writes));
+    /// Follows another node that is the primary under a higher term: *primary* → *out of sync*. In any
+    /// other state, the copy only adopts the term. Returns whether the node lost the primary role.
+    pub fn follow(&mut self, term: Term, primary: Option<NodeId>) -> bool {
+        let is_deposed = self.is_primary() && term > self.term;
+        if is_deposed {
+            self.demote(self.as_of);
+        }
         if term > self.term {
             self.set_term(term);
             self.set_successor(primary);
-            if was_primary || self.is_fenced() && !has_all {
-                self.state = CopyState::Stale;
-            }
         }
-        was_primary && !self.is_primary()
+        is_deposed
     }
 
-    /// Any state but *primary* → *out of sync*, without any term: the copy has lost a split, and
-    /// the terms of its side must depose nobody.
-    pub fn forfeit(&mut self) {
-        if !self.is_primary() {
-            *self = Self { claimed: self.claimed, ..Self::default() };
+    /// Makes a copy that is *out of sync* forget its terms. They must not depose a primary that has
+    /// never heard of them.
+    pub fn forget_terms(&mut self) {
+        if !self.is_in_sync() {
+            *self = Self { claimed: self.claimed, as_of: self.as_of, ..Self::default() };
         }
     }
 
-    /// Any state but *primary* → *stale*: the copy has lost a split to the primary of `winner`
-    /// without taking a write, and the terms of its side must depose nobody.
-    pub fn yield_to(&mut self, winner: Term) {
-        if !self.is_primary() {
-            let Self { claimed, as_of, .. } = *self;
-            let state = CopyState::Stale;
-            *self = Self { state, highest_seen: winner, claimed, as_of, ..Self::default() };
-        }
+    /// Any state → *out of sync*, without any term: the others continue without this copy, which has
+    /// the writes up to `as_of`.
+    pub fn demote(&mut self, as_of: u64) {
+        *self = Self { claimed: self.claimed, as_of: as_of.max(1), ..Self::default() };
     }
 
     /// Any state but *primary* → *out of sync*: the node discards its copy. Returns whether it did.

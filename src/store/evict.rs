@@ -420,7 +420,7 @@ impl Shard {
     fn nominate(&self, slot: Slot, hash: u64, handle: Handle) {
         let entry = self.log.entry(handle);
         let copy = &self.header(slot).copy;
-        let is_old = copy.is_stale() || !copy.is_in_sync() && copy.as_of() != 0;
+        let is_old = copy.is_old();
         let state = if is_old { NomineeState::Unconfirmed } else { NomineeState::Held };
         let nominee = Nominee { slot, hash, version: entry.version(), state };
         self.budget.nominations.add(nominee, entry.charged());

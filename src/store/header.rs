@@ -1,6 +1,6 @@
 //! The header of a slot: a node's metadata about the slot.
 //!
-//! The public fields are cluster state, such as the role of the copy and its followers. They are
+//! The public fields are cluster state, such as the role of the copy and its watermarks. They are
 //! kept here because they must be read and changed under the same lock as the data. The private
 //! fields are sums over the data (counts, digest) and floors, which only the store maintains. In
 //! this module, a *value* is an entry that is neither a tombstone nor the slot's intent table.
@@ -10,7 +10,6 @@
 //! | field | meaning |
 //! |---|---|
 //! | term | the term that the copy follows, as (counter, node); also the highest term that any member is known to have seen |
-//! | followers | nodes outside the replica set that receive every write: sync targets and former replicas |
 //! | watermarks | for each other copy, the clock up to which it was proved equal to this one |
 //! | as of | the clock up to which an out-of-sync copy should be complete |
 //! | eviction watermark | the highest clock of evicted entries and of retired tombstones |
@@ -30,9 +29,6 @@ use super::slot_sums::{SlotSums, Sums, bytes_beyond, insert_tightly};
 pub struct SlotHeader {
     /// The state of the copy: in sync or not, primary or replica.
     pub copy: SlotCopy,
-    /// Nodes that receive every write even if they are not in the replica set: those that sync the
-    /// slot from this node, and former replicas that have not dropped their copy.
-    pub followers: ThinVec<NodeId>,
     /// The watermarks: for each other replica the clock up to which it was proved equal.
     pub watermarks: ThinVec<(NodeId, u64)>,
     /// The eviction watermark: the highest clock of the entries evicted here, and of retired
@@ -202,16 +198,6 @@ impl SlotHeader {
             ^ u8::from(self.watermarks.last().is_some_and(|(_, clock)| *clock == 0))
             ^ u8::from(self.floors.dbs.is_empty())
             ^ u8::from(self.floors.all.term == 0)
-            ^ u8::from(self.followers.is_empty())
-    }
-
-    /// Adds a follower. Returns whether it is new.
-    pub fn add_follower(&mut self, node: NodeId) -> bool {
-        let is_new = !self.followers.contains(&node);
-        if is_new {
-            self.followers.push(node);
-        }
-        is_new
     }
 
     /// Adds the key counts of each database to `counts`.

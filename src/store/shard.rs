@@ -482,7 +482,7 @@ impl Shard {
     }
 
     /// Drops all entries, sums and floors of a slot. The cluster state in its header, such as the
-    /// copy's role and followers, remains.
+    /// copy's role, remains.
     pub fn clear_slot(&mut self, slot: Slot) {
         let data = self.data_mut(slot);
         let table = mem::take(&mut data.table);

@@ -88,21 +88,6 @@ impl fmt::Display for MemberState {
     }
 }
 
-/// The share of its cluster that answers a node, which determines what the node may do.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Quorum {
-    /// More than half of the voters answer, or the half with the tie-breaker.
-    #[default]
-    Majority,
-    /// Exactly half of them answer, no tie-breaker applies, and the node serves.
-    Half,
-    /// No majority answers, the others are dead, and the node serves.
-    Survivors,
-    /// The node serves no key, takes no role and removes no member.
-    Lost,
-}
-
 /// The gossiped identity of a node: the inputs of placement, and its gossip address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Identity {

@@ -50,7 +50,7 @@ pub use host_names::{HostNameTable, HostNames, HostPort};
 pub use key::{Db, Key, intent_table_key, intent_table_slot};
 pub use level::LevelReport;
 pub use member::{
-    ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase, Quorum,
+    ClusterFacts, Identity, MemberRecord, MemberState, NodeMeta, OptionalPorts, Phase,
 };
 pub use node::{ClusterName, Generation, NodeId, NodeName, Weight, Zone};
 pub use notices::Notices;

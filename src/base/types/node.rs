@@ -168,7 +168,7 @@ impl TryFrom<u8> for Weight {
     type Error = &'static str;
 
     fn try_from(weight: u8) -> Result<Self, &'static str> {
-        Self::new(weight).ok_or("a weight is 1 to 100")
+        Self::new(weight).ok_or("a weight is 0 to 100")
     }
 }
 
@@ -182,9 +182,9 @@ impl Weight {
     /// The default weight.
     pub const DEFAULT: Self = Self(1);
 
-    /// Returns the weight, or `None` unless it is from 1 to 100.
+    /// Returns the weight, or `None` if it is above 100.
     pub const fn new(weight: u8) -> Option<Self> {
-        if weight >= 1 && weight <= 100 { Some(Self(weight)) } else { None }
+        if weight <= 100 { Some(Self(weight)) } else { None }
     }
 
     /// Returns the weight as a number.

@@ -70,7 +70,7 @@ impl<'de> Deserialize<'de> for Slot {
 const WORDS: usize = SLOTS as usize / 64;
 
 /// A set of slots: a bitmap of 2 KiB.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct SlotSet(Box<[u64; WORDS]>);
 
 impl SlotSet {

@@ -132,16 +132,12 @@ impl StatId {
     pub const KEY_OPERATIONS: Self = Self(20);
     /// The operations a second on the node's busiest primary slot.
     pub const BUSIEST_SLOT_OPERATIONS: Self = Self(21);
-    /// 1 while the node recovers with a snapshot after which it had continued to serve.
-    pub const SNAPSHOT_BEHIND: Self = Self(22);
     /// The slots that went back to such a snapshot on the node since its start.
     pub const ROLLED_BACK_SLOTS: Self = Self(23);
     /// Those slots in the whole cluster recently, for nodes that have started since.
     pub const RECENT_ROLLED_BACK_SLOTS: Self = Self(24);
     /// When the last of them went back, in milliseconds since 1970.
     pub const ROLLED_BACK_AT: Self = Self(25);
-    /// 1 while the node recovers with a snapshot after which only other nodes had served.
-    pub const SNAPSHOT_OUTLIVED: Self = Self(26);
     /// The slots in which a copy that had missed writes took over on the node since its start.
     pub const STALE_SLOTS: Self = Self(27);
     /// Those slots in the whole cluster recently, for nodes that have started since.
@@ -166,42 +162,16 @@ impl StatId {
     pub const RECENT_DROPPED_WRITES: Self = Self(37);
     /// When the last of those writes was dropped, in milliseconds since 1970.
     pub const WRITES_DROPPED_AT: Self = Self(38);
-    /// 1 while the node recovers from a restart with the copies of its snapshot.
-    pub const HAS_SNAPSHOT: Self = Self(39);
     /// The id of another cluster of the same name that the node has recently kept out.
     pub const FOREIGN_CLUSTER: Self = Self(40);
-    /// 1 while the node recovers with a snapshot after which no absent member has served.
-    pub const SNAPSHOT_CURRENT: Self = Self(90);
     /// The milliseconds for which the node still waits for members that may have a snapshot.
     pub const RESTART_WAIT_MILLIS: Self = Self(91);
-    /// The hybrid clock of the newest write that the node's process has seen, and at least 1.
-    pub const NEWEST_WRITE: Self = Self(92);
     /// 1 if the node's cluster has ever held a key.
     pub const HAS_HELD_KEYS: Self = Self(93);
     /// The snapshot files that the node has set aside.
     pub const UNUSED_SNAPSHOTS: Self = Self(94);
-    /// 1 while the node recovers with a snapshot that lists its empty slots too.
-    pub const SNAPSHOT_LISTS_EMPTY: Self = Self(95);
-    /// 1 while the node would give up the slots that it has started empty, for a snapshot.
-    pub const IS_BLANK: Self = Self(96);
     /// 1 while the node loads its snapshot, and 2 if that has stalled.
     pub const LOAD_STATE: Self = Self(97);
-    /// When the node's previous process started, if that has handed all its roles over.
-    pub const HANDED_OVER_SINCE: Self = Self(98);
-    /// A clock at which the node may have served before the crash from which it recovers.
-    pub const RAN_UNTIL: Self = Self(99);
-    /// 1 if the node has started with a snapshot that it had taken without a majority.
-    pub const SNAPSHOT_ISOLATED: Self = Self(100);
-    /// The clock from which the node lacked a majority that has not told it of its writes.
-    pub const ABSENT_FROM: Self = Self(101);
-    /// The clock at which that absence has ended.
-    pub const ABSENT_UNTIL: Self = Self(102);
-    /// The clock at which a restart of the cluster has last lost data.
-    pub const LAST_LOSS: Self = Self(103);
-    /// The clock at which the node has last received an exclusion notice.
-    pub const TOLD_AT: Self = Self(104);
-    /// 1 while the node recovers from a crash at which it had excluded a member.
-    pub const HAD_LEFT_OUT: Self = Self(105);
     /// 1 if the certificate that the node presents to clients has expired.
     pub const CLIENT_CERTIFICATE_EXPIRED: Self = Self(60);
     /// 1 if the certificate that the node presents to peers has expired.

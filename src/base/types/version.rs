@@ -25,15 +25,10 @@ pub struct Term {
 }
 
 impl Term {
-    /// The term counter of a slot that started empty while members were dead. Every term that
-    /// results from `next` has a higher counter.
-    pub const HOLLOW: u16 = 0;
-
-    /// Returns whether the slot started empty in this term, while dead members may still hold its
-    /// data.
+    /// Returns whether this is the term of a primary. A copy that has followed none has the counter 0.
     #[must_use]
-    pub const fn is_hollow(self) -> bool {
-        self.counter == Self::HOLLOW
+    pub const fn is_known(self) -> bool {
+        self.counter > 0
     }
 
     /// Returns the next term, taken by `node`.

@@ -4,3 +4,4 @@
 
 pub(crate) mod ownership;
 pub(crate) mod roles;
+pub(crate) mod roster;

@@ -14,11 +14,13 @@ use crate::view::View;
 /// The links from this node to the other members.
 pub(crate) struct Links {
     pub(crate) by_node: ArcSwap<LinkMap>,
+    /// Notified of each write that begins to wait for a strike or a repair.
+    pub(crate) undelivered: Arc<tokio::sync::Notify>,
 }
 
 impl Links {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { by_node: ArcSwap::default() })
+        Arc::new(Self { by_node: ArcSwap::default(), undelivered: Arc::default() })
     }
 
     /// Returns the link to a member.
@@ -49,11 +51,6 @@ impl Links {
         for link in self.by_node.load().values() {
             link.disown();
         }
-    }
-
-    /// Returns whether a member has yet to learn that others have continued without it.
-    pub(crate) fn is_excluded(&self, node: NodeId) -> bool {
-        self.by_node.load().get(&node).is_some_and(|link| link.health.exclusion.is_set())
     }
 
     /// Returns whether a node can be expected to answer.

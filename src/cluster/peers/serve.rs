@@ -188,22 +188,6 @@ impl PeerService {
     }
 }
 
-/// Returns whether a request concerns roles or copies, so that an excluded member may not send it.
-const fn concerns_roles_or_copies(request: &Request<'_>) -> bool {
-    matches!(
-        request,
-        Request::Replicate(_)
-            | Request::ReplicateCompressed(_)
-            | Request::ReplicateAbridged { .. }
-            | Request::SlotReport { .. }
-            | Request::Exclude(_)
-            | Request::Terms { .. }
-            | Request::Handover { .. }
-            | Request::ReadLease(_)
-            | Request::Nominate(_)
-    )
-}
-
 fn respond_now(response: &Response<'_>) -> ServerAnswer {
     ServerAnswer::Now(response.encode())
 }
@@ -224,13 +208,6 @@ impl PeerService {
         let ClusterHandle { state, services } = &self.cluster;
         let ClusterState { ownership, observers, .. } = &**state;
         let executor = &services.executor;
-        if concerns_roles_or_copies(&decoded) {
-            if let Some(notice) = state.roles.refuse_excluded(from.node) {
-                return PendingAnswer::Other(respond_now(&Response::Excluded(notice)));
-            } else if state.roles.is_left_behind(from.node) {
-                return PendingAnswer::Other(respond_now(&Response::Unsupported));
-            }
-        }
         PendingAnswer::Other(match decoded {
             Request::Run(_) | Request::RunLong(_) | Request::Execute { .. } => {
                 before_writes();
@@ -284,8 +261,8 @@ impl PeerService {
             Request::Replicate(_)
             | Request::ReplicateCompressed(_)
             | Request::ReplicateAbridged { .. } => self.replicate(from.node, &decoded),
-            Request::SlotReport { known, heard, notice } => {
-                ownership.handle_notice(from.node, notice);
+            Request::SlotReport { known, heard, notice, roster } => {
+                ownership.handle_notice(from.node, notice, roster);
                 respond_now(&ownership.answer_report(known, heard))
             }
             Request::Handover { slots, paused_at } => {
@@ -318,30 +295,15 @@ impl PeerService {
                 respond_now(&Response::Floors(floors))
             }
             Request::Explain { slot, key: Raw(key) } => self.explain(slot, key),
-            Request::Digests { .. } if state.roles.defers_repair() => self.digests(&SlotSet::new()),
             Request::Digests { slots } => self.digests(&slots),
             Request::Compare(request) => services.transfer.serve_comparison(request),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
-            Request::Terms { slots, claims } => respond_now(&Response::Terms(
-                ownership.describe_copies(from.node, &slots, claims.as_deref()),
-            )),
+            Request::Terms { slots, claims } => services.reconciler.serve_claim(slots, claims),
             Request::Mapped(slots) => {
                 state.roles.note_mapped(&slots);
                 respond_now(&Response::Present(true))
             }
-            Request::Exclude(absent) => {
-                state.roles.exclude(&absent, from.node);
-                respond_now(&Response::Present(true))
-            }
-            Request::Readmit(notice) => {
-                respond_now(&state.roles.answer_readmission(from.node, &notice))
-            }
-            Request::CarryOver(writes) => {
-                let executor = Arc::clone(executor);
-                ServerAnswer::Later(Box::pin(async move {
-                    Response::CarriedOver(executor.carry_over(&writes).await).encode()
-                }))
-            }
+            Request::Roster(request) => services.reconciler.serve_roster(from.node, *request),
             Request::Present => respond_now(&Response::Present(true)),
             Request::Publish { kind, channel, message } => {
                 services.publisher.serve_message(kind, channel.0, message.0)
@@ -401,9 +363,6 @@ impl Serve for PeerService {
         if self.cluster.state.context.store.awaits_primaries() {
             return false;
         }
-        if self.cluster.state.links.is_excluded(primary) {
-            return false;
-        }
         let replication = &self.cluster.state.replication;
         let items =
             Request::decode(records).as_ref().and_then(|it| replication.items_of(primary, it));
@@ -417,9 +376,7 @@ impl Serve for PeerService {
     }
 
     fn serve_bulk(&self, from: Caller, stream: BulkStream) {
-        if self.cluster.state.roles.refuse_excluded(from.node).is_none() {
-            self.cluster.services.transfer.serve_sync(from, stream);
-        }
+        self.cluster.services.transfer.serve_sync(from, stream);
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee_base::types::{Db, NodeId, NodeStats, Quorum, SLOTS, Slot, SlotSet, Span, StatId};
+use chickadee_base::types::{Db, NodeId, NodeStats, SLOTS, Slot, SlotSet, Span, StatId};
 use chickadee_overview::{HealthInput, Member, Minority, Share, SlotsShort, SnapshotState};
 use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::message::SlotReport;
@@ -139,11 +139,11 @@ impl StatusReporter {
                 .silent
                 .iter()
                 .all(|node| view.table.get(*node).is_some_and(MemberInfo::is_gone));
-        (tally.quorum != Quorum::Majority && is_lasting).then(|| {
+        (tally.is_lost && is_lasting).then(|| {
             let mut silent: Vec<_> =
                 tally.silent.iter().map(|node| self.context.name(*node)).collect();
             silent.sort_unstable();
-            Minority::serving(tally.voters - silent.len(), silent)
+            Minority::serving(tally.voters.len() - silent.len(), silent)
         })
     }
 
@@ -175,7 +175,7 @@ impl StatusReporter {
             }
         }
         let facts = &view.table.facts;
-        let wait = self.roles.restart_wait(&view);
+        let wait = self.roles.standing().restart_wait.clone();
         let mut awaited: Vec<_> =
             wait.iter().flat_map(|it| &it.missing).map(|node| self.context.name(*node)).collect();
         awaited.sort_unstable();

@@ -40,9 +40,6 @@ pub enum Property {
     MovesItem,
     /// Does not block, but takes items that blocked clients may be waiting for.
     Pops,
-    /// Sets or removes keys regardless of their earlier state. After a network split, such writes
-    /// of the minority are carried over to the majority.
-    CarriedOver,
 
     // Notifications, `WATCH` and blocked clients.
     /// Sends `expire` too if it stores a string with a new expiry.

@@ -263,26 +263,26 @@ commands! {
         [Plain],
         String "1.0.0" "Reads a string; null if the key is missing" takes "key";
     2 Set "set" -3, Slot(string::set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [Plain, NeverSlow, ReplacesValue, StoresPlain, CarriedOver, ReportsExpiry],
+        => Set [Plain, NeverSlow, ReplacesValue, StoresPlain, ReportsExpiry],
         String "1.0.0" "Writes a string, optionally under a condition or with an expiry"
         takes "key value [NX|XX|IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest] [GET] [EX \
                seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]";
     3 SetEx "setex" 4, Slot(string::set_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [NeverSlow, ReplacesValue, StoresPlain, CarriedOver, ReportsExpiry],
+        => Set [NeverSlow, ReplacesValue, StoresPlain, ReportsExpiry],
         String "2.0.0" "Writes a string that lives for the given seconds" takes "key seconds value";
     4 PSetEx "psetex" 4, Slot(string::pset_ex), one OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [NeverSlow, ReplacesValue, StoresPlain, CarriedOver, ReportsExpiry],
+        => Set [NeverSlow, ReplacesValue, StoresPlain, ReportsExpiry],
         String "2.6.0" "Writes a string that lives for the given milliseconds"
         takes "key milliseconds value";
     5 SetNx "setnx" 3, Slot(string::set_nx), one OW_INSERT, WRITE | DENYOOM | FAST | STRING
         => Set [ReportsExpiry],
         String "1.0.0" "Writes a string unless the key is taken; 1 if it wrote" takes "key value";
     6 GetSet "getset" 3, Slot(string::get_set), one RW_ACCESS_UPDATE, WRITE | DENYOOM | FAST | STRING | COUNTED
-        => Set [ReplacesValue, CarriedOver],
+        => Set [ReplacesValue],
         String "1.0.0" "Swaps a string for a new one, and replies with what it replaced"
         takes "key value";
     7 GetDel "getdel" 2, Slot(string::get_del), one RW_ACCESS_DELETE, WRITE | FAST | STRING | COUNTED
-        => Del [CarriedOver],
+        => Del,
         String "6.2.0" "Takes a string: replies with it, and leaves no key behind" takes "key";
     8 GetEx "getex" -2, Slot(string::get_ex), one RW_ACCESS_UPDATE, WRITE | FAST | STRING | COUNTED
         => Expire [SampledAsRead],
@@ -325,7 +325,7 @@ commands! {
         takes "key..."
         ["request_policy:multi_shard"];
     20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
-        => Set [NeverSlow, StoresPlain, CarriedOver],
+        => Set [NeverSlow, StoresPlain],
         String "1.0.1" "Writes several strings, atomically within each slot" takes "<key value>..."
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
     21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING
@@ -351,12 +351,12 @@ commands! {
         String "8.4.0" "Hashes a string to the 16 hex digits that IFDEQ and IFDNE compare"
         takes "key";
     22 Del "del" -2, Sum(key::del), all RM_DELETE, WRITE | KEYSPACE
-        => Del [NeverSlow, RemovesKeys, CarriedOver],
+        => Del [NeverSlow, RemovesKeys],
         Generic "1.0.0" "Deletes keys, atomically within each slot, and counts those it found"
         takes "key..."
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     23 Unlink "unlink" -2, Sum(key::del), all RM_DELETE, WRITE | FAST | KEYSPACE
-        => Del [RemovesKeys, CarriedOver],
+        => Del [RemovesKeys],
         Generic "4.0.0" "Has the same effect as DEL" takes "key..."
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     24 Exists "exists" -2, Sum(key::exists), all RO, READONLY | FAST | KEYSPACE | LOOKS_UP_ONCE

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::types::{ClusterId, MemberState, NodeId};
+use chickadee_cluster::FormRefusal;
+use chickadee_cluster::limits::JOIN_DELAY;
 use chickadee_peer::membership::service::{
     FactsChange, FormError, KeyChange, KeysError, MemberInfo,
 };
@@ -67,11 +69,19 @@ impl Actions for NodeSource {
 
     fn form(&self) -> ActionFuture<'_, ()> {
         Box::pin(async move {
-            let formed = self.0.members.form().await;
-            // A restarted cluster may have formed by itself, and miss members.
-            match formed {
-                Err(FormError::Formed) if self.0.give_up_absent_members() => Ok(()),
-                _ => formed.map_err(|error| error.to_string()),
+            let has_formed = match self.0.members.form().await {
+                Ok(()) => true,
+                Err(FormError::Formed) => false,
+                Err(error) => return Err(error.to_string()),
+            };
+            if has_formed {
+                // The nodes that were looking for the cluster too must not be given up.
+                tokio::time::sleep(JOIN_DELAY).await;
+            }
+            match self.0.cluster_state.form().await {
+                Ok(_) => Ok(()),
+                Err(FormRefusal::NothingAwaited) if has_formed => Ok(()),
+                Err(refusal) => Err(refusal.to_string()),
             }
         })
     }
@@ -101,7 +111,10 @@ impl Actions for NodeSource {
                      on that node to remove it gracefully",
                     found.state
                 )),
-                MemberState::Dead if self.0.members.forget(node).await => Ok(()),
+                MemberState::Dead if self.0.members.forget(node).await => {
+                    self.0.cluster_state.note_forgotten();
+                    Ok(())
+                }
                 // The member came back in the meantime.
                 MemberState::Dead => Err(format!("{member} is not dead any more")),
                 MemberState::Left => Err(format!("{member} has left already")),

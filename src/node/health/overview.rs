@@ -195,7 +195,7 @@ impl NodeState {
     /// snapshot files, and whether this node was in a minority at the last observation.
     pub(crate) fn health_input(&self) -> HealthInput {
         let snapshots = SnapshotState {
-            awaited_members: self.cluster_state.awaited_members(),
+            awaited_members: self.cluster_state.restart_wait().map_or(0, |wait| wait.missing.len()),
             unused: self.snapshots.disk.unused(),
             is_blocked: self.snapshots.disk.is_blocked(),
         };

@@ -2,18 +2,15 @@
 //! to the host (`Seams`: network, clock, randomness and data folder). Errors in any of them surface
 //! here, before a port is bound.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chickadee_base::hlc::Hlc;
+use chickadee_base::hlc::{self, Hlc};
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, Identity, MemberRecord, NodeId, NodeMeta, Phase, Zone,
+    ClusterFacts, ClusterId, Identity, MemberRecord, NodeId, NodeMeta, Phase, WallMillis, Zone,
 };
-use chickadee_cluster::{
-    ClusterOptions, ClusterParts, ClusterState, OlderSlots, RestartOptions, SnapshotFacts,
-    SnapshotLag,
-};
+use chickadee_cluster::limits::CLOCK_RESERVE;
+use chickadee_cluster::{ClusterOptions, ClusterParts, ClusterState, StoredRoster};
 use chickadee_peer::membership::service::{
     MemberCodec, MemberTable, MembersOptions, VersionedKeys,
 };
@@ -25,7 +22,7 @@ use chickadee_peer::{Caller, Directory};
 use chickadee_store::limits::STORE_SHARDS_MAX;
 use chickadee_store::{Store, StoreOptions};
 use chickadee_system::config::spelling::exact_prefixes;
-use chickadee_system::config::{Config, MinorityPolicy, seed_address};
+use chickadee_system::config::{Config, seed_address};
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::clock::{SharedClock, SteadyClock};
 use chickadee_system::runtime::tasks::{Executor, TaskGroup};
@@ -35,7 +32,7 @@ use super::ports::{is_reachable, optional_ports};
 use crate::persist::stored_ring::{StoredRing, guessed_placeholder};
 use crate::persist::writers::key_file::KeyFile;
 use crate::persist::writers::node_file_writer::NodeFileWriter;
-use crate::persist::writers::{flush_file, library_file, provisional_file, user_file};
+use crate::persist::writers::{flush_file, library_file, roster_file, user_file};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Storage, node_file, snapshot_file};
 use crate::reload::certificates::{client_tls, peer_credentials_at_start};
 use crate::reload::overrides::store_policy;
@@ -132,38 +129,6 @@ impl Bootstrap {
         self.has_snapshot && self.stored_ring().has_held_keys
     }
 
-    /// Returns the other members that had a place on the stored ring.
-    fn placed_members(&self) -> BTreeSet<NodeId> {
-        let stored = self.stored_ring().members;
-        let is_removed = |node| stored.iter().any(|it| it.identity.node == node && it.removed);
-        self.file.members.iter().map(|seed| seed.node).filter(|node| !is_removed(*node)).collect()
-    }
-
-    /// Returns what the node file says about the last stop, for a snapshot with this lag.
-    pub(crate) fn last_stop(&self, lag: SnapshotLag) -> SnapshotFacts {
-        let StoredRing { stopped_earlier, snapshot, .. } = self.stored_ring();
-        let mut history = snapshot.0.clone().unwrap_or_default();
-        // The file of an older release names only those that have stopped earlier.
-        if snapshot.0.is_none() && lag == SnapshotLag::Outlived {
-            history.outlived_by =
-                &self.placed_members() - &stopped_earlier.clone().unwrap_or_default();
-        }
-        SnapshotFacts {
-            clock: history.older.as_ref().map_or(0, |older| older.snapshot_clock),
-            older: history.older.map(|it| OlderSlots { clock: it.clock, slots: it.slots }),
-            resumed_at: history.resumed_at,
-            newest_stamp: history.newest_stamp,
-            // A snapshot that is behind may be of a later run than that stop.
-            isolated_since: history.isolated_since.filter(|_| lag != SnapshotLag::Behind),
-            last_primary: history.last_primary.filter(|_| lag != SnapshotLag::Behind),
-            unchanged_since: history.unchanged_since.filter(|_| lag != SnapshotLag::Behind),
-            lag,
-            stopped_earlier,
-            outlived_by: history.outlived_by,
-            ..SnapshotFacts::default()
-        }
-    }
-
     fn placeholders(&self, addresses: &Addresses) -> Vec<MemberRecord> {
         let history = self.history();
         let stored = history.ring.0.unwrap_or_default().members;
@@ -249,10 +214,9 @@ impl Bootstrap {
             ancestry: self.history().ancestry,
             id: self.cluster_id(),
             stored_ring: self.placeholders(addresses),
-            snapshot_wait: self.has_data().then_some(cluster.restart_wait),
+            has_snapshot: self.has_data(),
             room_wait: config.room_wait(),
             asks_last_known: self.owner.as_ref().is_none_or(|owner| owner.name == config.node.name),
-            needs_majority: kept.is_some() && cluster.minority == MinorityPolicy::Refuse,
             level: if kept.is_some() { file.level } else { 0 },
             levels: self.seams.protocols,
             upgrade_grace: cluster.upgrade_grace,
@@ -328,6 +292,11 @@ impl Bootstrap {
             me: self.file.node,
             generation: self.file.generation,
             former: self.file.members.iter().map(|seed| seed.node).collect(),
+            ran_until: self.file.facts.as_ref().map(|_| {
+                let reserve = CLOCK_RESERVE.as_secs() * 1_000;
+                WallMillis(hlc::wall_of(self.file.clock_high).0.saturating_sub(reserve))
+            }),
+            restart_wait: config.cluster.restart_wait,
             acks: config.cluster.acks,
             acks_shortfall: config.cluster.acks_shortfall,
             reads: config.client.reads,
@@ -356,6 +325,7 @@ impl Bootstrap {
             rng: self.seams.rng.clone(),
             metrics: metrics.clone(),
             table,
+            roster: self.stored_roster()?,
             scripts,
             spare_scripts,
         };
@@ -364,10 +334,10 @@ impl Bootstrap {
         cluster_state.set_compression(self.config.peer.compression, self.config.gossip.profile);
         let storage = &*self.seams.storage;
         let name = &self.config.cluster.name;
-        let (libraries, provisional) = if self.is_on_hold {
-            (library_file::FILE.peek(storage, name)?, provisional_file::FILE.peek(storage, name)?)
+        let libraries = if self.is_on_hold {
+            library_file::FILE.peek(storage, name)?
         } else {
-            (library_file::read(storage, name)?, provisional_file::read(storage, name)?)
+            library_file::read(storage, name)?
         };
         cluster_state.registry().restore(&libraries);
         let users = if self.is_on_hold {
@@ -382,29 +352,23 @@ impl Bootstrap {
             flush_file::read(storage, name)?
         };
         cluster_state.flush_log().restore(&floors);
-        cluster_state.restore_voters(self.history().voters_revision);
-        cluster_state.inherit_provisional_writes(provisional);
-        let ring = self.stored_ring();
-        if ring.has_held_keys {
+        if self.stored_ring().has_held_keys {
             cluster_state.note_held_keys();
         }
-        cluster_state.restore_absence(ring.absence.0.flatten());
-        cluster_state.restore_loss(ring.last_loss.0.unwrap_or(0));
-        for (node, resumption) in ring.late_members {
-            cluster_state.restore_late_member(node, resumption);
-        }
-        let has_peer_snapshot = self.config.snapshot.enabled && ring.has_paused_member;
-        cluster_state.expect_restart(RestartOptions {
-            wait: self.config.cluster.restart_wait,
-            has_snapshots: self.config.snapshot.enabled,
-            had_snapshot: self.has_snapshot,
-            expects_snapshots: ring.has_held_keys && (self.has_snapshot || has_peer_snapshot),
-            ring: self.placed_members(),
-            handed_over_since: ring.handed_over_since.0.unwrap_or(0),
-            activated_at: ring.activated_at.0.unwrap_or(0),
-            left_out: ring.left_out.0.unwrap_or_default(),
-        });
         Ok(cluster_state)
+    }
+
+    /// Returns the contents of the roster's file; `None` for a temporary folder, which needs none.
+    fn stored_roster(&self) -> Result<Option<StoredRoster>, Error> {
+        let storage = &*self.seams.storage;
+        if storage.is_temporary() {
+            return Ok(None);
+        }
+        let stored = roster_file::read(storage, &self.config.cluster.name, self.file.node)?;
+        // Such a node is free to join the cluster of its seeds, and must not bring a history there.
+        let is_free =
+            self.cluster_id().is_none() && !self.has_data() && stored.is_only_of(self.file.node);
+        Ok(Some(if is_free { StoredRoster::default() } else { stored }))
     }
 
     pub(crate) fn users_digest(&self) -> UsersDigest {

@@ -12,15 +12,13 @@ use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::types::{ClusterFacts, Identity, MemberState, Phase};
-use chickadee_cluster::Rejection;
-use chickadee_cluster::limits::{JOIN_WINDOW_MAX, SMALL_CLUSTER};
+use chickadee_cluster::FormRefusal;
+use chickadee_cluster::limits::{JOIN_DELAY, JOIN_WINDOW_MAX, SMALL_CLUSTER};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable};
-use chickadee_system::config::MinorityPolicy;
 use chickadee_system::runtime::clock::within;
 use futures_util::future::join;
 use tokio::sync::watch;
 
-use super::warm_start::describe;
 use crate::NodeState;
 use crate::persist::writers::{library_file, user_file};
 use crate::persist::{Storage, StorageError, aside};
@@ -96,20 +94,12 @@ fn without_cluster(table: &MemberTable) -> Arc<MemberTable> {
 
 /// Gives up the data of a cluster that this node has abandoned.
 async fn start_over(inner: &NodeState, table: &MemberTable) {
-    const REASON: &str = describe(Rejection::OtherCluster);
     inner.cluster_state.publish(without_cluster(table));
     // The files are queued first, so that the empty tables do not replace them.
     let set_aside = inner.files.run(set_aside_registry);
     let (set_aside, ()) = join(set_aside, async { inner.cluster_state.start_over() }).await;
     if let Err(error) = set_aside {
         log::error!(%error, "users or functions of the abandoned cluster could not be set aside");
-    }
-    let _one_at_a_time = inner.snapshots.disk.snapshot_lock.acquire().await;
-    if inner.cluster_state.has_unproved_copies() {
-        inner.snapshots.disk.set_aside_late(REASON).await;
-    } else {
-        // The copies in memory are newer, and are set aside when the node lifts its fence.
-        inner.snapshots.disk.set_aside_superseded(REASON).await;
     }
 }
 
@@ -124,13 +114,25 @@ fn set_aside_registry(storage: &dyn Storage) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Tells the cluster layer which voters count, given how this node has formed its cluster.
+/// Tells the cluster layer whom to wait for, given how this node has formed its cluster.
 fn apply_forming(inner: &NodeState, last: &ClusterIds, ids: &ClusterIds) {
     if ids.inherited_voters != last.inherited_voters {
         inner.cluster_state.expect_voters(&ids.inherited_voters);
     }
-    if ids.is_forced && !last.is_forced && inner.config.cluster.minority == MinorityPolicy::Refuse {
-        inner.cluster_state.give_up_former_members();
+    if ids.is_forced && !last.is_forced {
+        let (state, mut stop) = (Arc::clone(&inner.cluster_state), inner.tasks.stop_signal());
+        inner.tasks.spawn("form", async move {
+            // The nodes that were looking for the cluster too must not be given up.
+            let forming = async {
+                tokio::time::sleep(JOIN_DELAY).await;
+                if let Err(refusal @ (FormRefusal::Disk | FormRefusal::Undecided)) =
+                    state.form().await
+                {
+                    log::error!(%refusal, "the absent nodes were not given up");
+                }
+            };
+            stop.until(forming).await;
+        });
     }
 }
 

@@ -4,7 +4,7 @@
 //! - `bootstrap`, `file_check`: the inputs of a start, and their check without one.
 //! - `shards`, `ports`, `descriptors`: threads, ports and file descriptors.
 //! - `host_address`: chooses the address to advertise, and notices when it changes.
-//! - `warm_start`, `restart_wait`: load the snapshot, and wait for absent members.
+//! - `warm_start`: loads the snapshot.
 //! - `room_wait`: keeps absent members on the ring while the others lack room for their copies.
 //! - `member_tables`: passes changes of membership on to the other parts.
 //! - `stop`, `shutdown_state`: pausing and leaving, and their progress.
@@ -16,7 +16,6 @@ pub(crate) mod file_check;
 pub(crate) mod host_address;
 mod member_tables;
 pub(crate) mod ports;
-mod restart_wait;
 mod room_wait;
 pub(crate) mod shards;
 pub(crate) mod shutdown_state;

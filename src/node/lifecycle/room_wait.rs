@@ -80,7 +80,6 @@ impl NodeState {
         let is_short = !forecast.short.is_empty();
         let keeping = if is_short { wait.absent() - &dispensable } else { BTreeSet::new() };
         *kept = &(&*kept | &keeping) & wait.absent();
-        self.control.set_kept_for_room(keeping.clone());
         self.show_room_shortage(keeping, forecast);
         self.members.set_dispensable(dispensable).await;
     }
@@ -128,6 +127,13 @@ impl NodeState {
         }
         let survey = self.control.survey_room().await;
         survey.tolerates_absence() && !survey.forecast(&[self.me].into()).short.is_empty()
+    }
+
+    pub(super) fn names_of(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let view = self.cluster_state.view();
+        let mut names: Vec<_> = nodes.iter().map(|node| view.name_of(*node)).collect();
+        names.sort_unstable();
+        names.join(" ")
     }
 
     /// Predicts what the other nodes would lack if this one left. That also ends the wait for the

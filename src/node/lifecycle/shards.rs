@@ -30,6 +30,8 @@ pub(crate) struct OwnThreads {
     port: Option<RuntimeThread>,
     /// Blocking disk I/O.
     files: RuntimeThread,
+    /// Writes the roster's files.
+    votes: RuntimeThread,
     /// Long-running scripts.
     scripts: RuntimeThread,
     /// Long-running scripts while `scripts` is busy.
@@ -43,6 +45,7 @@ pub(crate) struct Executors {
     pub(crate) gossip: Executor,
     pub(crate) admin: Executor,
     pub(crate) files: Executor,
+    pub(crate) votes: Executor,
     pub(crate) scripts: Executor,
     pub(crate) spare_scripts: Executor,
     pub(crate) shards: Vec<Executor>,
@@ -74,6 +77,7 @@ impl Threads {
         let port = (shards.len() > 1).then(|| RuntimeThread::start("peers"));
         let port = port.transpose().map_err(Error::Thread)?;
         let files = RuntimeThread::start("files").map_err(Error::Thread)?;
+        let votes = RuntimeThread::start("votes").map_err(Error::Thread)?;
         let scripts = RuntimeThread::start("scripts").map_err(Error::Thread)?;
         let spare_scripts = RuntimeThread::start("scripts-spare").map_err(Error::Thread)?;
         Ok(Self::Own(Box::new(OwnThreads {
@@ -83,6 +87,7 @@ impl Threads {
             shards,
             port,
             files,
+            votes,
             scripts,
             spare_scripts,
         })))
@@ -97,6 +102,7 @@ impl Threads {
                 gossip: caller.clone(),
                 admin: caller.clone(),
                 files: caller.clone(),
+                votes: caller.clone(),
                 scripts: caller.clone(),
                 spare_scripts: caller.clone(),
                 port: caller.clone(),
@@ -107,6 +113,7 @@ impl Threads {
                 gossip: own.gossip.executor().clone(),
                 admin: own.admin.executor().clone(),
                 files: own.files.executor().clone(),
+                votes: own.votes.executor().clone(),
                 scripts: own.scripts.executor().clone(),
                 spare_scripts: own.spare_scripts.executor().clone(),
                 port: own.port.as_ref().unwrap_or(&own.shards[0]).executor().clone(),

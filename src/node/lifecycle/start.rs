@@ -23,7 +23,7 @@ use chickadee_system::config::Config;
 use chickadee_system::metrics::Metrics;
 use chickadee_system::metrics::striped::StripedMetrics;
 use chickadee_system::runtime::beat;
-use chickadee_system::runtime::clock::{SystemClock, within};
+use chickadee_system::runtime::clock::SystemClock;
 use chickadee_system::runtime::net::Net;
 use chickadee_system::runtime::platform::resident_memory;
 use chickadee_system::runtime::tasks::{BoxFuture, Executor, Latch, TaskGroup};
@@ -111,7 +111,7 @@ fn start(
 async fn start_parts(
     config: Config,
     seams: Seams,
-    Executors { control, gossip, admin, files, scripts, spare_scripts, shards, port }: Executors,
+    Executors { control, gossip, admin, files, votes, scripts, spare_scripts, shards, port }: Executors,
     mut descriptors: Descriptors,
 ) -> Result<Arc<NodeState>, Error> {
     let certificate_watch = CertificateWatch::new(&config);
@@ -121,6 +121,7 @@ async fn start_parts(
     let (mut metrics, readings) = Metrics::new();
     let striped_metrics = StripedMetrics::install(&mut metrics);
     let (files, node_file) = bootstrap.files(files, &metrics);
+    let vote_files = files.on_thread(votes);
     let disk =
         Disk::open(files.clone(), &*bootstrap.seams.storage, bootstrap.has_data(), &metrics)?;
     let tasks = TaskGroup::new();
@@ -155,8 +156,6 @@ async fn start_parts(
     );
     let users_digest = bootstrap.users_digest();
     let has_public_secret = bootstrap.secret.is_public();
-    let last_stop = bootstrap.last_stop(disk.lag());
-    cluster_state.restore_isolation(last_stop.isolated_since);
     let Bootstrap { config, seams: Seams { clock, rng, net, .. }, file, admission, .. } = bootstrap;
     let options = descriptors.fit(&config.client);
     let server =
@@ -179,6 +178,7 @@ async fn start_parts(
         metrics: metrics.clone(),
         activities: Arc::default(),
         stopping: shutdown.begun.clone(),
+        has_loaded_file: false.into(),
     });
     let inner = Arc::new(NodeState {
         me: file.node,
@@ -222,7 +222,12 @@ async fn start_parts(
         reloader: Reloader::new(&config, certificate_watch, secret_watch),
         config,
     });
-    inner.begin_warm_start(last_stop, file.clock_high, &control);
+    inner.begin_warm_start(&control);
+    inner.tasks.spawn_on(
+        &control,
+        "roster file",
+        Arc::clone(&inner).maintain_roster_file(vote_files),
+    );
     inner.serve_admin(ports.admin, &admin);
     service.start(&gossip, parts);
     inner.watch_address(host, &control);
@@ -290,7 +295,6 @@ fn run(
     tasks.spawn_on(gossip, "peer port", async move { transport.run().await });
     tasks.spawn_on(control, "await join", await_join(Arc::clone(inner)));
     tasks.spawn_on(control, "follow members", follow_members(Arc::clone(inner)));
-    tasks.spawn_on(control, "restart wait", Arc::clone(inner).run_restart_wait());
     tasks.spawn_on(control, "room wait", Arc::clone(inner).run_room_wait());
     let set_aside = Arc::clone(&inner.snapshots).serve_set_aside(tasks.stop_signal());
     tasks.spawn_on(control, "set aside", set_aside);
@@ -298,7 +302,6 @@ fn run(
     tasks.spawn_on(control, "overrides", Arc::clone(inner).follow_overrides());
     tasks.spawn_on(control, "library file", Arc::clone(inner).maintain_library_file());
     tasks.spawn_on(control, "user file", Arc::clone(inner).maintain_user_file());
-    tasks.spawn_on(control, "provisional file", Arc::clone(inner).maintain_provisional_file());
     tasks.spawn_on(control, "flush file", Arc::clone(inner).maintain_flush_file());
     inner.snapshots.begin(tasks, control);
     inner.watch_disk(control);
@@ -333,31 +336,14 @@ async fn maintain_node_file(inner: Arc<NodeState>) {
     let mut stop = inner.tasks.stop_signal();
     loop {
         let noted = async {
-            let was_blank = inner.cluster_state.is_blank();
             inner.update_node_file().await;
-            let urgent = async {
-                tokio::select! {
-                    biased;
-                    () = inner.cluster_state.member_left_out() => {}
-                    () = await_first_write(&inner), if was_blank => {}
-                }
-            };
-            within(beat::pause(CHECK_INTERVAL), urgent).await;
+            tokio::time::sleep(beat::pause(CHECK_INTERVAL)).await;
         };
         tokio::select! {
             biased;
             () = stop.stopped() => return,
             () = noted => {}
         }
-    }
-}
-
-/// Waits until a write has made an empty start final. Until the node file says so, a crash lets a
-/// late snapshot undo that write. Polling keeps the check off the command path.
-async fn await_first_write(inner: &NodeState) {
-    const POLL_INTERVAL: Duration = Duration::from_millis(10);
-    while inner.cluster_state.is_blank() {
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -3,8 +3,8 @@
 //! The node reports that it is not ready, stops accepting clients, and asks the clients that listen
 //! for such notifications to move to another node. It hands its slots over, redirects the active
 //! cluster clients, announces its departure, and answers the remaining requests. If it is pausing,
-//! it then completes the repairs of its replicas, and writes the snapshot. At last it closes its
-//! connections.
+//! it then refuses further writes, and writes the snapshot. At last it makes sure that the others
+//! keep their quorum, and closes its connections.
 //!
 //! The handover and the snapshot take as long as the data needs. They time out after
 //! `STALL_TIMEOUT` without progress, unless the operator has set a total time instead.
@@ -42,11 +42,11 @@ const REDIRECT_GRACE: Duration = Duration::from_secs(3);
 const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for current slot reports.
 const REPORT_GRACE: Duration = Duration::from_secs(2);
-/// How long a pausing primary waits for the repair of its replicas. A stopping replica waits for it
-/// only for `RESIGN_WAIT`, so one that takes longer has the older snapshot.
-const REPAIR_GRACE: Duration = RESIGN_WAIT.saturating_mul(2);
 /// How long a pausing node waits for an exchange with its peers.
 const ANNOUNCEMENT_GRACE: Duration = Duration::from_millis(500);
+/// How long a stopping node tries to leave the others a quorum.
+const VOTE_GRACE: Duration = Duration::from_secs(15);
+
 /// How long tasks get to finish.
 const TASK_GRACE: Duration = Duration::from_secs(2);
 
@@ -173,7 +173,7 @@ impl NodeState {
 
     /// Hands all data over, if possible. Returns whether the node can leave without losing keys.
     async fn try_to_drain(&self) -> bool {
-        if !self.has_successors() || self.cluster_state.has_unproved_copies() {
+        if !self.has_successors() || self.cluster_state.is_recovering() {
             log::info!("not leaving: this node may have the only copy of some slots");
             return false;
         }
@@ -224,20 +224,13 @@ impl NodeState {
         self.redirect_cluster_clients().await;
         self.close_clients().await;
         self.resign().await;
-        let began = self.clock.now();
         let saved = self.save_final_snapshot(slots, left).await;
-        let left = self.remainder(left, began);
-        if self.wait_for_disk(left, self.save_provisional_writes()).await.is_none() {
-            log::error!("provisional writes were not stored in time");
-        }
+        self.give_up_vote().await;
         if phase == Phase::Leaving {
             self.members.leave().await;
         } else if self.has_successors() {
             // A node without roles could end before its announcement has arrived.
             within(ANNOUNCEMENT_GRACE, rounds.changed()).await;
-            // A peer's record of a resumption without this node would set the new snapshot aside.
-            let is_noticed = |inner: &Self| (!inner.cluster_state.is_return_unnoticed(), 0);
-            self.wait_until(self.clock.now() + REPORT_GRACE, is_noticed).await;
         }
         self.stop_tasks().await;
         saved
@@ -263,21 +256,23 @@ impl NodeState {
         .await
     }
 
-    /// Drops the roles that were not handed over. If the whole cluster stops, any of its snapshots
-    /// can be the newest, so all must have the same writes.
+    /// Drops the roles that were not handed over, and refuses further writes. If the whole cluster stops,
+    /// it first waits for the last writes of the others, which would strike this node.
     async fn resign(&self) {
         let state = &self.cluster_state;
-        let deadline = self.clock.now() + REPAIR_GRACE;
-        let repaired = |_: &Self| {
-            let is_stale = state.has_stale_replicas();
-            (!is_stale, usize::from(is_stale))
-        };
-        if self.wait_until(deadline, repaired).await > 0 {
-            log::warn!("replicas were not repaired in time: their snapshots may lack writes");
-        }
         state.resign();
         let deadline = self.clock.now() + RESIGN_WAIT;
         self.wait_until(deadline, |_| (!state.awaits_resignations(), 0)).await;
+        state.refuse_writes();
+    }
+
+    /// Changes the voters, if the nodes that keep running would otherwise lack a quorum.
+    async fn give_up_vote(&self) {
+        let is_needed =
+            !self.running_weights().is_empty() && self.cluster_state.view().table.formed;
+        if is_needed && within(VOTE_GRACE, self.cluster_state.give_up_vote()).await.is_none() {
+            log::warn!("the voters were not changed in time: the other nodes may lack a quorum");
+        }
     }
 
     /// Writes the snapshot of a pausing node that could not hand over `slots` slots.
@@ -286,7 +281,7 @@ impl NodeState {
         slots: usize,
         left: Option<Duration>,
     ) -> Result<(), PauseError> {
-        if self.cluster_state.snapshot_clock().is_none() {
+        if self.cluster_state.is_loading() {
             // The load may be what blocks the disk.
             log::info!("snapshot not written: the existing file was not loaded yet");
             return Ok(());
@@ -351,6 +346,8 @@ impl NodeState {
         self.close_standalone_clients().await;
         self.redirect_cluster_clients().await;
         self.close_clients().await;
+        self.cluster_state.refuse_writes();
+        self.give_up_vote().await;
         self.members.leave().await;
         self.stop_tasks().await;
     }
@@ -365,7 +362,7 @@ impl NodeState {
         if self.shutdown.has_begun() {
             return Err("the node is stopping already".to_owned());
         }
-        if self.cluster_state.has_unproved_copies() {
+        if self.cluster_state.is_recovering() {
             return Err(format!(
                 "the node stays: its snapshot may have slots that no other node has; {FORCE}"
             ));
@@ -402,7 +399,7 @@ impl NodeState {
         }
         log::warn!(slots = held, "slots were not handed over in time: this node stays");
         let advice = match timeout.or_else(|| self.total_timeout()) {
-            _ if self.cluster_state.awaited_members() > 0 => {
+            _ if self.cluster_state.restart_wait().is_some() => {
                 "The cluster waits for the absent members that `chickadee status` names: start \
                  them, or end the wait with `chickadee form`"
             }
@@ -542,12 +539,17 @@ impl NodeState {
         others.all(|it| it.identity.phase == Phase::Paused || it.state == MemberState::Left)
     }
 
+    /// Returns the weights of the other members that keep running.
+    fn running_weights(&self) -> Vec<u8> {
+        let view = self.cluster_state.view();
+        let running =
+            view.others().filter(|it| !matches!(it.identity.phase, Phase::Paused | Phase::Leaving));
+        running.map(|member| member.identity.weight.get()).collect()
+    }
+
     /// Returns whether another member could take over slots.
     fn has_successors(&self) -> bool {
-        let view = self.cluster_state.view();
-        view.others().any(|member| {
-            matches!(member.identity.phase, Phase::Active | Phase::Joining | Phase::Returning)
-        })
+        self.running_weights().iter().any(|weight| *weight > 0)
     }
 
     /// Asks the clients that listen for maintenance notifications or Sentinel events to move to

@@ -31,6 +31,11 @@ impl Files {
         Self { storage, thread, turn: Arc::new(Semaphore::new(1)), waiting }
     }
 
+    /// Returns a handle with its own queue, on another thread.
+    pub(crate) fn on_thread(&self, thread: Executor) -> Self {
+        Self::new(Arc::clone(&self.storage), thread, self.waiting.clone())
+    }
+
     /// Releases the storage after all earlier calls, even if the caller stops waiting. Later calls
     /// fail.
     pub(crate) async fn close(&self) {

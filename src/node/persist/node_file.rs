@@ -58,7 +58,7 @@ pub struct NodeFile {
     pub clock_high: u64,
     /// The last known cluster facts; `None` before the first join.
     pub facts: Option<ClusterFacts>,
-    /// The other voters: the members that the next start expects.
+    /// The other members that the next start looks for.
     pub members: Vec<Seed>,
     /// The cluster's level; 0 before the first join.
     #[serde(skip)]
@@ -79,8 +79,8 @@ pub(crate) struct Owner {
 /// A node's knowledge of its cluster's past.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// The revision of the voters in [`NodeFile::members`].
-    pub(crate) voters_revision: u64,
+    /// A place in the layout that has no meaning.
+    pub(crate) reserved: u64,
     /// The abandoned clusters.
     pub ancestry: Ancestry,
     /// The third trailer.

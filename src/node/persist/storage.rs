@@ -48,6 +48,12 @@ pub trait Storage: Send + Sync + 'static {
     /// Replaces the contents of `name` atomically. Once this returns, they survive a power cut.
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError>;
 
+    /// Makes `name` begin with `contents`, which survive a power cut once this returns. It needs no free
+    /// space unless the file grows, but is not atomic.
+    fn overwrite(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
+        self.write(name, contents)
+    }
+
     /// Starts a new file that is written incrementally. Unlike `write`, its commit does not sync it
     /// to disk, so it may not survive a power cut.
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError>;
@@ -105,6 +111,11 @@ pub trait Storage: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// Returns whether the files vanish with the node, so that none has to survive a crash.
+    fn is_temporary(&self) -> bool {
+        false
+    }
+
     /// Lets another node use the storage. Only the first call has an effect.
     fn release(&self) {}
 }
@@ -151,6 +162,9 @@ pub struct DirectoryStorage {
 
 /// The file whose lock gives one process the folder.
 pub const LOCK_FILE: &str = "lock";
+/// The step by which an overwritten file grows. It has room for the roster of any usual cluster.
+const OVERWRITTEN_BYTES: usize = 512 << 10;
+
 /// The extension of files that are being written.
 const UNFINISHED: &str = "new";
 
@@ -250,6 +264,20 @@ impl Storage for DirectoryStorage {
         self.replace(&path, contents).map_err(io_error("cannot write", &path))
     }
 
+    fn overwrite(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
+        if self.length(name)? < contents.len() as u64 {
+            let mut padded = contents.to_vec();
+            padded.resize(contents.len().next_multiple_of(OVERWRITTEN_BYTES), 0);
+            return self.write(name, &padded);
+        }
+        let path = self.folder.join(name);
+        let written = private_file_options().open(&path).and_then(|mut file| {
+            file.write_all(contents)?;
+            file.sync_data()
+        });
+        written.map_err(io_error("cannot write", &path))
+    }
+
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError> {
         let path = self.folder.join(name);
         let temporary = path.with_extension(UNFINISHED);
@@ -302,6 +330,10 @@ impl Storage for DirectoryStorage {
 
     fn describe(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
+    }
+
+    fn is_temporary(&self) -> bool {
+        self.is_temporary
     }
 
     fn release(&self) {

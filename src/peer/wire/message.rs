@@ -55,8 +55,7 @@
 //! | `ReadLease`, `Reads` | replica → primary | `ReadLease`, `Present` |
 //! | `Present`, `Mapped` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
-//! | `Exclude`, `Readmit` | any → any | `Present` |
-//! | `CarryOver` | a node that served provisionally → primary | `CarriedOver` |
+//! | `Roster` | any → voters, or every node | `Roster` |
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -80,8 +79,8 @@ use super::operation::{OperationContext, ReplyDetails};
 use super::raw::{Args, Raw};
 use super::reads::{LeaseRequest, ReadLease, ReportedRead};
 use super::registry::{RegistryAnswer, RegistryEntry, TurnStep, TurnTopic};
+use super::roster::{RankedCopies, RosterAnswer, RosterId, RosterRequest, RosterStatus};
 use super::sizes::CopySizes;
-use super::split::{CarriedWrite, CarryOutcome, ExclusionNotice, QuorumReport, Severity};
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
 use super::transaction::{LastReading, LockRequest, Round, SlotResponse, TransactionId};
 use super::usage::{UsageQuery, UsageReport};
@@ -153,6 +152,8 @@ pub enum Request<'a> {
         heard: u64,
         /// News that the sender has for the receiver.
         notice: Option<RoundNotice>,
+        /// The requester's roster. A responder with another one runs a round.
+        roster: RosterId,
     },
     /// Lists the keys of some slots in hash order, or counts them.
     Keys(KeysRequest<'a>),
@@ -191,13 +192,12 @@ pub enum Request<'a> {
         /// The node to probe.
         node: NodeId,
     },
-    /// Asks for the terms under which the receiver holds these slots.
+    /// Claims slots, and asks for the terms under which the receiver holds them.
     Terms {
         /// The slots.
         slots: SlotSet,
-        /// If the sender claims the slots, the tags (shortened ids) of all nodes that it asks. The
-        /// sender is then about to become the primary of each slot that has none.
-        claims: Option<Vec<u32>>,
+        /// The tags (shortened ids) of all nodes that the sender asks.
+        claims: Vec<u32>,
     },
     /// Delivers a pub/sub message to the receiver's subscribers.
     Publish {
@@ -339,12 +339,6 @@ pub enum Request<'a> {
     Forward(ForwardRequest),
     /// Refuses the commit that was proposed with this ticket.
     Withdraw(u64),
-    /// Announces that the sender continues without these members.
-    Exclude(BTreeMap<NodeId, Severity>),
-    /// Pings a member that the sender has excluded. Its answer ends the exclusion.
-    Readmit(ExclusionNotice),
-    /// Repeats provisional writes after a split.
-    CarryOver(Vec<CarriedWrite>),
     /// Counts the keys of a database in the receiver's primary slots.
     CountKeys(Db),
     /// Asks for the entries of the ranges whose digests differ.
@@ -392,6 +386,8 @@ pub enum Request<'a> {
         /// The request.
         step: TurnStep,
     },
+    /// Takes part in the agreement on the roster.
+    Roster(Box<RosterRequest>),
 }
 
 /// The request for the receipts of a bundle.
@@ -545,37 +541,34 @@ pub struct ReportExtras {
     pub lagging: SlotSet,
     /// The responder's statistics.
     pub stats: NodeStats,
-    /// The responder's voters and late members.
-    pub quorum_report: Option<Box<QuorumReport>>,
+    /// The responder's roster, and its part in it.
+    pub roster: RosterStatus,
 }
 
 /// The terms under which a node holds slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The copy of each requested slot, in order. `None` if the responder has no copy, or one that
-    /// is neither in sync nor stale.
+    /// is out of sync.
     pub held: Vec<Option<CopyDescription>>,
     /// The requested slots for which the responder is the primary, or that are being handed over to
     /// it.
     pub taken: SlotSet,
-    /// For a claim, the floors that the responder has stored for the slots beside its snapshot.
+    /// The floors that the responder has stored for the slots beside its snapshot.
     pub floors: Vec<SlotFloor>,
-    /// For a claim, the highest term that the responder knows for a slot without a description.
+    /// The highest term that the responder knows for a slot without a description.
     pub remembered: Option<Term>,
+    /// The responder's roster.
+    pub roster: RosterId,
 }
 
 /// The description of a slot copy that is in sync or stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyDescription {
-    /// The term that the copy follows. For a stale copy, the highest term that its node knows.
+    /// The term that the copy follows.
     pub term: Term,
     /// The digest of the slot.
     pub digest: u64,
-    /// The number of the slot's writes that the copy has, as counted by the slot's primaries. It
-    /// wraps around.
-    pub writes: u32,
-    /// Whether the copy is stale.
-    pub is_stale: bool,
 }
 
 /// The primary of a slot, as far as the answering node knows.
@@ -618,6 +611,8 @@ pub enum ApplyOutcome {
     /// The replica has at most some parts of a large collection. Does not count as an
     /// acknowledgement.
     Partial,
+    /// Not applied: the replica answers no write now, or the sender is no holder in its roster.
+    Refused,
 }
 
 /// A node's report of its own roles and copies.
@@ -631,20 +626,14 @@ pub struct SlotReport {
     pub primary: SlotSet,
     /// The slots in which the node is in sync.
     pub in_sync: SlotSet,
-    /// Whether the node is fenced: it is the primary of no slot, and does not know which of its
-    /// copies are in sync.
+    /// Whether the node is fenced: it takes no role until a quorum has confirmed its roster.
     pub fenced: bool,
     /// The slots in which the node is in sync, but may have missed writes while it was fenced.
     pub doubtful: SlotSet,
-    /// The clock up to which the node's kept copies have every write. Kept (unconfirmed) copies are
-    /// those that are out of sync because the node restarted.
-    ///
-    /// The value is `u64::MAX` while the node is loading its snapshot. A node without kept copies
-    /// reports the clock at which its previous run ended until every slot has a primary, and 0
-    /// afterwards.
-    pub kept: u64,
-    /// The slots with kept copies.
-    pub kept_slots: SlotSet,
+    /// Whether the node has copies from its snapshot that it does not serve with yet.
+    pub is_recovering: bool,
+    /// The whole copies that are not current, and from which a slot could start again.
+    pub old_copies: RankedCopies,
     /// The id of the placement in the node's view: a hash of the inputs from which it was computed.
     pub placement: u64,
 }
@@ -660,10 +649,8 @@ pub struct SlotHandover {
     pub clock: u64,
     /// The replica watermarks that the old primary tracked.
     pub watermarks: Vec<(NodeId, u64)>,
-    /// The nodes to which the next primary must send the slot's writes: the old primary, and its
-    /// replicas and followers other than the next primary. Each flag says whether that node has
-    /// received all earlier writes.
-    pub followers: Vec<(NodeId, bool)>,
+    /// The other holders, each with whether it has received all earlier writes.
+    pub holders: Vec<(NodeId, bool)>,
 }
 
 /// The state of key events that passes to the next primary in a handover.
@@ -807,15 +794,11 @@ pub enum Response<'a> {
     ReadLease(ReadLease),
     /// The slots that were handed over, and the state of their key events. A requested slot is
     /// missing if the responder was not its primary, or could not hand it over.
-    HandedOver(Vec<SlotHandover>, EventHandover),
+    HandedOver(Vec<SlotHandover>, EventHandover, RosterId),
     /// The answer about the responder's clients.
     Clients(ClientAnswer),
     /// The state of forwarded programs.
     Forwarded(ForwardAnswer),
-    /// The request was refused, because the responder has excluded its sender.
-    Excluded(ExclusionNotice),
-    /// The outcome of each write of a `CarryOver`.
-    CarriedOver(Vec<CarryOutcome>),
     /// The answer to `CountKeys`.
     KeyCount {
         /// The number of keys.
@@ -840,6 +823,8 @@ pub enum Response<'a> {
         /// The present time on the responder's clock.
         now: Duration,
     },
+    /// The answer to `Roster`.
+    Roster(RosterAnswer),
 }
 
 impl Request<'_> {

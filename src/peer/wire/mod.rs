@@ -47,9 +47,10 @@ pub mod raw;
 pub mod reads;
 pub mod registry;
 pub mod replication;
+pub mod roster;
 pub mod sizes;
 pub mod snapshot;
-pub mod split;
+
 pub mod summary;
 pub mod transaction;
 pub mod usage;

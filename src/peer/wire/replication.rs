@@ -31,7 +31,6 @@ const DECLINED: u8 = 7;
 const PRIMARY: u8 = 8;
 const CHANGED: u8 = 9;
 const EQUAL: u8 = 10;
-const DISMISSED: u8 = 11;
 const PART: u8 = 12;
 const RECEIPT: u8 = 13;
 const CANCELLED: u8 = 14;
@@ -101,8 +100,6 @@ pub enum ReplicationOp<'a> {
     Primary,
     /// A repair is complete: the replica has all earlier writes.
     Equal,
-    /// The replica set has all the data, so a receiver outside the replica set drops its copy.
-    Dismissed,
     /// The operation of this write batch has run.
     Receipt(Receipt<'a>),
     /// The operations of a call that have not run yet must never run.
@@ -136,7 +133,6 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
         ReplicationOp::Declined => DECLINED,
         ReplicationOp::Primary => PRIMARY,
         ReplicationOp::Equal => EQUAL,
-        ReplicationOp::Dismissed => DISMISSED,
         ReplicationOp::Receipt(_) => RECEIPT,
         ReplicationOp::Cancelled(_) => CANCELLED,
         ReplicationOp::Renamed(_) => RENAMED,
@@ -176,10 +172,7 @@ pub fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             *out = postcard::to_extend(&(as_of, forgotten, writes), std::mem::take(out))
                 .expect("encoding integers into a `Vec` cannot fail");
         }
-        ReplicationOp::Declined
-        | ReplicationOp::Primary
-        | ReplicationOp::Equal
-        | ReplicationOp::Dismissed => {}
+        ReplicationOp::Declined | ReplicationOp::Primary | ReplicationOp::Equal => {}
         ReplicationOp::Receipt(receipt) => put_receipt(out, receipt),
         ReplicationOp::Cancelled(call) => put_call(out, call),
         ReplicationOp::Renamed(rename) => put_rename(out, &rename),
@@ -364,7 +357,6 @@ fn read_item<'a>(reader: &mut Reader<'a>) -> Result<(Item<'a>, ItemSuffix), Deco
         DECLINED => ReplicationOp::Declined,
         PRIMARY => ReplicationOp::Primary,
         EQUAL => ReplicationOp::Equal,
-        DISMISSED => ReplicationOp::Dismissed,
         RECEIPT => {
             let id = WriteId { call: read_call(reader)?, index: reader.u16()? };
             ReplicationOp::Receipt(Receipt { id, reply: reader.bytes()? })
@@ -425,7 +417,6 @@ mod tests {
             ReplicationOp::Declined,
             ReplicationOp::Primary,
             ReplicationOp::Equal,
-            ReplicationOp::Dismissed,
         ]
         .map(|op| Item { slot, term, op })
         .to_vec()

@@ -12,6 +12,7 @@ use crate::config::{Config, keys, relations};
 
 /// The defaults of a service that differ from those of the program.
 const SERVICE_DEFAULTS: &str = r#"
+cluster.minority = "serve"
 cluster.on_stop = "leave"
 cluster.ring_grace = "5s"
 snapshot.enabled = false

@@ -139,10 +139,11 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "node.weight",
-        kind: Kind::Count { min: 1, max: 100, or: None },
+        kind: Kind::Count { min: 0, max: 100, or: None },
         default: "1",
         doc: "The node's share of the slots relative to the others.",
-        more: "Give a node with twice the memory twice the weight.",
+        more: "Give a node with twice the memory twice the weight. A node of weight 0 holds no \
+               slot, and only votes: it lets either of two other nodes fail.",
         put: |c, v| c.node.weight = Weight::new(v.count()).unwrap_or_default(),
         get: |c| Value::Count(c.node.weight.get().into()),
         ..BLANK
@@ -243,16 +244,15 @@ pub const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "cluster.minority",
-        kind: Kind::Choice(&["serve", "refuse"]),
-        default: "serve",
+        kind: Kind::Choice(&["refuse", "serve"]),
+        default: "refuse",
         change: Change::Reload,
         compared_as: Some(2),
-        doc: "The policy of a node that sees no majority of its cluster.",
-        more: "With `serve`, one of two nodes continues at once, and others once the rest is \
-               declared dead. Their writes are provisional. With `refuse` such a node is not \
-               ready, and answers CLUSTERDOWN to `PING` and to all commands on data. Use `refuse` \
-               only with three nodes or more: if one of two nodes crashes, the other has no \
-               majority.",
+        doc: "The policy of nodes that have no quorum.",
+        more: "With `refuse` they are not ready, and answer CLUSTERDOWN to `PING` and to all \
+               commands on data, until a quorum is back or an operator runs `chickadee form`. With \
+               `serve` they run `form` by themselves once the others are dead. A split can then \
+               grant a lock twice, and one side loses its writes.",
         put: |c, v| c.cluster.minority = chosen(&MINORITY, v),
         get: |c| word(&MINORITY, c.cluster.minority),
         ..BLANK

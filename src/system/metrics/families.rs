@@ -525,13 +525,9 @@ family! {
             "Times that all primary roles were dropped because others may have taken them."
             fences;
         }
-        Counter "chickadee_provisional_writes_dropped_total" {
-            "Writes that were acknowledged without a majority, and dropped after the split."
-            provisional_dropped;
-        }
-        Counter "chickadee_provisional_writes_carried_total" {
-            "Writes that were acknowledged without a majority, and repeated after the split."
-            provisional_carried;
+        Counter "chickadee_roster_changes_total" {
+            "Changes of the voters or of the holders of slots that this node has adopted."
+            roster_changes;
         }
         Gauge "chickadee_snapshot_last_success_timestamp_seconds" {
             "When the snapshot file was last written, in seconds since 1970."

@@ -36,6 +36,7 @@ impl Config {
     /// | `node.name` | `name` with a random suffix |
     /// | `node.data_dir` | a temporary folder, which the node removes when it stops |
     /// | `snapshot.enabled` | `false` |
+    /// | `cluster.minority` | `serve` |
     /// | `cluster.on_stop` | `leave` |
     /// | `cluster.ring_grace` | 5 seconds |
     /// | `memory.limit` | 64 MiB |
@@ -44,6 +45,9 @@ impl Config {
     /// | `gossip.listen`, `gossip.advertise` | a free port at the IP address of the peer port |
     ///
     /// An absent instance is not awaited, even if the others must evict keys to replace its copies.
+    ///
+    /// Instances without a quorum go on by themselves, because no operator would run `form`. Both
+    /// sides of a split can then grant the same lock, so locks need `cluster.minority = "refuse"`.
     ///
     /// Without variables, the node is a cluster of its own, which suits unit tests.
     ///

@@ -77,8 +77,8 @@ impl CopyTransfer {
                 TransferPurpose::Repair => link.transfers.acquire().await.ok(),
                 TransferPurpose::Sync(_) => None,
             };
-            have_arrived &=
-                link.health.is_waited_for() && self.transfer(link, slot, &key, purpose).await;
+            have_arrived &= self.context.view.load().roster.holds(link.node, slot)
+                && self.transfer(link, slot, &key, purpose).await;
         }
         have_arrived
     }

@@ -19,6 +19,7 @@ pub(crate) mod repair;
 pub(crate) mod snapshot;
 pub(crate) mod steps;
 mod sync;
+mod undelivered;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

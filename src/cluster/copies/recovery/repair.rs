@@ -111,10 +111,11 @@ enum RepairOutcome {
 /// before it can acknowledge a waiting write.
 pub(crate) async fn run(transfer: Arc<CopyTransfer>, stop: Stop) {
     tokio::select! {
-        biased;
-        () = run_rounds(&transfer, stop) => {}
-        () = transfer.finish_writes() => {}
-    }
+            biased;
+            () = run_rounds(&transfer, stop) => {}
+            () = transfer.finish_writes() => {}
+    () = transfer.finish_undelivered() => {}
+        }
 }
 
 async fn run_rounds(transfer: &Arc<CopyTransfer>, mut stop: Stop) {
@@ -154,11 +155,6 @@ impl CopyTransfer {
             if view.liveness(node) != Liveness::Alive || (!full && link.dirty_slots().is_empty()) {
                 continue;
             }
-            // An excluded peer is not compared, so the round is incomplete.
-            if link.health.exclusion.is_set() {
-                divergent = None;
-                continue;
-            }
             let slots = if full { SlotSet::full() } else { link.dirty_slots().dirty() };
             match self.repair_with(node, &slots).await {
                 Ok(more) => divergent = divergent.map(|so_far| so_far + more),
@@ -179,8 +175,7 @@ impl CopyTransfer {
         node: NodeId,
         slots: &SlotSet,
     ) -> Result<usize, CallError> {
-        let Some(link) = self.links.link(node).filter(|link| !link.health.exclusion.is_set())
-        else {
+        let Some(link) = self.links.link(node) else {
             return Ok(0);
         };
         let own = self.roles.own_report();
@@ -286,11 +281,11 @@ impl CopyTransfer {
         let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
         let own = header.copy.is_primary().then(|| header.copy.term())?;
-        let is_tie = theirs.counter == own.counter && !theirs.is_hollow();
+        let is_tie = theirs.counter == own.counter && theirs.is_known();
         if theirs < own && is_tie && !acts_too {
             header.copy.go_above(own, self.context.options.me);
             let write_batch = WriteBatch::of_primary(slot, header, ReplicationOp::Primary);
-            self.replicator.replicate_to_all(&shard, slot, &write_batch);
+            self.replicator.replicate_to_all(slot, &write_batch);
         } else if theirs < own {
             let write_batch = WriteBatch::of_primary(slot, header, ReplicationOp::Primary);
             self.replicator.replicate_to(link, OutgoingWriteBatch::unawaited(slot, &write_batch));
@@ -433,7 +428,7 @@ impl CopyTransfer {
     /// Sends all replicas a record or a floor that this primary learned from one of them.
     pub(super) fn forward_to_replicas(&self, shard: &Shard, slot: Slot, op: ReplicationOp<'_>) {
         let term = shard.header(slot).copy.term();
-        self.replicator.replicate_to_all(shard, slot, &WriteBatch::of(&Item { slot, term, op }));
+        self.replicator.replicate_to_all(slot, &WriteBatch::of(&Item { slot, term, op }));
     }
 
     /// Fetches records from `node` and merges them. If this node is the slot's primary, it forwards

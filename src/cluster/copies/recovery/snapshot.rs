@@ -19,8 +19,7 @@ use chickadee_command::key::dump::reseeded;
 use chickadee_peer::wire::snapshot::{DecodeError, Reader, put_record};
 
 use super::Recovery;
-use crate::failover::roles::restart::decision::clock_span;
-use crate::limits::WRITE_ARRIVAL_MAX;
+use crate::failover::roles::flush_log::arrived_by;
 
 /// The bytes of keys and values at which a piece is full. A whole part of a slot's table fits if
 /// its entries are small, and is encoded in well under a millisecond.
@@ -67,8 +66,8 @@ impl Recovery {
     /// Encodes the next entries of this node's copy of a slot, starting at the key hash `from`.
     /// Returns their number, and the hash at which to continue.
     ///
-    /// Appends nothing to `body` for a copy that is neither in sync nor kept
-    /// over a restart: the remains of an interrupted sync must not be mistaken for a recent copy.
+    /// Appends nothing to `body` for a copy that is neither in sync nor old:
+    /// the remains of an interrupted sync must not be mistaken for a recent copy.
     pub(crate) fn snapshot_piece(
         &self,
         slot: Slot,
@@ -78,8 +77,8 @@ impl Recovery {
         self.encode_piece(slot, from, body, false)
     }
 
-    /// Like [`Self::snapshot_piece`], for a file that only an operator reads. It has stale copies
-    /// too, because the first messages after a split make copies stale before the node yields.
+    /// Like [`Self::snapshot_piece`], for a file that only an operator reads. It has only the
+    /// old copies.
     pub(crate) fn set_aside_piece(
         &self,
         slot: Slot,
@@ -94,24 +93,18 @@ impl Recovery {
         slot: Slot,
         from: u64,
         body: &mut Vec<u8>,
-        includes_stale: bool,
+        is_for_operator: bool,
     ) -> (u64, Option<u64>) {
         let wall = self.context.clock.wall();
         let shard = self.context.store.lock(slot);
         let header = shard.header(slot);
         let floors: Vec<_> = header.floors().collect();
-        // A copy whose keys were all removed must win over an older snapshot of another node.
+        // The mark of the snapshot lists the empty slots.
         let is_empty = !header.has_entries() && floors.is_empty() && header.forgotten == 0;
-        let is_kept = self.roles.warm_restart().until() != 0 && header.copy.as_of() != 0;
-        // Peers must know that a slot was empty, unless it has only started so in a minority.
-        let is_hollow = header.copy.term().is_hollow() && self.roles.has_provisional_data();
-        let lists_empty = self.context.view.load().table.members.len() > 1 && !is_hollow;
-        if is_empty && !lists_empty && (header.copy.is_in_sync() || !is_kept)
-            || !(header.copy.is_in_sync() || is_kept || includes_stale && header.copy.is_stale())
-        {
+        if is_empty || !(header.copy.is_old() || header.copy.is_in_sync() && !is_for_operator) {
             return (0, None);
         }
-        let arrived = hlc::reading_at(wall).saturating_sub(clock_span(WRITE_ARRIVAL_MAX));
+        let arrived = arrived_by(hlc::reading_at(wall));
         body.put_u16_le(slot.get());
         body.put_u64_le(if header.copy.is_in_sync() { arrived } else { header.copy.as_of() });
         body.put_u8(u8::try_from(floors.len()).unwrap_or(u8::MAX));
@@ -119,7 +112,7 @@ impl Recovery {
             body.put_u8(db.map_or(u8::MAX, Db::get));
             body.put_slice(&version.to_bytes());
         }
-        if from == 0 && header.forgotten > 0 && !header.copy.term().is_hollow() {
+        if from == 0 && header.forgotten > 0 {
             put_record(body, watermark_record(&intent_table_key(slot), header.forgotten));
         }
         let mut entries = 0;
@@ -145,8 +138,7 @@ impl Recovery {
         if shard.header(slot).copy.is_in_sync() {
             return Ok(loaded);
         }
-        shard.header_mut(slot).copy.keep_from_before(as_of);
-        self.roles.warm_restart().note_restored();
+        shard.header_mut(slot).copy.keep_from_before(as_of.max(1));
         for _ in 0..reader.u8()? {
             let db = match reader.u8()? {
                 u8::MAX => None,

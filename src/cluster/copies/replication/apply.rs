@@ -82,6 +82,8 @@ impl Replication {
         let mut records = 0;
         let mut reader = Reader::new(batch);
         let wall = self.context.clock.wall();
+        let view = self.context.view.load();
+        let held = view.roster.slots_of(from);
         let mut decoded = ItemBuffer::new();
         let mut write_batches: SmallVec<[_; READ_AHEAD_MAX]> = SmallVec::new();
         while !reader.is_empty() {
@@ -107,7 +109,7 @@ impl Replication {
                     break;
                 }
                 let mut items = write_batch.items.iter();
-                self.apply(from, wall, write_batch, delivery, &mut |outcome| {
+                let mut record = |outcome| {
                     let merged = matches!(
                         outcome,
                         ApplyOutcome::InSync | ApplyOutcome::Gap | ApplyOutcome::OutOfSync
@@ -126,7 +128,14 @@ impl Replication {
                         outcomes.push(outcome);
                     }
                     count += 1;
-                });
+                };
+                let is_of_holder =
+                    write_batch.items.first().is_none_or(|it| held.contains(it.slot));
+                if is_of_holder || Rule::OnlyHoldersWrite.is_broken() {
+                    self.apply(from, wall, write_batch, delivery, &mut record);
+                } else {
+                    write_batch.items.iter().for_each(|_| record(ApplyOutcome::Refused));
+                }
             }
         }
         self.context.metrics.store.writes_replica.increment(records);
@@ -151,8 +160,8 @@ impl Replication {
         self.shed_replicas(items);
         let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
-        if self.roles.is_defeated() {
-            return all(ApplyOutcome::OutOfSync);
+        if !self.roles.gate.is_open() && !Rule::OnlyHoldersWrite.is_broken() {
+            return all(ApplyOutcome::Refused);
         }
         if item.term < header.copy.lowest_accepted() {
             let term = header.copy.lowest_accepted();
@@ -162,33 +171,30 @@ impl Replication {
             let primary = if primary { Some(self.context.own_hint(term)) } else { others() };
             return all(ApplyOutcome::Deposed { term, primary });
         }
-        if !header.copy.is_in_sync() && !self.is_wanted(slot)
+        if !header.copy.is_in_sync() && !self.roles.syncs().is_in_progress(slot)
             || !delivery.admits(&header.copy, item, number)
         {
             return all(ApplyOutcome::Unwanted);
         }
         // In a tie, two nodes took the primary role under the same term counter. The node tag in
-        // the term breaks the tie, but only on a write. The notices `Primary`, `Equal` and
-        // `Dismissed` must not break it, because a notice may arrive late, from a node that was cut
+        // the term breaks the tie, but only on a write. The notices `Primary` and `Equal`
+        // must not break it, because a notice may arrive late, from a node that was cut
         // off and has fenced itself since.
         let is_tie =
             item.term.counter == header.copy.term().counter && item.term > header.copy.term();
-        let is_write = !matches!(
-            item.op,
-            ReplicationOp::Primary | ReplicationOp::Equal | ReplicationOp::Dismissed
-        );
+        let is_write = !matches!(item.op, ReplicationOp::Primary | ReplicationOp::Equal);
         if is_tie && !is_write {
             let is_in_sync = header.copy.is_in_sync();
             return all(if is_in_sync { ApplyOutcome::InSync } else { ApplyOutcome::OutOfSync });
         }
-        // `Synced`, `Primary`, `Equal` and `Dismissed` may end a sync or a repair, which has
+        // `Synced`, `Primary` and `Equal` may end a sync or a repair, which has
         // supplied any missing writes. So they never report a gap.
         let is_repaired = !is_write || matches!(item.op, ReplicationOp::Synced { .. });
         // The primary numbers the writes of a slot. A write carries its own number, and a notice
         // carries the number of the last write.
         let before = number.map(|number| number.wrapping_sub(u32::from(!is_repaired)));
         let previous = header.copy.term();
-        let lost = header.copy.follow(item.term, Some(from), before);
+        let lost = header.copy.follow(item.term, Some(from));
         debug_assert!(header.copy.term() >= previous, "terms only grow");
         let is_next = before.is_none_or(|before| header.copy.has_had(before));
         let has_gap = number.is_some_and(|number| header.copy.note_write(number)) && !is_repaired;
@@ -294,14 +300,6 @@ impl Replication {
         }
     }
 
-    /// Returns whether this node should hold the slot, or is syncing it. A custodian that has
-    /// declined custody should not hold the slot.
-    fn is_wanted(&self, slot: Slot) -> bool {
-        let view = self.context.view.load();
-        let is_declined = view.has_custody(slot) && self.roles.declines_custody(&view, view.me);
-        view.target.holds(view.me, slot) && !is_declined || self.roles.syncs().is_in_progress(slot)
-    }
-
     /// Applies the write or notice of one item. Returns an outcome only if it was not fully
     /// applied: a newer version exists, or the base version or some parts are missing.
     fn apply_op(
@@ -346,7 +344,8 @@ impl Replication {
                 shard.set_floor(slot, db, version);
             }
             ReplicationOp::Synced { as_of, forgotten, .. }
-                if self.roles.syncs().is_in_progress(slot) =>
+                if self.roles.syncs().is_in_progress(slot)
+                    && self.context.view.load().roster.holds(self.context.options.me, slot) =>
             {
                 let header = shard.header_mut(slot);
                 header.forget(forgotten);
@@ -361,8 +360,6 @@ impl Replication {
                     self.roles.reports().changed();
                 }
             }
-            ReplicationOp::Dismissed if self.is_wanted(slot) => {}
-            ReplicationOp::Dismissed => self.roles.drop_copy(shard, slot),
             ReplicationOp::Receipt(_) if Rule::Receipts.is_broken() => {}
             ReplicationOp::Receipt(receipt) => self.store_receipt(shard, receipt),
             ReplicationOp::Cancelled(call) => {

@@ -51,18 +51,17 @@ impl ChunkWaiters {
 
 impl Replication {
     /// Handles a write whose replica has only parts of the changed values. An in-sync replica may
-    /// become the next primary, so the write waits for the transfer. It stops waiting for this
-    /// replica instead if the replica is not known to be in sync, or if `acks` also counts copies
-    /// that are out of sync. If the queue is full, the write is not queued and gets no
-    /// acknowledgement from this replica. Unless other replicas provide enough, it times out with
-    /// an unknown outcome.
+    /// become the next primary, so the write waits for the transfer. If the replica is not
+    /// known to be in sync, it is asked whether it is. If the queue is full, the write times out with an
+    /// unknown outcome.
     pub(super) fn await_parts(&self, link: &Arc<Link>, items: &[Item<'_>], acks: Arc<AckCounter>) {
-        let counts = |it: &&Item<'_>| {
-            !acks.accepts_any_copy() && self.roles.reports().is_in_sync(link.node, it.slot)
-        };
-        let Some(&Item { slot, term, .. }) = items.first().filter(counts) else {
+        let Some(&Item { slot, term, .. }) = items.first().filter(|_| !acks.accepts_any_copy())
+        else {
             return acks.give_up_one();
         };
+        if !self.roles.reports().is_in_sync(link.node, slot) {
+            return link.note_undelivered(acks);
+        }
         let keys = items.iter().filter_map(|item| match item.op {
             ReplicationOp::Part(part) => Some(part.record.key.to_vec()),
             ReplicationOp::Changed(change) => Some(change.key.to_vec()),

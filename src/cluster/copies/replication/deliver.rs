@@ -16,9 +16,9 @@ use chickadee_peer::{CallClass, CallError};
 use chickadee_store::{EntryRef, Shard};
 use chickadee_system::runtime::tasks::{self, lock};
 
-use super::followers::forget_follower;
 use super::queue::queue_for;
 use super::{Replication, Replicator};
+use crate::copies::replication::queue::queue;
 use crate::limits::REPLICATION_TIMEOUT;
 use crate::peers::link::handle::LinkHandle;
 use crate::peers::link::quorum::UnappliedWriteBatch;
@@ -40,16 +40,10 @@ impl Replicator {
         self.drive(to_drive);
     }
 
-    /// Sends a write batch to all replicas and followers of a slot. Called under the slot's shard
-    /// lock.
-    pub(crate) fn replicate_to_all(
-        self: &Arc<Self>,
-        shard: &Shard,
-        slot: Slot,
-        write_batch: &WriteBatch,
-    ) {
+    /// Sends a write batch to all other holders of a slot. Called under the slot's shard lock.
+    pub(crate) fn replicate_to_all(self: &Arc<Self>, slot: Slot, write_batch: &WriteBatch) {
         let mut to_drive = ToDrive::new();
-        self.replication.queue(&self.context.view(), shard, slot, write_batch, &mut to_drive);
+        queue(&self.context.view(), slot, write_batch, &mut to_drive);
         self.drive(to_drive);
     }
 
@@ -121,9 +115,7 @@ impl Replicator {
         let started = self.context.clock.now();
         let mut pause = Duration::from_millis(5);
         let mut short = self.replication.shorten(link, message);
-        // The terms of one side of a split must not depose the primaries of the other.
-        let is_across_split = || link.health.exclusion.is_set() || self.roles.is_defeated();
-        while !is_across_split() {
+        loop {
             let request = short.as_ref().map_or(&message.batch.request, |it| &it.bytes);
             let peers = &self.calls.peers;
             let answer = peers
@@ -135,11 +127,6 @@ impl Replicator {
                 self.roles.note_answer(link.node, &answer);
             }
             match answer.as_deref().map(Response::decode) {
-                Ok(Some(Response::Excluded(notice))) => {
-                    self.roles.handle_exclusion(link.node, &notice);
-                    break;
-                }
-                Ok(_) if is_across_split() => break,
                 Ok(Some(Response::Replicated(outcomes))) => {
                     let took = self.context.clock.now().saturating_since(started);
                     link.waits.record(took, message.batch.request.len());
@@ -155,9 +142,7 @@ impl Replicator {
                     log::warn!(node = %link.node, "peer did not understand a replication batch");
                     break;
                 }
-                Err(CallError::Lost | CallError::Unreachable(_)) if is_paused() => {
-                    link.set_unreachable();
-                }
+                Err(CallError::Lost | CallError::Unreachable(_)) if is_paused() => break,
                 Err(_) => {}
             }
             let left = (started + REPLICATION_TIMEOUT).saturating_since(self.context.clock.now());
@@ -186,6 +171,9 @@ impl Replicator {
         let items = message.batch.items();
         if !outcomes.is_empty() {
             self.replication.note_outcomes(link, message.dirty_changes, items, outcomes);
+            if outcomes.contains(&ApplyOutcome::Refused) {
+                self.roles.request_round();
+            }
         }
         let (count, lacking) = link.end(message, Some(outcomes));
         if outcomes.is_empty() {
@@ -228,7 +216,7 @@ impl Replicator {
             else {
                 // A repair will send the value.
                 link.set_dirty(slot);
-                acks.inspect(|acks| acks.give_up_one());
+                acks.inspect(|acks| link.note_undelivered(Arc::clone(acks)));
                 continue;
             };
             write_batch.make_standalone(room);
@@ -310,7 +298,8 @@ impl Replication {
                     self.roles.deposed(item.slot, *term, *primary);
                 }
                 ApplyOutcome::Partial => link.set_dirty(item.slot),
-                ApplyOutcome::Unwanted => forget_follower(&self.context.store, node, item.slot),
+                ApplyOutcome::Unwanted => {}
+                ApplyOutcome::Refused => metrics.replicated_missed.increment(1),
                 ApplyOutcome::MissingBase => metrics.replicated_lacking.increment(1),
                 ApplyOutcome::Gap if !link.dirty_slots().contains(item.slot) => {
                     // The gap is expected if this node has recorded a missed write or a repair

@@ -61,7 +61,6 @@ impl Replication {
         }) && links.values().all(|link| !self.is_behind(&view, link))
             && self.roles.syncs().in_progress().is_empty()
             && self.are_all_in_sync(&view)
-            && !self.roles.provisional.is_open()
     }
 
     /// Waits until the replicas have all of this node's writes so far. Returns `false` if a replica
@@ -82,20 +81,6 @@ impl Replication {
             }
         }
         true
-    }
-
-    /// Returns whether a responsive peer lacks writes to copies that it takes for in sync. Only
-    /// slots whose primary is this node count.
-    pub(crate) fn has_stale_replicas(&self) -> bool {
-        let view = self.context.view();
-        let primary = self.roles.own_report().primary;
-        let links = self.links.by_node.load();
-        links.values().filter(|link| self.links.is_answering(&view, link.node)).any(|link| {
-            let copies = self.roles.reports().last_in_sync(link.node).intersection(&primary);
-            let missed = link.dirty_slots().all().intersection(&copies);
-            // A repair ends while its records are still queued.
-            !missed.is_empty() || !copies.is_empty() && link.queued_bytes() > 0
-        })
     }
 
     /// Returns whether a peer missed a write to a slot that it holds or should hold. Only slots

@@ -86,10 +86,9 @@ impl Replication {
     /// handover, or make writes wait for a copy that they otherwise do not wait for.
     fn leasable_slots(&self, view: &View, link: &Link) -> SlotSet {
         let copies = view.table.facts.replicas;
-        let has_followers = view.peers().any(|node| view.placement.index_of(node).is_none());
         if self.context.options.acks.needed(copies) < copies
             || view.phase != Phase::Active
-            || has_followers
+            || view.has_surplus_holders()
         {
             return SlotSet::new();
         }
@@ -147,11 +146,12 @@ impl Replication {
     /// Holds the reply to a write if its slot is leased, and returns whether it is. Called under
     /// the slot's shard lock.
     #[inline]
-    pub(super) fn hold_for_leases(&self, slot: Slot, acks: &Arc<AckCounter>) -> bool {
+    pub(super) fn hold_for_leases(&self, view: &View, slot: Slot, acks: &Arc<AckCounter>) -> bool {
         if let Some(leased) = self.leased_slot(slot)
             && let Some(end) = self.pending_end(&leased.end)
         {
-            acks.hold_until(self.context.clock.timer(end));
+            let is_struck = view.replica_set(slot).any(|placed| !placed.holds(slot));
+            acks.hold_until(self.context.clock.timer(end), is_struck);
             *lock(&leased.last_write) = Some(Arc::clone(acks));
             return true;
         }
@@ -203,8 +203,11 @@ impl Replication {
     }
 
     fn has_leased_dirty_slot(&self, link: &Link) -> bool {
-        let mut dirty = link.dirty_slots().lacking();
-        dirty.intersect_with(self.context.view.load().placement.slots_of(link.node));
+        let view = self.context.view.load();
+        let mut dirty = SlotSet::full();
+        dirty.subtract(view.roster.slots_of(link.node));
+        dirty.union_with(&link.dirty_slots().lacking());
+        dirty.intersect_with(view.placement.slots_of(link.node));
         dirty.iter().any(|slot| self.is_leased(slot))
     }
 

@@ -16,7 +16,6 @@
 //! - `linger`: sends writes for which no reply waits together with later ones.
 //! - `chunk_waiters`: writes that wait until a replica has all parts of a large value.
 //! - `receipts`: the records by which a primary knows whether a write has run.
-//! - `followers`: copies outside the replica set.
 //! - `leases`: lets replicas serve reads, and holds the writes that they could miss.
 //! - `lag`: finds the writes that a peer missed.
 
@@ -25,11 +24,10 @@ pub(crate) mod apply;
 pub(crate) mod chunk_waiters;
 pub(crate) mod compression;
 mod deliver;
-pub(crate) mod followers;
 mod lag;
 mod leases;
 mod linger;
-mod queue;
+pub(crate) mod queue;
 pub(crate) mod receipts;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -101,13 +99,11 @@ impl Replication {
         self.gaps.load(Ordering::Relaxed)
     }
 
-    /// Returns whether another copy of a slot is away or still catching up, or may be on another
-    /// side of a split.
+    /// Returns whether another copy of a slot is away or still catching up.
     #[inline]
     pub(crate) fn has_absent_copy(&self, view: &View, slot: Slot) -> bool {
-        self.roles.provisional.is_open()
-            || view.table.members.len() > 1
-                && view.replica_set(slot).any(|it| it.node != view.me && !it.is_serving_peer())
+        view.table.members.len() > 1
+            && view.replica_set(slot).any(|it| it.node != view.me && !it.is_serving_peer())
     }
 }
 

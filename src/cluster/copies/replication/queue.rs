@@ -1,13 +1,13 @@
-//! Queues a slot's changes for its replicas, under the lock of the slot's shard.
+//! Queues a slot's changes for its other holders, under the lock of the slot's shard.
 
 use std::sync::Arc;
 
 use chickadee_base::resp::errors;
-use chickadee_base::types::Slot;
+use chickadee_base::types::{Phase, Slot};
 use chickadee_peer::limits::BUSY_WAIT_MAX;
-use chickadee_peer::wire::replication;
+use chickadee_peer::wire::replication::{self, ReplicationOp};
 use chickadee_store::Shard;
-use chickadee_system::config::AcksShortfall;
+use chickadee_system::config::{Acks, AcksShortfall};
 
 use super::Replication;
 use crate::fault_injection::Rule;
@@ -15,7 +15,7 @@ use crate::peers::link::handle::LinkHandle;
 use crate::peers::link::quorum::{AckCounter, PendingWrite};
 use crate::peers::link::write_batch::WriteBatch;
 use crate::peers::link::{Link, OutgoingWriteBatch, ToDrive};
-use crate::view::View;
+use crate::view::{Placed, View};
 
 impl Replication {
     /// Returns the error that refuses a write before execution, if too few copies are available and
@@ -26,113 +26,103 @@ impl Replication {
         }
         let view = self.context.view.load();
         let needed = usize::from(self.context.options.acks.needed(view.table.facts.replicas));
-        let replicas = view
-            .links(slot)
-            .filter(|link| {
-                link.health.is_waited_for() && self.roles.reports().is_in_sync(link.node, slot)
-            })
-            .count();
+        let may_answer = |(placed, link): &(&Placed, &Arc<Link>)| {
+            let has_exited =
+                link.health.is_unresponsive() && view.phase_of(placed.node) != Some(Phase::Active);
+            !link.health.is_gone()
+                && !has_exited
+                && self.roles.reports().is_in_sync(link.node, slot)
+        };
+        let replicas = view.holders(slot).filter(may_answer).count();
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
     }
 
-    /// Queues a write's changes for every replica and follower of the slot. Returns the pending
-    /// write if the client must wait for acknowledgements.
+    /// Queues a write's changes for every other holder of the slot. Returns the pending write if the
+    /// client must wait for acknowledgements. Called under the slot's shard lock, with a view that was
+    /// loaded under it.
     pub(crate) fn queue_write(
         &self,
         view: &View,
-        shard: &Shard,
         slot: Slot,
         items: &WriteBatch,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        self.queue_awaited(view, slot, items, false, to_drive)
+    }
+
+    /// `awaits_repair` says whether the holders must have all earlier writes too.
+    #[inline]
+    fn queue_awaited(
+        &self,
+        view: &View,
+        slot: Slot,
+        items: &WriteBatch,
+        awaits_repair: bool,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
         if Rule::Groups.is_broken() {
             for item in
                 replication::items(items.items()).take(items.count.saturating_sub(1)).flatten()
             {
-                self.queue(view, shard, slot, &WriteBatch::of(&item), to_drive);
+                queue(view, slot, &WriteBatch::of(&item), to_drive);
             }
         }
-        let needed = self.context.options.acks.needed(view.table.facts.replicas) - 1;
+        let options = &self.context.options;
+        let needed = options.acks.needed(view.table.facts.replicas) - 1;
+        let holders = view.holders(slot).count();
         // In a single-node cluster there is nothing to send, and nothing to wait for.
-        let is_lone = view.table.members.len() == 1 && items.is_empty();
-        if is_lone && self.context.options.acks_shortfall == AcksShortfall::Accept {
+        let is_lone = holders == 0 && (view.table.members.len() == 1 || needed == 0);
+        if is_lone && (needed == 0 || options.acks_shortfall == AcksShortfall::Accept) {
             self.context.metrics.cluster.shortfalls.increment(u64::from(needed > 0));
             return None;
         }
-        if needed == 0 || Rule::Acks.is_broken() {
-            self.queue(view, shard, slot, items, to_drive);
+        if options.acks == Acks::One || Rule::Acks.is_broken() {
+            queue(view, slot, items, to_drive);
             return None;
         }
-        let count = |nodes: usize| u8::try_from(nodes).unwrap_or(u8::MAX);
-        let mut followers = Vec::new();
-        if !shard.header(slot).followers.is_empty() {
-            followers.extend(self.followers(view, shard, slot));
+        let acks =
+            AckCounter::of_write(Some(slot), needed, u8::try_from(holders).unwrap_or(u8::MAX));
+        if awaits_repair {
+            acks.await_repair();
         }
-        let replicas = view.links(slot).count();
-        let waiting = replicas + usize::from(!followers.is_empty());
-        let acks = AckCounter::new(needed, count(waiting));
-        // If a split can leave all acknowledging copies in a minority, the majority needs the write
-        // too.
-        if usize::from(needed + 1) * 2 <= view.placement.members().len()
-            && replicas > usize::from(needed)
-            && !Rule::MinorityOfCopies.is_broken()
-        {
-            acks.await_all_replicas();
-        }
-        let is_leased = self.hold_for_leases(slot, &acks);
-        let outgoing = OutgoingWriteBatch { slot, write_batch: items, acks: Some(&acks) };
-        queue_for_replicas(view, outgoing, to_drive);
-        if !followers.is_empty() {
-            let acks = Some(&acks.for_followers(count(followers.len())));
-            for link in &followers {
-                queue_for(link, OutgoingWriteBatch { acks, ..outgoing }, to_drive);
-            }
-        }
-        // The delivery gives up on a silent replica, so only a busy one uses this time.
+        let is_leased = self.hold_for_leases(view, slot, &acks);
+        queue_for_holders(
+            view,
+            OutgoingWriteBatch { slot, write_batch: items, acks: Some(&acks) },
+            to_drive,
+        );
+        // A silent holder is struck much earlier, so only a busy one uses this time.
         let timeout = self.context.op_timeout_for(items.max_bytes()) + BUSY_WAIT_MAX;
         Some(PendingWrite::new(acks, timeout).with_lease(is_leased))
     }
 
     /// Returns the wait of a write that changed nothing, such as a refused `SET NX`. Its reply may
-    /// rest on a write that a replica lacks, and is then acknowledged as an empty write batch
-    /// behind that write. Called under the slot's shard lock.
+    /// rest on a write that a holder lacks, and is then acknowledged as a notice
+    /// behind that write or its repair. Called under the slot's shard lock.
     pub(crate) fn confirm_unchanged(
         &self,
         shard: &Shard,
         slot: Slot,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
-        self.roles.note_void_write();
         let view = self.context.view.load();
         let is_needed = view.links(slot).any(|link| link.is_unconfirmed(slot))
             && shard.header(slot).copy.is_primary()
-            && self.context.options.acks.needed(view.table.facts.replicas) > 1;
-        is_needed.then(|| self.queue_write(&view, shard, slot, &WriteBatch::default(), to_drive))?
-    }
-
-    /// Queues a write batch for the slot's replicas and followers, without waiting for their
-    /// answers. Called under the slot's shard lock.
-    pub(crate) fn queue(
-        &self,
-        view: &View,
-        shard: &Shard,
-        slot: Slot,
-        write_batch: &WriteBatch,
-        to_drive: &mut ToDrive,
-    ) {
-        let outgoing = OutgoingWriteBatch::unawaited(slot, write_batch);
-        queue_for_replicas(view, outgoing, to_drive);
-        for link in self.followers(view, shard, slot) {
-            queue_for(&link, outgoing, to_drive);
-        }
+            && self.context.options.acks != Acks::One;
+        let notice = || WriteBatch::of_primary(slot, shard.header(slot), ReplicationOp::Primary);
+        is_needed.then(|| self.queue_awaited(&view, slot, &notice(), true, to_drive))?
     }
 }
 
-fn queue_for_replicas(view: &View, outgoing: OutgoingWriteBatch<'_>, to_drive: &mut ToDrive) {
-    for placed in view.replica_set(outgoing.slot) {
-        if let Some(link) = &placed.link
-            && let Some(index) = link.push(outgoing)
-        {
+/// Queues a write batch for the slot's other holders, without waiting for their answers. Called
+/// under the slot's shard lock.
+pub(crate) fn queue(view: &View, slot: Slot, write_batch: &WriteBatch, to_drive: &mut ToDrive) {
+    queue_for_holders(view, OutgoingWriteBatch::unawaited(slot, write_batch), to_drive);
+}
+
+fn queue_for_holders(view: &View, outgoing: OutgoingWriteBatch<'_>, to_drive: &mut ToDrive) {
+    for (placed, link) in view.holders(outgoing.slot) {
+        if let Some(index) = link.push(outgoing) {
             to_drive.push((placed.handles.own(link), index));
         }
     }
@@ -146,16 +136,6 @@ pub(super) fn queue_for(
 ) {
     if let Some(index) = link.push(outgoing) {
         to_drive.push((LinkHandle::new(link), index));
-    }
-}
-
-impl Replication {
-    /// Returns the links to the slot's followers. The slot's header may still list a node that has
-    /// since entered the replica set; such a node is left out.
-    fn followers(&self, view: &View, shard: &Shard, slot: Slot) -> impl Iterator<Item = Arc<Link>> {
-        let all = shard.header(slot).followers.iter().copied();
-        all.filter(move |node| !view.placement.holds(*node, slot))
-            .filter_map(|it| self.links.link(it))
     }
 }
 

@@ -88,7 +88,7 @@ impl Replication {
         let mut write_batch = WriteBatch::of(&Item { slot, term: copy.term(), op });
         // The number shows a replica that it lacks a write on which the reply depends.
         write_batch.end(copy.count_write());
-        let awaited = self.queue_write(&view, shard, slot, &write_batch, to_drive);
+        let awaited = self.queue_write(&view, slot, &write_batch, to_drive);
         // A read must not fail for lack of replicas.
         awaited.filter(|_| self.context.options.acks_shortfall == AcksShortfall::Accept)
     }

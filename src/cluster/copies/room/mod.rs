@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chickadee_base::types::{NodeId, Quorum};
+use chickadee_base::types::NodeId;
 use chickadee_peer::wire::message::{Request, Response};
 use chickadee_peer::wire::sizes::{CopySize, CopySizes};
 use chickadee_system::config::AcksShortfall;
@@ -70,7 +70,7 @@ impl RoomSurveyor {
                 .filter_map(|it| limit(it.identity.node))
                 .collect(),
             copies_needed: copies_needed.into(),
-            has_quorum: self.roles.quorum() != Quorum::Lost,
+            has_quorum: !self.roles.lacks_quorum(),
             view,
         }
     }

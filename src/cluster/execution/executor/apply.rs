@@ -21,6 +21,7 @@ use chickadee_store::{EntryRef, Shard, Store};
 
 use super::SlotExecutor;
 use crate::copies::replication::abridge::Provenance;
+use crate::copies::replication::queue::queue;
 use crate::execution::locks::intent_table;
 use crate::execution::locks::table::Access;
 use crate::execution::primary::keyspace::SlotKeyspace;
@@ -241,7 +242,7 @@ impl SlotExecutor {
             provenance.mark(&view, slot, &mut write_batch);
         }
         self.context.metrics.store.writes_client.increment(u64::from(writes.is_some()));
-        self.replication.queue_write(&view, shard, slot, &write_batch, to_drive)
+        self.replication.queue_write(&view, slot, &write_batch, to_drive)
     }
 
     /// Stores an intent table from which a record was removed. Nothing waits for the replicas.
@@ -262,7 +263,7 @@ impl SlotExecutor {
             intent_keys(&intent_table::records(intent_table)),
         );
         let Some(write_batch) = keyspace.end() else { return };
-        self.replication.queue(&view, shard, slot, &write_batch, to_drive);
+        queue(&view, slot, &write_batch, to_drive);
     }
 
     /// Stores `record` in the intent table. `writes` is its decoded intent, whose keys must be
@@ -307,7 +308,7 @@ impl SlotExecutor {
         write_intent_table(&mut keyspace, Some(&encode_indexed(&records, keys())), keys());
         let mut write_batch = keyspace.end_with(receipt)?;
         Provenance::Request(record.id, &writes).mark(&view, slot, &mut write_batch);
-        self.replication.queue_write(&view, shard, slot, &write_batch, to_drive)
+        self.replication.queue_write(&view, slot, &write_batch, to_drive)
     }
 
     /// Returns a keyspace for about `bytes` of writes that are replicated and cannot be refused.

@@ -36,9 +36,7 @@ impl SlotExecutor {
         }
         let view = self.context.view.load();
         let may_lack_copies = self.context.options.acks_shortfall == AcksShortfall::Error
-            && view
-                .links(slot)
-                .any(|link| link.health.is_waited_for() && link.dirty_slots().contains(slot));
+            && view.links(slot).any(|link| link.dirty_slots().contains(slot));
         if reply.is_some() && may_lack_copies {
             return Err(SlotResponse::Busy);
         }
@@ -57,8 +55,8 @@ impl SlotExecutor {
         }
         keyspace.add_cancellation(id.call);
         let write_batch = keyspace.end();
-        let awaited = write_batch
-            .and_then(|it| self.replication.queue_write(&view, shard, slot, &it, to_drive));
+        let awaited =
+            write_batch.and_then(|it| self.replication.queue_write(&view, slot, &it, to_drive));
         Ok((SlotResponse::Receipt { reply, horizon }, awaited))
     }
 }

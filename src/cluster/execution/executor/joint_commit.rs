@@ -118,7 +118,7 @@ impl SlotExecutor {
             let mut shards = LockedShards::of(&self.context.store, slots.clone());
             let is_only_copy = |slot| {
                 let header = shards.shard(slot).header(slot);
-                header.copy.is_primary() && header.followers.is_empty()
+                header.copy.is_primary() && self.context.view.load().links(slot).next().is_none()
             };
             // A node that joins from here on can copy these slots only after the writes.
             if slots.all(is_only_copy) && self.is_alone() && is_valid(&mut shards, &writes) {

@@ -7,12 +7,10 @@
 //! - `participant`, `grant`: the primary's half of a transaction.
 //! - `joint_run`, `joint_commit`: programs without key locks or intents, in a cluster of one node.
 //! - `inquiry`: tells whether an unanswered write has run.
-//! - `carry_over`: repeats the writes of a side that has lost a split.
 //! - `queue`: the requests that wait for key locks.
 
 mod apply;
 pub(crate) mod bundle;
-mod carry_over;
 mod estimate;
 mod grant;
 mod inquiry;

@@ -44,9 +44,6 @@ impl KeyLocks {
             .map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.context.options.op_timeout)
             || lock(&self.unacknowledged.0).contains(&slot);
-        may_have_missed
-            && lagging.any(|link| {
-                link.health.is_waited_for() && self.roles.reports().is_in_sync(link.node, slot)
-            })
+        may_have_missed && lagging.any(|link| self.roles.reports().is_in_sync(link.node, slot))
     }
 }

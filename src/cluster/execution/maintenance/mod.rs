@@ -1,5 +1,5 @@
-//! Periodic maintenance of the store: removes expired entries, old tombstones, and followers that
-//! no longer need a slot's writes, and updates the gauges that are derived from slot headers.
+//! Periodic maintenance of the store: removes expired entries and old tombstones, and updates the
+//! gauges that are derived from slot headers.
 //!
 //! # Tombstones
 //!
@@ -22,7 +22,6 @@
 //! whose last field has expired is deleted like any key, but leaves no tombstone in a cluster of
 //! one member.
 
-pub(crate) mod carry_over;
 mod field_expiry;
 
 use std::sync::Arc;
@@ -44,7 +43,6 @@ use crate::execution::transaction::Transactor;
 use crate::failover::ownership::Ownership;
 use crate::failover::roles::Roles;
 use crate::limits::{TOMBSTONE_AGE_MIN, TOMBSTONE_SETTLED};
-use crate::peers::peer_calls::PeerCalls;
 use crate::status::StatusReporter;
 use crate::status::gauges::update_store_gauges;
 
@@ -73,7 +71,6 @@ pub(crate) struct Maintenance {
     pub(crate) context: Arc<NodeContext>,
     pub(crate) observers: Arc<Observers>,
     pub(crate) roles: Arc<Roles>,
-    pub(crate) calls: Arc<PeerCalls>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) evictor: Arc<Evictor>,
     pub(crate) ownership: Arc<Ownership>,
@@ -87,7 +84,6 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
     let mut sweeps = 0u32;
     let mut shown = None;
     let mut walk = (0, 0);
-    let mut last_view = maintenance.context.view();
     while stop.sleep(beat::pause(SWEEP_INTERVAL)).await {
         if maintenance.ownership.clocks.is_set() {
             maintenance.sweep().await;
@@ -106,12 +102,7 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
             maintenance.replication.retained.expire();
             maintenance.observers.events.count_withheld_events(&maintenance.context.metrics);
             let view = maintenance.context.view();
-            // Followers come and go only while slots move or the members change.
-            if !maintenance.ownership.is_quiet() || !Arc::ptr_eq(&view, &last_view) {
-                maintenance.replication.forget_done_followers();
-            }
             maintenance.roles.stats.prune(&view);
-            last_view = view;
             update_store_gauges(
                 &maintenance.context.store,
                 &maintenance.context.clock,

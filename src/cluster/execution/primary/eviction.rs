@@ -17,6 +17,7 @@ use chickadee_store::{EntryRef, EvictionSink, Pins, Remains, RemovedEntry, Shard
 
 use super::{Evictor, Primary};
 use crate::context::ClusterOptions;
+use crate::copies::replication::queue::queue;
 use crate::events::observers::Observers;
 use crate::peers::link::ToDrive;
 use crate::peers::link::write_batch::WriteBatch;
@@ -61,8 +62,7 @@ impl EvictionSink for Notifier<'_> {
             events.note(Event::Evicted, gone.key);
         }
         waits.key_removed(gone.key);
-        let has_replicas = || self.primary.context.view.load().links(gone.slot).next().is_some();
-        if !gone.header.followers.is_empty() || has_replicas() {
+        if self.primary.context.view.load().links(gone.slot).next().is_some() {
             let op = ReplicationOp::Evicted { key: gone.key, version: gone.version };
             let item = Item { slot: gone.slot, term: gone.header.copy.term(), op };
             self.notices.push((gone.slot, WriteBatch::of(&item)));
@@ -70,7 +70,7 @@ impl EvictionSink for Notifier<'_> {
         Remains::Nothing
     }
 
-    fn flush(&mut self, shard: &Shard) {
+    fn flush(&mut self, _locked: &Shard) {
         let count = std::mem::take(&mut self.count);
         if count == 0 {
             return;
@@ -78,7 +78,7 @@ impl EvictionSink for Notifier<'_> {
         self.primary.context.metrics.store.evicted_memory.increment(count);
         let view = self.primary.context.view.load();
         for (slot, write_batch) in self.notices.drain(..) {
-            self.primary.replication.queue(&view, shard, slot, &write_batch, self.to_drive);
+            queue(&view, slot, &write_batch, self.to_drive);
         }
     }
 }

@@ -253,7 +253,7 @@ impl Primary {
         if let Some(receipt) = &operation.context.receipt {
             Provenance::Arguments(receipt.id, &operation.slot_op.args).mark(view, slot, items);
         }
-        self.replication.queue_write(view, shard, slot, items, to_drive).into()
+        self.replication.queue_write(view, slot, items, to_drive).into()
     }
 
     /// Returns why this node cannot execute an operation now, if it cannot.

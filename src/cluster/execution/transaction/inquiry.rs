@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Instant, Key, Quorum, Slot, WriteId};
+use chickadee_base::types::{Instant, Key, Slot, WriteId};
 use chickadee_peer::wire::transaction::{Inquiry, SlotRequest, SlotResponse, TransactionId};
 
 use super::Transactor;
@@ -114,7 +114,7 @@ impl Transactor {
         // another.
         let is_cut_off = || {
             let (tally, age) = self.roles.tally();
-            tally.quorum == Quorum::Lost && age >= self.context.options.op_timeout
+            tally.is_lost && age >= self.context.options.op_timeout
         };
         while clock.now() < deadline && !is_cut_off() {
             let request = SlotRequest::Inquire(Inquiry { id, age: age(), keys: keys.clone() });

@@ -284,10 +284,8 @@ impl<'c> Messenger<'c> {
             SlotResponse::NotPrimary(Some(hint)) if hint.node != node => {
                 self.transactor.roles.hints().set(slot, hint.node, hint.term);
                 // The named node is asked next even if it seems unresponsive, but not if it is
-                // gone or excluded.
-                if self.transactor.context.view().liveness(hint.node) != Liveness::Gone
-                    && !self.transactor.links.is_excluded(hint.node)
-                {
+                // gone.
+                if self.transactor.context.view().liveness(hint.node) != Liveness::Gone {
                     self.redirects.insert(slot, hint.node);
                 }
             }

@@ -45,7 +45,8 @@ impl Reconciler {
     pub(crate) async fn agreement(&self) -> Agreement {
         let view = self.context.view();
         let heard = view.live_fingerprint();
-        let request = Request::SlotReport { known: None, heard, notice: None };
+        let request =
+            Request::SlotReport { known: None, heard, notice: None, roster: view.roster.id };
         let timeout = REPORT_TIMEOUT * self.ownership.timeout_stretch();
         let calls = self.calls.call_each(view.peers(), &request.encode(), timeout);
         let mut reports = BTreeMap::from([(view.me, Some(self.roles.own_report()))]);
@@ -77,7 +78,9 @@ fn summarize(
         let mut copies = 0;
         for placed in view.replica_set(slot) {
             match reports.get(&placed.node) {
-                Some(Some(report)) if report.in_sync.contains(slot) => copies += 1,
+                Some(Some(report)) if report.in_sync.contains(slot) && placed.holds(slot) => {
+                    copies += 1
+                }
                 Some(_) => *out_of_sync.entry(placed.node).or_default() += 1,
                 None => {}
             }
@@ -103,8 +106,8 @@ fn problem_of(
         return Some(MemberProblem::Unreachable);
     };
     let phase = view.phase_of(node).unwrap_or(Phase::Joining);
-    if phase != Phase::Active {
-        Some(MemberProblem::Phase(phase))
+    if phase != Phase::Active || report.is_recovering {
+        Some(MemberProblem::Phase(if phase == Phase::Active { Phase::Returning } else { phase }))
     } else if report.fenced {
         Some(MemberProblem::Fenced)
     } else if report.placement != view.placement.id().get() {

@@ -26,16 +26,14 @@ pub(crate) struct ClaimAttempt {
     pub(super) to_drive: ToDrive,
     /// The slots whose key events can continue where the previous primary ended them.
     pub(super) events: BTreeMap<Slot, SlotEvents>,
-    /// The number of other nodes that have described a copy of each claimed slot.
-    pub(super) other_copies: BTreeMap<Slot, usize>,
     /// The highest term that a node without a copy knows for any claimed slot.
     pub(super) remembered: Term,
-    /// The floors that other nodes have logged for the slots without an in-sync copy.
+    /// The floors that other nodes have logged for the slots.
     pub(super) floors: Vec<SlotFloor>,
 }
 
-/// The number of `Terms` requests that this node has received. Such a request asks for the terms of
-/// this node's copies, and may also claim their slots.
+/// The number of `Terms` requests that this node has received. Such a request claims slots, and asks for
+/// the terms of this node's copies.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimCounter(AtomicU32);
 
@@ -55,7 +53,6 @@ impl Ownership {
             fences: self.roles.fence().count(),
             to_drive: ToDrive::new(),
             events: BTreeMap::new(),
-            other_copies: BTreeMap::new(),
             remembered: Term::default(),
             floors: Vec::new(),
         }

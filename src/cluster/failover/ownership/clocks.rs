@@ -47,7 +47,6 @@ use chickadee_system::runtime::tasks::{Latch, lock};
 
 use super::Ownership;
 use super::alignment::OffsetBounds;
-use crate::failover::roles::Roles;
 use crate::fault_injection::Rule;
 use crate::view::View;
 
@@ -345,7 +344,7 @@ impl Ownership {
         let has_followed = |node| answers.get(node).is_some_and(|offsets| agrees(offsets.own));
         let own_time = self.context.clock.wall();
         let system_time = WallMillis(own_time.0.saturating_add_signed(self.clocks.lead()));
-        let ran_until = self.roles.warm_restart().ran_until();
+        let ran_until = self.context.options.ran_until;
         let restores_order = ran_until.is_some_and(|end| own_time < end && end <= system_time);
         (present.count() * 2 > members.count() || restores_order)
             && answers.values().all(|offsets| agrees(offsets.system))
@@ -365,10 +364,9 @@ impl Ownership {
         let is_active = |node: NodeId| view.phase_of(node) == Some(Phase::Active);
         let serving = |node: &&NodeId| is_active(**node) && self.roles.reports().is_settled(**node);
         let serving: Vec<NodeId> = placed.iter().filter(serving).copied().collect();
-        let is_sure = self.roles.fenced().is_none() && self.roles.warm_restart().until() == 0;
+        let is_sure = self.roles.fenced().is_none() && !self.roles.is_recovering();
         let serves = is_active(view.me) && is_sure;
-        let wanted =
-            clocks.correction(serves, &placed, &serving, self.roles.warm_restart().ran_until());
+        let wanted = clocks.correction(serves, &placed, &serving, self.context.options.ran_until);
         let is_step = wanted.unsigned_abs() >= STEP_MILLIS;
         let lead = clocks.lead();
         let is_off = is_step || lead.unsigned_abs() >= STEP_MILLIS;
@@ -377,18 +375,11 @@ impl Ownership {
             clocks.shift(lead);
         } else if !is_step || !serves || clocks.has_persisted(wanted, self.context.clock.now()) {
             clocks.shift(wanted);
-            if is_step && wanted < 0 {
-                // The clock was ahead, so entries were treated as expired too early.
-                self.roles.warm_restart().note_clock_was_ahead();
-                self.roles.reports().changed();
-            }
         }
         if !is_step {
             *lock(&clocks.step) = None;
         }
-        if !clocks.set.is_open()
-            && self.clocks.has_all_samples(&self.roles, &self.context.clock, view)
-        {
+        if !clocks.set.is_open() && self.clocks.has_all_samples(&self.context.clock, view) {
             clocks.set.open();
         }
         for sample in lock(&clocks.samples).values_mut() {
@@ -404,9 +395,10 @@ impl Clocks {
     /// `ring_grace` has passed. While a restarted cluster misses members, the clocks of at least
     /// two nodes must also agree: the first node may have a wrong clock, and cannot detect that
     /// alone.
-    fn has_all_samples(&self, roles: &Roles, clock: &SharedClock, view: &View) -> bool {
+    fn has_all_samples(&self, clock: &SharedClock, view: &View) -> bool {
         let now = clock.now();
-        let is_complete = roles.restart_wait(view).is_none();
+        let is_complete =
+            !view.table.members.iter().any(|it| it.is_placed() && it.identity.is_placeholder());
         let samples = lock(&self.samples);
         let is_confirmed = !samples.is_empty()
             && samples.values().all(|sample| {

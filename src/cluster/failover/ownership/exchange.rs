@@ -1,34 +1,29 @@
 //! The exchange of slot reports: in a full round a node requests those of all other members. (A
 //! settled cluster runs quiet rounds instead, which ask only two members.)
 
+use std::sync::Arc;
+
 use chickadee_base::log;
 use chickadee_base::types::{Generation, NodeId, SlotSet, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{ReportExtras, Response};
 
 use super::Ownership;
-use crate::failover::roles::quorum_state::voters::Attendance;
 use crate::view::View;
 
 impl Ownership {
     /// Stores a peer's answer to the request sent at `asked_at`. If the peer did not answer, its
-    /// previous report is kept. Otherwise the peer is entered in `attendance`.
+    /// previous report is kept.
     pub(super) fn store_report(
         &self,
         view: &View,
         node: NodeId,
         answer: &Answer,
         asked_at: WallMillis,
-        attendance: &mut Attendance,
     ) {
         self.roles.note_answer(node, answer);
         let Ok(answer) = answer else { return };
         let (report, extras) = match Response::decode(answer) {
-            Some(Response::Excluded(notice)) => {
-                attendance.is_refused |= self.roles.handle_exclusion(node, &notice);
-                return;
-            }
-            _ if self.links.is_excluded(node) => return,
             Some(Response::SlotReport(report, extras)) => (Some(report), extras),
             Some(Response::Unchanged(extras)) => (None, extras),
             _ => {
@@ -36,9 +31,6 @@ impl Ownership {
                 return;
             }
         };
-        if let Some(link) = self.links.link(node) {
-            link.health.exclusion.note_report();
-        }
         self.clocks.record_sample(
             node,
             extras.wall,
@@ -47,13 +39,9 @@ impl Ownership {
             self.context.clock.wall(),
         );
         self.roles.stats.record(node, extras.stats, self.context.clock.now());
-        let mut missing = view.missing_among(&extras.heard).peekable();
-        self.roles.reports().record(node, report, missing.peek().is_some());
-        let quorum_report = extras.quorum_report.map(|quorum_report| *quorum_report);
-        attendance.reports.extend(quorum_report.iter().map(|report| (node, report.voters.clone())));
-        self.roles.record_quorum_report(node, quorum_report);
-        attendance.alive_elsewhere.extend(missing);
-        attendance.present.extend(self.roles.reports().known(node).map(|(start, _)| (node, start)));
+        let sees_more = view.missing_among(&extras.heard).next().is_some();
+        let roster = || Arc::clone(&self.context.view.load().roster);
+        self.roles.reports().record(node, report, extras.roster, sees_more, roster);
     }
 
     /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this
@@ -72,14 +60,13 @@ impl Ownership {
         let lead = self.clocks.lead();
         let lagging =
             if known.is_none() { self.replication.lagging(&view) } else { SlotSet::new() };
-        let voters = self.roles.voter_report(&view);
         let extras = ReportExtras {
             wall,
             lead,
             heard,
             lagging,
             stats: self.roles.stats.own_stats(&self.roles),
-            quorum_report: Some(Box::new(self.roles.quorum_report(voters))),
+            roster: self.roles.roster_status(),
         };
         if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);

@@ -10,8 +10,8 @@
 //!    acknowledged write.
 //! 3. Under each slot's lock, B gives up the role and records A as its successor.
 //! 4. B waits until its queue for A has drained. It then answers with the term, the clock, the
-//!    watermarks and the followers, and says which followers have every write.
-//! 5. A takes the role under the next term, and continues to send writes to those followers.
+//!    watermarks and its roster, and says which holders have every write.
+//! 5. A takes the role under the next term, if it knows that roster, and so every holder.
 //!
 //! | failure | result |
 //! |---|---|
@@ -19,8 +19,7 @@
 //! | The answer is lost. | A asks again and B repeats it, unless B was fenced or the slot was claimed. While A waits, it rejects claims. |
 //! | A finds B unreachable, and another node claims the slot. | A ignores a late answer. |
 //! | A dies. | The slot has no primary, and the next node claims it. |
-//! | A follower or replica did not get all of B's writes. | The slot is dirty for it, and A repairs it. |
-//! | A does not know a follower yet. | That copy is compared once it is in the replica set. |
+//! | Another holder did not get all of B's writes. | The slot is dirty for it, and A repairs it. |
 //! | A repair is running. | It stops for this slot, and leaves it dirty. |
 
 use std::collections::BTreeSet;
@@ -46,7 +45,7 @@ use crate::view::View;
 const HANDOVER_DRAIN: Duration = Duration::from_secs(1);
 /// The longest time that a handover waits for earlier writes to reach the other copies. The next
 /// primary repairs the copies that have not received them by then.
-const FOLLOWERS_DRAIN: Duration = Duration::from_millis(100);
+const HOLDERS_DRAIN: Duration = Duration::from_millis(100);
 
 impl Reconciler {
     /// Asks `primary` to hand over `slots`. First repairs the slots in `both`, for which both this
@@ -76,10 +75,17 @@ impl Reconciler {
         let call =
             self.calls.peers.call(primary, request.encode(), self.context.options.op_timeout);
         let Ok(answer) = call.await else { return };
-        let Some(Response::HandedOver(handed_over, events)) = Response::decode(&answer) else {
+        let Some(Response::HandedOver(handed_over, events, roster)) = Response::decode(&answer)
+        else {
             return;
         };
-        if self.ownership.pending_handovers.contains(slots) {
+        if roster.follows(self.context.view().roster.id) {
+            self.catch_up_with(primary).await;
+        }
+        let own = self.context.view().roster.id;
+        if self.ownership.pending_handovers.contains(slots)
+            && (own == roster || own.follows(roster))
+        {
             if events.has_readers {
                 self.ownership.observers.events.expect_readers(self.context.clock.now());
             }
@@ -104,7 +110,11 @@ impl Reconciler {
     ) -> ServerAnswer {
         let reconciler = Arc::clone(self);
         let Some(link) = reconciler.links.link(requester) else {
-            let nothing = Response::HandedOver(Vec::new(), EventHandover::default());
+            let nothing = Response::HandedOver(
+                Vec::new(),
+                EventHandover::default(),
+                self.context.view().roster.id,
+            );
             return ServerAnswer::Now(nothing.encode());
         };
         let drops = link.drops();
@@ -123,7 +133,7 @@ impl Reconciler {
         ServerAnswer::Later(Box::pin(async move {
             let drained = within(HANDOVER_DRAIN, link.drain(&ends, drops)).await == Some(true);
             if drained {
-                reconciler.ownership.drain_followers(&mut handed_over).await;
+                reconciler.ownership.drain_holders(&mut handed_over).await;
                 let log = &reconciler.ownership.observers.events;
                 log.wait_until_delivered(&reconciler.context.clock, ORDERING_WAIT).await;
             }
@@ -138,7 +148,7 @@ impl Reconciler {
             reconciler.replicator.drive(attempt.to_drive);
             handover
                 .retain(|handover| is_handed_over(&reconciler.context.store, handover, requester));
-            Response::HandedOver(handover, events).encode()
+            Response::HandedOver(handover, events, reconciler.context.view().roster.id).encode()
         }))
     }
 }
@@ -166,6 +176,7 @@ impl Ownership {
         let missed = link.map_or_else(SlotSet::new, |link| link.dirty_slots().all());
         let may_have = |slot: &Slot| {
             comes_before(view, requester, *slot)
+                && view.roster.holds(requester, *slot)
                 && !missed.contains(*slot)
                 && !self.replication.is_leased(*slot)
         };
@@ -184,13 +195,14 @@ impl Ownership {
             debug_assert!(!header.copy.is_primary(), "the role ends before it is handed over");
             let term = header.copy.term();
             let watermarks = header.watermarks.to_vec();
-            let followers = followers(view, slot, &header.followers, requester);
+            let others = view.links(slot).map(|link| link.node).filter(|node| *node != requester);
+            let holders = others.map(|node| (node, false)).collect();
             if was_primary {
                 expiries.report(&self.observers.events, &shard, slot, self.context.wall());
             }
             drop(shard);
             self.roles.hints().set(slot, requester, 0);
-            handed_over.push(SlotHandover { slot, term, clock, watermarks, followers });
+            handed_over.push(SlotHandover { slot, term, clock, watermarks, holders });
         }
         if !handed_over.is_empty() {
             for handover in &handed_over {
@@ -227,9 +239,6 @@ impl Ownership {
     /// write of that term, which proves the copies of the two nodes equal. Otherwise the slot is
     /// marked as dirty for `from`, so that they are repaired. That happens after a partition, or if
     /// nothing was written under the term, so that this node never adopted it.
-    ///
-    /// From its first write on, this node replicates to every node that `from` replicated to, so no
-    /// in-sync member misses a write.
     pub(crate) fn accept(
         &self,
         from: NodeId,
@@ -256,27 +265,17 @@ impl Ownership {
                 } else if let Some(link) = &link {
                     link.set_dirty(handover.slot);
                 }
-                if !header.copy.is_primary() {
-                    header.followers.clear();
-                }
-                // Skip a follower that this node does not yet know as a member, because there is no
-                // link to it. That follower's copy is repaired later.
-                let can_follow = |node: &NodeId| self.links.link(*node).is_some();
-                for node in handover.followers.iter().map(|(node, _)| *node).filter(can_follow) {
-                    header.add_follower(node);
-                }
                 header.copy.is_in_sync()
             };
-            for (node, _) in handover.followers.iter().filter(|(_, arrived)| !arrived) {
+            for (node, _) in handover.holders.iter().filter(|(_, arrived)| !arrived) {
                 if let Some(link) = self.links.link(*node) {
                     link.set_dirty(handover.slot);
                 }
             }
             if in_sync {
-                // In this node's placement, the replica set may have members that `from` did not
-                // replicate to.
-                let is_follower = |node| handover.followers.iter().any(|(known, _)| *known == node);
-                let lacks = |node| node != from && !is_follower(node);
+                // This node's roster may have holders that `from` did not replicate to.
+                let is_known = |node| handover.holders.iter().any(|(known, _)| *known == node);
+                let lacks = |node| node != from && !is_known(node);
                 self.take_and_repair(handover.slot, attempt, lacks);
                 taken += 1;
             }
@@ -285,19 +284,18 @@ impl Ownership {
         taken
     }
 
-    /// Waits at most `FOLLOWERS_DRAIN` for the queued writes to reach the other replicas and
-    /// followers of handed-over slots, and records in `handed_over` which nodes have them all. The
+    /// Waits at most `HOLDERS_DRAIN` for the queued writes to reach the other holders
+    /// of handed-over slots, and records in `handed_over` which nodes have them all. The
     /// wait is needed because these writes carry the old term, so those nodes refuse them once they
     /// know the next term.
-    pub(crate) async fn drain_followers(&self, handed_over: &mut [SlotHandover]) {
-        let me = self.context.options.me;
+    pub(crate) async fn drain_holders(&self, handed_over: &mut [SlotHandover]) {
         let nodes: BTreeSet<NodeId> = handed_over
             .iter()
-            .flat_map(|handover| handover.followers.iter().map(|(n, _)| *n))
+            .flat_map(|handover| handover.holders.iter().map(|(n, _)| *n))
             .collect();
-        let deadline = self.context.clock.now() + FOLLOWERS_DRAIN;
-        let mut arrived = vec![me];
-        for node in nodes.into_iter().filter(|node| *node != me) {
+        let deadline = self.context.clock.now() + HOLDERS_DRAIN;
+        let mut arrived = Vec::new();
+        for node in nodes {
             let Some(link) = self.links.link(node) else { continue };
             let left = deadline.saturating_since(self.context.clock.now());
             let drops = link.drops();
@@ -307,7 +305,7 @@ impl Ownership {
             }
         }
         for handover in handed_over {
-            for (node, all) in &mut handover.followers {
+            for (node, all) in &mut handover.holders {
                 let dirty = self
                     .links
                     .link(*node)
@@ -325,27 +323,6 @@ pub(crate) fn is_handed_over(store: &Store, handover: &SlotHandover, requester: 
     let shard = store.lock(handover.slot);
     let copy = &shard.header(handover.slot).copy;
     !copy.is_primary() && copy.successor() == Some(requester) && copy.term() == handover.term
-}
-
-/// Returns the nodes other than `requester` to which the next primary must replicate the slot: this
-/// node's replicas and followers, and this node itself, which needs the writes until it drops its
-/// copy.
-///
-/// Each node comes with a flag that says whether it has all writes. At this point, that is known
-/// only for this node.
-fn followers(
-    view: &View,
-    slot: Slot,
-    followers: &[NodeId],
-    requester: NodeId,
-) -> Vec<(NodeId, bool)> {
-    let set = view.replica_set(slot).map(|placed| placed.node);
-    let nodes: BTreeSet<NodeId> = set.chain(followers.iter().copied()).chain([view.me]).collect();
-    nodes
-        .into_iter()
-        .filter(|node| *node != requester)
-        .map(|node| (node, node == view.me))
-        .collect()
 }
 
 /// Returns whether `requester` is entitled to the role in this node's view: it is in the replica

@@ -56,7 +56,7 @@ impl Ownership {
 pub(super) fn spared_members(ownership: &Ownership, view: &View) -> BTreeSet<NodeId> {
     let joiners = view.fellow_joiners();
     let is_spared = !joiners.is_empty()
-        && ownership.roles.warm_restart().until() == 0
+        && !ownership.roles.is_recovering()
         && !ownership.roles.reports().lack_a_primary();
     if is_spared { joiners } else { BTreeSet::new() }
 }

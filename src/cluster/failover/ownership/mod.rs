@@ -6,13 +6,13 @@
 //!
 //! ```text
 //!  table ─► view                    the nodes that should hold a slot
-//!  exchange ─► reports ─┐           the nodes that report holding it
+//!  exchange ─► consult ─┐           the nodes that hold it, and have a current copy
 //!  pings ───────────────┴─► plan    the next moves; a pure function
 //!                            │
 //!                            └─► reconcile ─► handover          the slot has a primary
 //!                                        ├──► terms ─► take     the slot has no primary
 //!                                        └──► sync · drop
-//!  fence ─► after_fence             this node may have been absent
+
 //! ```
 //!
 //! In reading order:
@@ -20,49 +20,50 @@
 //! - `table`, `witnesses`: the members, and whether they answer.
 //! - `exchange`, `clocks`: the exchange of slot reports, and the clock samples in them.
 //! - `alignment`: the corrections that give all nodes one time.
-//! - `vote`: the proof that a quorum agrees to continue without the silent members.
+//! - `consult`, `proposer`, `adoption`: the rules of the roster, its messages, and their effect.
+//! - `resets`, `ring_wait`: the slots without a current copy, and the wait of a restart.
 //! - `plan`, `round`, `round_effects`, `reconcile`: the decisions of a round, and their execution.
 //! - `pacing`: the rate of rounds, and their timeouts under overload.
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
 //! - `mass_join`: the work that is delayed or omitted when many nodes start at once.
 //! - `use_counts`: the eviction state that moves with a handover.
-//! - `attempt`, `terms`, `take`, `lost_slots`: taking a slot that has no primary.
+//! - `attempt`, `terms`, `take`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
-//! - `after_fence`, `after_split`: validating the copies after a fence.
 //! - `progress`, `agreement`: status.
 //!
 //! The lower layer `roles` holds the reports, the hints and the fence.
 
-mod after_fence;
-mod after_split;
+mod adoption;
 pub(crate) mod agreement;
 mod alignment;
 mod attempt;
 mod clocks;
+mod consult;
 mod exchange;
 pub(crate) mod handover;
-mod lost_slots;
 mod mass_join;
 mod pacing;
 mod pending_handovers;
 mod plan;
 pub(crate) mod progress;
+pub(crate) mod proposer;
 mod quiet;
 pub(crate) mod reconcile;
+mod resets;
+mod ring_wait;
 mod round;
 mod round_effects;
 mod table;
 mod take;
 mod terms;
 mod use_counts;
-mod vote;
 mod witnesses;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use attempt::ClaimCounter;
-use chickadee_base::ring::Placement;
+use chickadee_base::types::SlotSet;
 use chickadee_system::runtime::clock::SteadyClock;
 use chickadee_system::runtime::tasks::lock;
 use clocks::Clocks;
@@ -70,6 +71,7 @@ use pacing::Pacing;
 use pending_handovers::PendingHandovers;
 use progress::Progress;
 use quiet::schedule::RoundSchedule;
+use tokio::sync::Semaphore;
 
 use crate::context::NodeContext;
 use crate::copies::recovery::CopyTransfer;
@@ -94,11 +96,13 @@ pub(crate) struct Ownership {
     claims: ClaimCounter,
     /// Whether slots were lost here since this node last raised an alarm.
     has_new_loss: AtomicBool,
-    witnessed: Mutex<vote::WitnessedExclusions>,
-    /// The placement at the last call of `renew_terms`, or at the start. That function compares it
-    /// with the current placement, and starts a new term for each slot of which this node is the
-    /// primary and whose replica set has lost a node.
-    term_placement: Mutex<Arc<Placement>>,
+    proposals: proposer::Proposals,
+    /// Held while a request for a reset is in flight.
+    resetting: Arc<Semaphore>,
+    /// Held while a request is in flight that no round waits for.
+    amending: Arc<Semaphore>,
+    /// The slots that have started from an old copy, and are not claimed yet.
+    salvaged: Mutex<SlotSet>,
     /// The result of the last round.
     progress: Mutex<Progress>,
     pacing: Mutex<Pacing>,
@@ -127,8 +131,10 @@ impl Ownership {
             pending_handovers: PendingHandovers::default(),
             claims: ClaimCounter::default(),
             has_new_loss: AtomicBool::new(false),
-            witnessed: Mutex::default(),
-            term_placement: Mutex::new(Arc::clone(&context.view().placement)),
+            proposals: proposer::Proposals::default(),
+            resetting: Arc::new(Semaphore::new(1)),
+            amending: Arc::new(Semaphore::new(1)),
+            salvaged: Mutex::default(),
             progress: Mutex::default(),
             pacing: Mutex::default(),
             schedule: Mutex::default(),

@@ -1,8 +1,6 @@
 //! The sync progress of this node's slots, which determines its status and its phase. A joining or
 //! returning node becomes active once all its slots are in sync.
 
-use std::collections::BTreeSet;
-
 use chickadee_base::types::Phase;
 use chickadee_system::metrics::level;
 use chickadee_system::runtime::tasks::lock;
@@ -28,6 +26,12 @@ impl Progress {
     pub(super) const fn is_in_sync(self) -> bool {
         self.in_sync == self.assigned
     }
+
+    /// Returns whether a joining node has all the slots that it will hold.
+    pub(super) fn is_ready_for_ring(self, view: &View) -> bool {
+        let only_votes = view.table.get(view.me).is_some_and(|it| it.identity.weight.get() == 0);
+        self.assigned > 0 && self.is_in_sync() || only_votes || is_first_joiner(view)
+    }
 }
 
 impl Ownership {
@@ -40,31 +44,19 @@ impl Ownership {
         self.context.metrics.cluster.sync_progress.set(ratio);
     }
 
-    /// Ends the warm restart once all copies are in sync. Returns the phase that this node should
-    /// now announce. A joining node that is in sync may still have to sync more slots
+    /// Returns the phase that this node should now announce. It becomes active only as a voter. A
+    /// joining node that is in sync may still have to sync more slots
     /// (`widen_target`), or wait for other joining nodes.
     pub(super) fn follow_phase(&self, progress: Progress, view: &View) -> Option<Phase> {
         if self.widen_target(view) {
             return None;
         }
-        if view.phase == Phase::Joining && self.roles.has_displaced_empty_start(view) {
-            return Some(Phase::Returning);
-        }
         let done = match view.phase {
-            Phase::Joining => {
-                progress.assigned > 0 && progress.is_in_sync() || is_first_joiner(view)
-            }
+            Phase::Joining => progress.is_ready_for_ring(view),
             Phase::Returning => progress.is_in_sync(),
             Phase::Active | Phase::Paused | Phase::Leaving => false,
         };
-        // A node that formed a new cluster was active from the start, so `done` is never true for
-        // it. Its warm restart must end nevertheless.
-        let is_sure = view.phase == Phase::Active && progress.is_in_sync();
-        let has_own_slots = done || is_sure && !self.roles.warm_restart().is_loading();
-        if has_own_slots && !self.roles.has_unserved_copies() {
-            self.roles.confirm_kept_copies();
-            self.roles.provisional.settle_inherited(&self.context);
-        }
+        let done = done && view.roster.is_voter(view.me) && self.roles.gate.is_open();
         (done && !awaits_other_joiners(view, self.context.clock.wall())).then_some(Phase::Active)
     }
 
@@ -79,8 +71,9 @@ impl Ownership {
 /// node then has no node to sync from. With one copy, the placement omits paused members too.
 fn is_first_joiner(view: &View) -> bool {
     view.placement.members().is_empty()
-        && !view.awaits_paused(&BTreeSet::new())
+        && !view.has_paused_member()
         && view
             .others()
+            .filter(|member| member.identity.weight.get() > 0)
             .all(|member| member.identity.phase != Phase::Joining || member.identity.node > view.me)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, Quorum, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Slot, SlotSet};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::RoundNotice;
 use chickadee_system::runtime::beat;
@@ -19,6 +19,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::Reconciler;
 use super::quiet::RoundScope;
+use super::ring_wait::RingWait;
 use super::round::{Action, Subject};
 use super::round_effects::{begin_round, run_effects};
 use crate::context::MemberPort;
@@ -35,7 +36,8 @@ pub(crate) async fn run(
     mut stop: Stop,
 ) {
     let mut pause = SETTLE;
-    let mut reported = Quorum::Majority;
+    let mut had_quorum = true;
+    let mut ring_wait = RingWait::default();
     loop {
         let is_requested = tokio::select! {
             biased;
@@ -71,10 +73,11 @@ pub(crate) async fn run(
         let asked =
             sample.map_or_else(|| reconciler.context.view().peers().count(), |asked| asked.len());
         reconciler.roles.count_round();
-        let quorum = reconciler.roles.quorum();
-        if std::mem::replace(&mut reported, quorum) != quorum {
-            members.report_quorum(quorum).await;
+        let has_quorum = !reconciler.roles.lacks_quorum();
+        if std::mem::replace(&mut had_quorum, has_quorum) != has_quorum {
+            members.report_quorum(has_quorum).await;
         }
+        ring_wait.follow(&reconciler, &*members).await;
         let mut pacing = lock(&reconciler.ownership.pacing);
         pacing.record(reconciler.context.clock.now(), asked, late);
         pause = pacing.pause(is_idle);
@@ -143,6 +146,23 @@ impl Reconciler {
                     }
                     Action::Pull { from, slots, lone } => {
                         awaited.push(Box::pin(Arc::clone(self).pull_for_round(from, slots, lone)));
+                    }
+                    Action::CheckIsolation(silence) => self.check_isolation(&silence),
+                    Action::Consult(silence) => {
+                        let mandate = self.consult(&silence).await;
+                        round.handle_mandate(mandate, self.context.view());
+                        run_effects(&self.ownership, &mut round);
+                    }
+                    Action::Amend { proposer, base, change } => {
+                        if let Ok(turn) = Arc::clone(&self.ownership.amending).try_acquire_owned() {
+                            let reconciler = Arc::clone(self);
+                            let mut stop = tasks.stop_signal();
+                            tasks.spawn("amend", async move {
+                                stop.until(reconciler.request_change(proposer, &base, change))
+                                    .await;
+                                drop(turn);
+                            });
+                        }
                     }
                     Action::Announce(phase) => members.announce(phase).await,
                     Action::Send(queues) => self.replicator.drive(queues),

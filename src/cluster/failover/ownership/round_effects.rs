@@ -5,9 +5,8 @@
 use std::sync::Arc;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, Phase, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Slot, SlotSet};
 use chickadee_peer::wire::message::RoundNotice;
-use chickadee_store::SlotHeader;
 
 use super::Ownership;
 use super::mass_join::{skip_unreported, spared_members};
@@ -15,15 +14,14 @@ use super::round::Round;
 use super::round::effect::{
     ClaimedRoles, CopyComparison, Effect, Epoch, PeerCopy, PlanStart, RoundPlan, SilentMember,
 };
-use crate::failover::roles::fence::FenceReason;
 use crate::fault_injection::Rule;
-use crate::peers::link::{Link, ToDrive};
+use crate::peers::link::Link;
 use crate::view::View;
 
 /// Begins a round under the current view, and carries out its first effects.
 pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) -> Round {
     let view = ownership.context.view();
-    let start = ownership.roles.begin_vote();
+    let fences = ownership.roles.fence().count();
     let silent_member = |link: &Arc<Link>| {
         let node = link.node;
         let is_pinged = !Rule::FailoverPings.is_broken() && view.peer_address(node).is_some();
@@ -31,16 +29,13 @@ pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) ->
         SilentMember {
             node,
             answers,
-            notice: link.health.exclusion.notice(start.at),
             witnesses: is_pinged.then(|| ownership.witnesses(&view, node)),
         }
     };
     let mut silent: Vec<_> =
         ownership.links.unresponsive(&view).iter().map(silent_member).collect();
-    skip_unreported(&mut silent, &view, |node| {
-        ownership.roles.reports().known(node).is_some() || ownership.links.is_excluded(node)
-    });
-    let mut round = Round::new(view, start, silent, notice);
+    skip_unreported(&mut silent, &view, |node| ownership.roles.reports().known(node).is_some());
+    let mut round = Round::new(view, fences, silent, notice);
     run_effects(ownership, &mut round);
     round
 }
@@ -52,30 +47,18 @@ pub(super) fn run_effects(ownership: &Ownership, round: &mut Round) {
     }
 }
 
-#[expect(clippy::too_many_lines, reason = "one arm for each effect")]
 fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
     let Ownership { context, links, roles, .. } = ownership;
     let view = Arc::clone(round.view());
     match effect {
         Effect::NoteAnswered(node) => {
             if let Some(link) = links.link(node) {
-                link.health.exclusion.end(round.ballot_mut().start.at);
                 link.health.record_answer();
             }
         }
-        Effect::NoteRebuttal(node, notice) => roles.handle_rebuttal(node, &notice),
         Effect::CountAnswers(nodes) => {
             let count = |node| (node, links.link(node).map(|link| link.health.answers()));
             round.handle_answer_counts(&nodes.into_iter().map(count).collect::<Vec<_>>());
-        }
-        Effect::CheckIsolation => ownership.check_isolation(&view, round.ballot_mut()),
-        Effect::OpenVote => {
-            let witnesses = ownership.open_vote(&view, round.ballot_mut());
-            round.handle_vote_opened(witnesses);
-        }
-        Effect::CloseVote => {
-            let quorum = ownership.close_vote(&view, round.ballot_mut());
-            round.handle_vote_closed(quorum);
         }
         Effect::BeginExchange(mut nodes) => {
             let spared = spared_members(ownership, round.view());
@@ -86,37 +69,26 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
             round.handle_exchange_begun(now, known.collect());
         }
         Effect::StoreReport { node, answer, asked_at } => {
-            ownership.store_report(
-                &view,
-                node,
-                &answer,
-                asked_at,
-                &mut round.ballot_mut().attendance,
-            );
+            ownership.store_report(&view, node, &answer, asked_at);
         }
         Effect::SetClock => ownership.set_clock(round.view()),
         Effect::ReadEpoch => round.handle_epoch(&epoch(ownership)),
         Effect::ReviewReports => {
+            ownership.pending_handovers.give_up(round.unreachable());
             let peers = roles.reports().peers();
             ownership.replication.mark_doubtful_dirty(&peers);
             round.handle_reports(peers, roles.fenced().is_some());
         }
-        Effect::ListFencedSlots => {
-            // Provisional writes are compared with the other copies even if theirs is stale by now.
-            let is_due = |header: &SlotHeader| {
-                header.copy.is_fenced() || header.copy.is_stale() && roles.provisional.is_open()
-            };
-            let with_slots = |count| (count, context.store.slots_where(is_due));
-            round.handle_fenced_slots(roles.fence().dropped().map(with_slots));
+        Effect::LiftFence(count) => {
+            if roles.fence().dropped() == Some(count) && roles.fence().lift(count) {
+                roles.reports().changed();
+                roles.request_round();
+                log::info!("fence lifted");
+            }
         }
-        Effect::LiftFence { count, slots, terms } => {
-            ownership.lift_fence(round.view(), count, &slots, &terms);
-        }
-        Effect::MakePlan(peers) => {
+        Effect::MakePlan { peers, withheld } => {
             let own = roles.own_report();
-            roles.forget_last_run(&own.primary);
-            let mut plan = ownership.plan(round.view(), &own, &peers, round.unreachable());
-            ownership.apply_restart_decision(round.view(), &mut plan);
+            let plan = ownership.plan(round.view(), &own, &peers, round.unreachable(), &withheld);
             round.handle_plan(RoundPlan { plan, primary: own.primary, peers }, &epoch(ownership));
         }
         Effect::StartPlan(plan) => {
@@ -141,38 +113,12 @@ fn epoch(ownership: &Ownership) -> Epoch {
     }
 }
 
-/// Returns those of `slots` that this node may request from `primary` now. An active primary first
-/// answers the carried writes, because a repair does not bring the tombstone of a key that this
-/// node's copy lacks.
-fn requestable_slots(
-    ownership: &Ownership,
-    view: &View,
-    primary: NodeId,
-    slots: &SlotSet,
-) -> SlotSet {
-    let mut requestable = slots.clone();
-    if view.phase_of(primary) == Some(Phase::Active) {
-        let mut carried = ownership.roles.provisional.carried_slots();
-        carried.subtract(&ownership.roles.own_report().primary);
-        requestable.subtract(&carried);
+/// Carries out the local part of a plan: drops unwanted copies, and records the handovers that it
+/// will request as pending.
+fn start_plan(ownership: &Ownership, view: &View, RoundPlan { plan, .. }: &RoundPlan) -> PlanStart {
+    for slot in plan.listings.iter() {
+        ownership.context.store.lock(slot).header_mut(slot).copy.forget_terms();
     }
-    requestable
-}
-
-/// Carries out the local part of a plan: turns nodes that have left a replica set into followers,
-/// starts new terms for slots whose replica set has lost a node, drops unwanted copies and records
-/// the handovers that it will request as pending.
-fn start_plan(
-    ownership: &Ownership,
-    view: &View,
-    RoundPlan { plan, peers, .. }: &RoundPlan,
-) -> PlanStart {
-    if plan.drops_roles {
-        ownership.roles.fence_off(FenceReason::Alone);
-    }
-    let mut to_drive = ToDrive::new();
-    let is_settling = ownership.replication.update_former_replicas(view, peers, &mut to_drive);
-    ownership.renew_terms(view, &mut to_drive);
     if !plan.drops.is_empty() {
         log::info!(slots = plan.drops.len(), "dropped slots that other nodes now hold");
         for slot in plan.drops.iter() {
@@ -182,17 +128,13 @@ fn start_plan(
     for (source, slots) in &plan.syncs {
         log::info!(node = %ownership.context.name(*source), slots = slots.len(), "sync started");
     }
-    let mut handovers = Vec::new();
-    for (of, slots) in &plan.handovers {
-        let slots = requestable_slots(ownership, view, *of, slots);
-        if !slots.is_empty() {
-            handovers.push((*of, ownership.pending_handovers.begin(*of, slots)));
-        }
-    }
-    ownership.roles.provisional.retain_unmerged(&plan.unsettled);
+    let begin = |(of, slots): (&NodeId, &SlotSet)| {
+        (*of, ownership.pending_handovers.begin(*of, slots.clone()))
+    };
+    let handovers = plan.handovers.iter().map(begin).collect();
     let next_phase = ownership.follow_phase(plan.progress, view);
     ownership.publish_progress(plan.progress);
-    PlanStart { to_drive, is_settling, handovers, next_phase, attempt: ownership.attempt() }
+    PlanStart { handovers, next_phase, attempt: ownership.attempt() }
 }
 
 /// Compares other nodes' copies with this node's, and records their terms.
@@ -219,8 +161,7 @@ pub(super) fn differing_slots(ownership: &Ownership, digests: &[(Slot, u64)]) ->
 }
 
 fn take_roles(ownership: &Ownership, round: &mut Round, roles: ClaimedRoles) {
-    let ClaimedRoles { mut attempt, takes, promotes } = roles;
-    ownership.promote_all(round.view(), &promotes, &mut attempt);
+    let ClaimedRoles { mut attempt, takes } = roles;
     ownership.take_over(&takes, round.unreachable(), &mut attempt);
     let links = ownership.links.unresponsive(round.view());
     let unresponsive: Vec<NodeId> = links.iter().map(|link| link.node).collect();

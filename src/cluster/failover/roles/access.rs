@@ -4,7 +4,6 @@
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 
-use chickadee_base::types::SlotSet;
 use chickadee_system::runtime::tasks::lock;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch;
@@ -14,7 +13,6 @@ use super::active_syncs::ActiveSyncs;
 use super::fence::Fence;
 use super::hints::Hints;
 use super::reports::SlotReports;
-use super::restart::warm_restart::WarmRestart;
 
 impl Roles {
     /// Returns the table of the last known primary of each slot.
@@ -65,18 +63,18 @@ impl Roles {
     /// Counts slots that started empty because no copy was left.
     pub(crate) fn count_lost(&self, slots: usize) {
         self.lost.fetch_add(slots, Ordering::Relaxed);
+        self.stats.note_own_change();
     }
 
-    /// Counts slots that this node took over with a copy that had missed writes.
-    pub(crate) fn count_stale(&self, slots: &SlotSet) {
-        self.stale.fetch_add(slots.len(), Ordering::Relaxed);
-        self.provisional.note_stale(slots);
+    /// Counts slots that continue with a copy that may have missed writes.
+    pub(crate) fn count_stale(&self, slots: usize) {
+        self.stale.fetch_add(slots, Ordering::Relaxed);
+        self.stats.note_own_change();
     }
 
-    /// Retracts the stale takeovers of the current split in `slots`, which the winners have served.
-    /// One from before the split was a real loss, and stays reported.
-    pub(crate) fn retract_stale(&self, slots: &SlotSet) {
-        self.stale.fetch_sub(self.provisional.take_stale(slots), Ordering::Relaxed);
+    /// Counts slots that went back to a snapshot.
+    pub(crate) fn count_rolled_back(&self, slots: usize) {
+        self.rolled_back.fetch_add(slots, Ordering::Relaxed);
         self.stats.note_own_change();
     }
 
@@ -112,11 +110,6 @@ impl Roles {
     /// Returns the slots that are being synced to this node.
     pub(crate) const fn syncs(&self) -> &ActiveSyncs {
         &self.syncs
-    }
-
-    /// Returns the state of the copies that this node kept over a restart.
-    pub(crate) const fn warm_restart(&self) -> &WarmRestart {
-        &self.warm_restart
     }
 
     /// Counts a slot whose sync to this node has completed.

@@ -41,11 +41,12 @@ impl Roles {
     /// Returns whether the wait is over: this node is the primary, is out of sync or is fenced, or
     /// `primary` answers again.
     fn is_failover_decided(&self, slot: Slot, primary: NodeId) -> bool {
+        let is_fenced = self.fenced().is_some();
         let shard = self.context.store.lock(slot);
         let copy = &shard.header(slot).copy;
         copy.is_primary()
             || !copy.is_in_sync()
-            || copy.is_fenced()
+            || is_fenced
             || self.links.link(primary).is_none_or(|link| !link.health.is_unresponsive())
     }
 }

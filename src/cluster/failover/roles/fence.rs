@@ -2,9 +2,8 @@
 //!
 //! A node is fenced in three cases:
 //!
-//! - it learns that other members have continued without it;
-//! - it loses its quorum, or has served without one and sees a dead member return without a
-//!   restart;
+//! - it learns that it was struck from a slot of which it is the primary;
+//! - it loses its quorum;
 //! - its periodic timer is late, which means that it has stalled.
 //!
 //! The timer ticks ten times a second, and is late if a batch of requests begins more than 400 ms
@@ -16,7 +15,7 @@
 //! nodes may take the slots over before the writes reach the replicas. Unless all copies must
 //! acknowledge, one could do so after that takeover. A starting node has no roles to drop.
 //!
-//! `ownership::after_fence` then determines which copies are still valid.
+//! The fence is lifted once a quorum has confirmed the node's roster, which tells the current copies.
 //!
 //! # A long stall
 //!
@@ -58,7 +57,7 @@ const TICK: Duration = Duration::from_millis(100);
 pub enum FenceReason {
     /// Other members got no answer from this node, and may have failed over.
     Suspected,
-    /// Too few members answer this node, or did until now.
+    /// Too few voters answer this node, or did until now.
     Alone,
     /// This node's tick was late: the process or the machine stalled.
     Late,
@@ -82,8 +81,6 @@ pub(crate) struct Fence {
     last_tick: AtomicU64,
     /// The number of stalls that lasted `client.op_timeout` or longer.
     stalls: AtomicU64,
-    /// The end of the last such stall, like `last_tick`; 0 if there was none.
-    last_stall: AtomicU64,
     /// Notified of each such stall.
     stalled: Notify,
     /// Held by the first thread that detects a late tick, while it fences the node.
@@ -116,11 +113,6 @@ impl Fence {
     /// Creates the state of an unfenced node whose first tick is `now`.
     pub(crate) fn new(now: Instant) -> Self {
         Self { last_tick: AtomicU64::new(millis(now)), ..Self::default() }
-    }
-
-    /// Returns whether a long stall has ended within this last period.
-    pub(super) fn has_stalled_within(&self, period: Duration, now: Instant) -> bool {
-        self.last_stall.load(Ordering::SeqCst) > millis(now).saturating_sub(span(period))
     }
 
     /// Returns the number of fences so far.
@@ -227,7 +219,6 @@ impl Roles {
         self.fence_off(FenceReason::Late);
         if late >= span(self.context.options.op_timeout) && !Rule::StaleCommands.is_broken() {
             self.fence.stalls.fetch_add(1, Ordering::SeqCst);
-            self.fence.last_stall.store(now, Ordering::SeqCst);
             self.fence.stalled.notify_one();
         }
         // The tick must be stored after fencing: a thread that sees the new tick must also see the
@@ -244,7 +235,6 @@ impl Roles {
     pub(crate) fn tick(&self, now: Instant) {
         let _stops_are_for_clients = self.wake(now);
         self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
-        self.sample_majority(now);
         let _shows_that_the_node_runs = self.context.running_clock.now();
         self.observers.waits.expire_wakeups();
     }
@@ -266,8 +256,8 @@ impl Roles {
         }
     }
 
-    /// Fences the node: drops all its primary roles. The fence is lifted once the other members
-    /// have reported their terms; lifting it does not itself restore any role.
+    /// Fences the node: drops all its primary roles. Lifting the fence does not itself
+    /// restore any role.
     pub(crate) fn fence_off(&self, why: FenceReason) {
         if Rule::Fence.is_broken() {
             return;

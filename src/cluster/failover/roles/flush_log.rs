@@ -22,6 +22,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chickadee_base::hlc;
 use chickadee_base::types::{Db, Slot, SlotSet, Version};
 use chickadee_peer::wire::message::{FlushLogged, SlotFloor};
 use chickadee_store::Store;
@@ -29,7 +30,6 @@ use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::lock;
 use tokio::sync::watch;
 
-use super::restart::decision::clock_span;
 use crate::limits::WRITE_ARRIVAL_MAX;
 
 #[derive(Debug, Default)]
@@ -57,6 +57,12 @@ pub struct FlushLog {
     floors: Mutex<Floors>,
     file: watch::Sender<FileState>,
     is_needed: AtomicBool,
+}
+
+/// Returns the clock up to which all writes have reached their copies when the clock reads `now`.
+pub(crate) fn arrived_by(now: u64) -> u64 {
+    let millis = u64::try_from(WRITE_ARRIVAL_MAX.as_millis()).unwrap_or(u64::MAX);
+    now.saturating_sub(hlc::reading_at(hlc::wall_of(0).saturating_add(millis)))
 }
 
 /// Returns whether a flush may have followed a copy that has all writes up to `as_of`.
@@ -116,7 +122,7 @@ impl FlushLog {
 
     /// Drops the floors that the snapshot with this clock has.
     pub fn note_snapshot(&self, clock: u64) {
-        let saved_until = clock.saturating_sub(clock_span(WRITE_ARRIVAL_MAX));
+        let saved_until = arrived_by(clock);
         let mut own = lock(&self.floors);
         let before = own.by_slot.len();
         own.saved_until = saved_until;

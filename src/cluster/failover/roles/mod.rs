@@ -4,37 +4,32 @@
 //!
 //! - `reports`, `hints`, `role`, `route`: who is the primary, and where a command goes.
 //! - `reachability`, `failover`: members that do not answer, and the wait for their successor.
-//! - `outage`: the slots for which no successor can be expected.
 //! - `redirects`: the node to which a cluster client with an outdated slot map is sent.
-//! - `quorum_state`, `quorum`, `provisional`: whether a majority answers, and the work without one.
-//! - `absence`, `bypass`, `writes`: the writes that copies may lack, and who has accepted any.
-//! - `restart`, `set_aside`: absent members, snapshots, and the copies that come late.
+//! - `roster_store`, `standing`: the stored roster, and whether a quorum answers.
+//! - `snapshot_seal`, `old_copies`: the copies of a snapshot, and those that are not current.
+//! - `writes`: whether the cluster has ever held a key.
 //! - `flush_log`: the flushes that the snapshot lacks.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `watermarks`, `custody`: the state of this node's copies.
 //! - `stats`: the statistics that the members report.
 //! - `access`: accessors and counters.
 
-mod absence;
 mod access;
 pub(crate) mod active_syncs;
-mod bypass;
 mod custody;
 mod failover;
 pub(crate) mod fence;
 pub(crate) mod flush_log;
 mod hints;
-mod outage;
-pub(crate) mod provisional;
-pub(crate) mod quorum;
-pub(crate) mod quorum_state;
+pub(crate) mod old_copies;
 mod reachability;
 mod redirects;
 pub(crate) mod reports;
-pub(crate) mod restart;
 mod role;
+pub(crate) mod roster_store;
 pub(crate) mod route;
-mod set_aside;
+pub(crate) mod snapshot_seal;
+pub(crate) mod standing;
 pub(crate) mod stats;
 mod timer_lag;
 pub(crate) mod watermarks;
@@ -50,7 +45,6 @@ use custody::CustodyDeclined;
 use fence::Fence;
 use hints::Hints;
 use reports::SlotReports;
-use restart::warm_restart::WarmRestart;
 use stats::MemberStats;
 use tokio::sync::{Notify, watch};
 
@@ -71,19 +65,13 @@ pub(crate) struct Roles {
     /// The slot reports of this node and of its peers.
     reports: SlotReports,
     fence: Fence,
-    quorum_state: quorum::SharedQuorumState,
-    absence: absence::SharedAbsence,
-    bypasses: bypass::Bypasses,
-    wait: restart::wait::SharedWait,
-    late: restart::late_members::SharedLateState,
-    last_loss: restart::last_loss::SharedLastLoss,
-    pub(crate) activation: restart::activation::Activation,
-    pub(crate) left_out: restart::left_out::LeftOut,
-    pub(crate) set_aside: set_aside::SetAsideRequest,
+    pub(crate) roster_store: roster_store::RosterStore,
+    standing: Mutex<standing::Standing>,
+    /// The slots for which no primary can be expected soon.
+    unserved: ArcSwap<SlotSet>,
+    pub(crate) gate: snapshot_seal::WriteGate,
+    pub(crate) old_copies: old_copies::OldCopies,
     has_held_keys: AtomicBool,
-    /// Whether this node has run a write command that changed nothing.
-    has_run_void_write: AtomicBool,
-    pub(crate) provisional: provisional::ProvisionalWrites,
     /// Whether this node has declined the slots of stopping nodes for lack of memory.
     custody_declined: CustodyDeclined,
     /// Wakes the reconciler, the task that runs the rounds, so that it starts a round.
@@ -105,7 +93,8 @@ pub(crate) struct Roles {
     syncs: ActiveSyncs,
     /// The number of slots that were synced to this node.
     synced: AtomicUsize,
-    warm_restart: WarmRestart,
+    /// The number of slots that this node started from a snapshot that may lack writes.
+    rolled_back: AtomicUsize,
     pub(crate) flush_log: flush_log::FlushLog,
     /// The statistics that each member last reported, such as its memory use and key count.
     pub(crate) stats: MemberStats,
@@ -116,7 +105,9 @@ impl Roles {
         context: &Arc<NodeContext>,
         links: &Arc<Links>,
         observers: &Arc<Observers>,
+        stored: Option<roster_store::StoredRoster>,
     ) -> Arc<Self> {
+        let is_sealed = stored.as_ref().is_some_and(roster_store::StoredRoster::is_sealed);
         Arc::new(Self {
             context: Arc::clone(context),
             links: Arc::clone(links),
@@ -125,18 +116,12 @@ impl Roles {
             mapped: ArcSwap::default(),
             reports: SlotReports::new(context.options.generation),
             fence: Fence::new(context.clock.now()),
-            quorum_state: quorum::SharedQuorumState::new(context),
-            absence: absence::SharedAbsence::default(),
-            bypasses: bypass::Bypasses::default(),
-            wait: restart::wait::SharedWait::default(),
-            late: Mutex::default(),
-            last_loss: Mutex::default(),
-            activation: restart::activation::Activation::default(),
-            left_out: restart::left_out::LeftOut::default(),
-            set_aside: set_aside::SetAsideRequest::default(),
+            roster_store: roster_store::RosterStore::new(stored, Arc::clone(&context.clock)),
+            standing: Mutex::new(standing::Standing::new(context.options.former.clone())),
+            unserved: ArcSwap::default(),
+            gate: snapshot_seal::WriteGate::new(is_sealed),
+            old_copies: old_copies::OldCopies::default(),
             has_held_keys: AtomicBool::default(),
-            has_run_void_write: AtomicBool::default(),
-            provisional: provisional::ProvisionalWrites::default(),
             custody_declined: CustodyDeclined::default(),
             round_request: Notify::new(),
             rounds: watch::Sender::new(0),
@@ -148,7 +133,7 @@ impl Roles {
             stale: AtomicUsize::default(),
             syncs: ActiveSyncs::default(),
             synced: AtomicUsize::default(),
-            warm_restart: WarmRestart::default(),
+            rolled_back: AtomicUsize::default(),
             flush_log: flush_log::FlushLog::default(),
             stats: MemberStats::new(context.wall()),
         })

@@ -3,7 +3,7 @@
 //! A member is *unresponsive* when a call to it gets no answer, or when membership suspects it. Any
 //! answer ends that state. Routing skips an unresponsive member, and this node pings it at once,
 //! directly and through others. If the pings fail too, the member is *unreachable*. Once a quorum
-//! has excluded it, no write waits for it, and the next in-sync members take over its roles.
+//! has struck it, no write waits for it, and the next in-sync members take over its roles.
 //!
 //! If no other member is alive, the node's own ping is enough. A member whose address is still
 //! unknown is not unreachable. An incoming connection ends the backoff after a failed dial, so a
@@ -18,7 +18,6 @@ use chickadee_base::types::{NodeId, Phase};
 use chickadee_peer::{Answer, CallError};
 
 use super::Roles;
-use crate::fault_injection::Rule;
 use crate::peers::link::Link;
 use crate::view::View;
 
@@ -46,10 +45,6 @@ impl Roles {
 
     /// Marks a peer as unresponsive, and requests a round to ping it.
     pub(crate) fn note_unresponsive(&self, link: &Link) {
-        if Rule::WitnessedAcks.is_broken() && link.health.is_waited_for() {
-            link.set_unreachable();
-            self.request_round();
-        }
         if link.health.set_unresponsive() {
             log::debug!(node = %self.context.name(link.node), "member does not answer");
             self.request_round();

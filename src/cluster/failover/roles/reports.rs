@@ -1,16 +1,16 @@
 //! Slot reports, in which each node lists its primary roles and its in-sync copies.
 //!
-//! A report also lists the doubtful slots, and those with a copy from before a restart. It tells
-//! whether the node is fenced, how recent those copies are, its clocks, and the members that it
-//! considers alive, if they differ from the requester's. A node without a copy of a slot corrects
-//! its route to the slot's primary from these reports.
+//! A report also lists the doubtful slots and the old copies, and tells whether the node is fenced.
+//! A peer's roles and copies count only in the slots that it holds under this node's roster. A node
+//! without a copy of a slot corrects its route to the slot's primary from these reports.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::{Generation, NodeId, SLOTS, Slot, SlotSet};
 use chickadee_peer::wire::message::SlotReport;
+use chickadee_peer::wire::roster::{Rank, Roster, RosterStatus};
 use chickadee_store::Store;
 use chickadee_system::runtime::tasks::lock;
 
@@ -18,10 +18,13 @@ use super::Roles;
 use crate::view::View;
 
 /// A peer's last report.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PeerReport {
-    /// The report itself.
+    /// The report, limited to the slots that the peer holds.
     pub(crate) report: SlotReport,
+    /// The slots that the peer has reported as its roles, and as in sync.
+    pub(crate) claimed: (SlotSet, SlotSet),
+    pub(crate) status: RosterStatus,
     /// Whether the peer has sent or confirmed the report since the last call of `begin_round`.
     pub(crate) fresh: bool,
     /// Whether the peer sees a live member that is dead or unknown here.
@@ -29,6 +32,19 @@ pub(crate) struct PeerReport {
 }
 
 impl PeerReport {
+    /// Returns whether the peer is a primary, in whichever history.
+    pub(crate) fn is_serving(&self) -> bool {
+        !self.claimed.0.is_empty()
+    }
+
+    fn limit(&mut self, node: NodeId, roster: &Roster) {
+        let is_rival =
+            self.status.id.is_rival_of(roster.id) && !roster.continues(self.status.id, node);
+        let held = if is_rival { &SlotSet::new() } else { roster.slots_of(node) };
+        self.report.primary = self.claimed.0.intersection(held);
+        self.report.in_sync = self.claimed.1.intersection(held);
+    }
+
     /// Returns whether the report is reliable: the peer is not fenced.
     pub(crate) const fn is_reliable(&self) -> bool {
         !self.report.fenced
@@ -48,7 +64,8 @@ pub(crate) struct SlotReports {
     /// A counter that is incremented whenever a slot's primary role or in-sync state changes on
     /// this node.
     revision: AtomicU64,
-    own: Mutex<Option<SlotReport>>,
+    /// This node's report, and the slots of its old copies.
+    own: Mutex<Option<(SlotReport, SlotSet)>>,
     peers: Mutex<BTreeMap<NodeId, PeerReport>>,
     /// The number of answers that brought a new report, or named a live member that is dead or
     /// unknown here.
@@ -88,21 +105,17 @@ impl SlotReports {
         known == Some((self.generation, self.revision()))
     }
 
-    /// Returns this node's report, rebuilding it from the slot headers after a change. The fields
-    /// about the node as a whole are left blank.
-    ///
-    /// If `has_kept` is set, the report lists the copies that this node restored after a restart.
-    /// Empty copies are listed too, because a flush or an expiry may have emptied them: promoting
-    /// another node's older copy would bring the keys back. A partly synced copy is not listed: it
-    /// has no `as_of`, the clock up to which a restored copy has every write.
-    pub(crate) fn own(&self, store: &Store, has_kept: bool) -> SlotReport {
+    /// Reads this node's report and the slots of its old copies, which are rebuilt from the slot headers
+    /// after a change. The fields about the node as a whole are blank.
+    fn read_own<T>(&self, store: &Store, read: impl FnOnce(&(SlotReport, SlotSet)) -> T) -> T {
         let mut cached = lock(&self.own);
         // Read the revision before the headers, so that the next call notices a change in between.
         let revision = self.revision();
-        if let Some(known) = cached.as_ref().filter(|known| known.revision == revision) {
-            return known.clone();
+        if let Some(known) = cached.as_ref().filter(|known| known.0.revision == revision) {
+            return read(known);
         }
         let mut own = SlotReport { generation: self.generation, revision, ..SlotReport::default() };
+        let mut old = SlotSet::new();
         store.each_header(|slot, header| {
             if header.copy.is_primary() {
                 own.primary.insert(slot);
@@ -112,11 +125,17 @@ impl SlotReports {
             }
             if header.copy.is_in_sync() {
                 own.in_sync.insert(slot);
-            } else if has_kept && header.copy.as_of() != 0 {
-                own.kept_slots.insert(slot);
+            } else if header.copy.is_old() {
+                old.insert(slot);
             }
         });
-        cached.insert(own).clone()
+        read(cached.insert((own, old)))
+    }
+
+    /// Returns the slots of this node's old copies. Empty ones are listed too, because a flush may have
+    /// emptied them.
+    pub(crate) fn old_slots(&self, store: &Store) -> SlotSet {
+        self.read_own(store, |(_, old)| old.clone())
     }
 
     /// Returns the peers' last reports.
@@ -142,25 +161,39 @@ impl SlotReports {
 
     /// Stores a peer's report. `None` means that the peer confirmed its previous one. `more` is
     /// [`PeerReport::sees_more_members`].
-    pub(crate) fn record(&self, node: NodeId, report: Option<SlotReport>, more: bool) {
+    pub(crate) fn record(
+        &self,
+        node: NodeId,
+        report: Option<SlotReport>,
+        status: RosterStatus,
+        more: bool,
+        roster: impl FnOnce() -> Arc<Roster>,
+    ) {
         let mut peers = lock(&self.peers);
-        if report.is_some() || more {
+        if report.is_some() || more || peers.get(&node).is_some_and(|it| it.status != status) {
             self.peer_changes.fetch_add(1, Ordering::SeqCst);
         }
         if let Some(report) = report {
-            peers.insert(node, PeerReport { report, fresh: true, sees_more_members: more });
-        } else if let Some(known) = peers.get_mut(&node) {
-            known.fresh = true;
-            known.sees_more_members = more;
+            let claimed = (report.primary.clone(), report.in_sync.clone());
+            peers.insert(node, PeerReport { report, claimed, ..PeerReport::default() });
+        }
+        if let Some(known) = peers.get_mut(&node) {
+            (known.status, known.fresh, known.sees_more_members) = (status, true, more);
+            known.limit(node, &roster());
         }
     }
 
+    /// Limits the peers' reports to what they hold under a new roster.
+    pub(crate) fn apply_roster(&self, roster: &Roster) {
+        lock(&self.peers).iter_mut().for_each(|(node, peer)| peer.limit(*node, roster));
+    }
+
     /// Returns whether a peer's last report shows that the peer is not fenced, and is not
-    /// recovering from a restart (`kept` is 0). This concerns one peer; it does not say that the
+    /// recovering from a restart . This concerns one peer; it does not say that the
     /// cluster is settled.
     pub(crate) fn is_settled(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
-        peers.get(&node).is_some_and(|it| it.is_reliable() && it.report.kept == 0)
+        peers.get(&node).is_some_and(|it| it.is_reliable() && !it.report.is_recovering)
     }
 
     /// Returns the slots of which a peer last reported being the primary.
@@ -183,33 +216,6 @@ impl SlotReports {
             served.get_or_insert_default().union_with(&peer.report.primary);
         }
         served.is_some_and(|served| served.len() < usize::from(SLOTS))
-    }
-
-    /// Returns whether each slot outside `own` has a primary in a fresh report.
-    pub(super) fn cover_all(&self, own: &SlotSet) -> bool {
-        self.cover_all_among(own, |_| true)
-    }
-
-    /// Like [`Self::cover_all`], with only the selected peers.
-    pub(super) fn cover_all_among(
-        &self,
-        own: &SlotSet,
-        is_selected: impl Fn(NodeId) -> bool,
-    ) -> bool {
-        let mut served = own.clone();
-        for (_, peer) in
-            lock(&self.peers).iter().filter(|(node, it)| it.fresh && is_selected(**node))
-        {
-            served.union_with(&peer.report.primary);
-        }
-        served.len() == usize::from(SLOTS)
-    }
-
-    /// Returns whether a peer last reported a copy in sync, and no fence.
-    pub(super) fn has_copies(&self, node: NodeId) -> bool {
-        lock(&self.peers)
-            .get(&node)
-            .is_some_and(|it| it.is_reliable() && !it.report.in_sync.is_empty())
     }
 
     /// Returns a peer that reports being the primary of a slot.
@@ -241,11 +247,9 @@ impl SlotReports {
         })
     }
 
-    /// Returns whether a peer last reported no copy of a slot that could become the primary.
-    pub(super) fn lacks_copy(&self, node: NodeId, slot: Slot) -> bool {
-        lock(&self.peers).get(&node).is_some_and(|PeerReport { report, .. }| {
-            !report.in_sync.contains(slot) && !report.kept_slots.contains(slot)
-        })
+    /// Returns whether a peer has last reported that it answers no write, or has not reported.
+    pub(crate) fn refuses_writes(&self, node: NodeId) -> bool {
+        lock(&self.peers).get(&node).is_none_or(|peer| !peer.status.accepts_writes)
     }
 
     /// Returns whether a peer last reported a slot as in sync.
@@ -257,10 +261,15 @@ impl SlotReports {
 impl Roles {
     /// Returns this node's current slot report.
     pub(crate) fn own_report(&self) -> SlotReport {
-        let mut own = self.reports.own(&self.context.store, self.warm_restart().until() != 0);
+        let (mut own, has_old) =
+            self.reports.read_own(&self.context.store, |(own, old)| (own.clone(), !old.is_empty()));
         own.placement = self.context.view.load().placement.id().get();
         own.fenced = self.fenced().is_some();
-        own.kept = self.warm_restart().reported_clock();
+        if has_old {
+            own.old_copies = self.ranked_copies();
+            own.old_copies.retain(|(rank, _)| *rank != Rank::VOID);
+        }
+        own.is_recovering = self.is_recovering();
         own
     }
 

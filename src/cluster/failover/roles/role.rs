@@ -3,11 +3,9 @@
 //!
 //! A node that learns of a higher term than its own is no longer the primary. A replica that knows
 //! a higher term answers a write with `Deposed`, that term, and its primary if known. The sender
-//! gives up its role, and its copy is stale. Writes that awaited the acknowledgement are
+//! gives up its role, and its copy is out of sync. Writes that awaited the acknowledgement are
 //! *unconfirmed*: another node that sent one inquires, and a local client gets *outcome unknown*.
-//! With a hollow term (see `ownership::take`), the sender yields only to a primary that is not
-//! gone, and otherwise moves above the replica's term. A primary also yields when it receives a
-//! write of a higher term.
+//! A primary also yields when it receives a write of a higher term.
 
 use std::sync::atomic::Ordering;
 
@@ -32,8 +30,7 @@ impl Roles {
 
     /// Handles a term that a peer knows for the slot. If that term is higher than this node's own,
     /// this node is no longer the primary, and its copy must be proved equal to the new primary's
-    /// before it is in sync again. The exception is a primary under a hollow term: it keeps the
-    /// role if the higher term's primary is gone or unknown.
+    /// before it is in sync again.
     pub(crate) fn deposed(&self, slot: Slot, term: Term, primary: Option<PrimaryHint>) {
         {
             let mut shard = self.context.store.lock(slot);
@@ -41,24 +38,7 @@ impl Roles {
             if term <= header.copy.term() {
                 return;
             }
-            let successor = primary.filter(|hint| {
-                hint.node != self.context.options.me
-                    && self.context.view.load().liveness(hint.node) != Liveness::Gone
-            });
-            if header.copy.is_primary() && header.copy.term().is_hollow() && successor.is_none() {
-                // The higher term's primary is gone or unknown, so this node takes an even higher
-                // term. A repair sends the new term to the nodes that were synced under this node's
-                // hollow term (see `promote` in `take.rs`).
-                header.copy.go_above(term, self.context.options.me);
-                let view = self.context.view.load();
-                let set = view.replica_set(slot).map(|placed| placed.node);
-                set.chain(header.followers.iter().copied())
-                    .filter_map(|node| self.links.link(node))
-                    .for_each(|link| link.set_dirty(slot));
-                self.reports.changed();
-                return;
-            }
-            header.copy.follow(term, primary.map(|hint| hint.node), None);
+            header.copy.follow(term, primary.map(|hint| hint.node));
             debug_assert!(!header.copy.is_primary(), "a higher term ends the role");
         }
         if let Some(hint) = primary {
@@ -70,7 +50,7 @@ impl Roles {
     }
 
     /// Returns the believed primary of a slot that has no hint: this node if it has the role, else
-    /// the peer that last reported the role unless that peer is gone, else the first member of the
+    /// the peer that last reported the role unless that peer is gone, else the first holder in the
     /// replica set that is not gone.
     pub(crate) fn believed_primary(&self, view: &View, slot: Slot) -> Option<NodeId> {
         if self.context.store.lock(slot).header(slot).copy.is_primary() {
@@ -78,7 +58,7 @@ impl Roles {
         }
         let claims = self.reports.primary_peer(slot);
         claims.filter(|node| view.liveness(*node) != Liveness::Gone).or_else(|| {
-            let mut set = view.replica_set(slot);
+            let mut set = view.replica_set(slot).filter(|placed| placed.holds(slot));
             set.find(|placed| placed.liveness != Liveness::Gone).map(|placed| placed.node)
         })
     }
@@ -97,7 +77,6 @@ impl Roles {
     pub(crate) fn drop_copy(&self, shard: &mut Shard, slot: Slot) {
         let header = shard.header_mut(slot);
         if header.copy.drop_copy() {
-            header.followers.clear();
             shard.clear_slot(slot);
             self.reports.changed();
         }
@@ -107,7 +86,7 @@ impl Roles {
     pub(crate) fn forfeit_copy(&self, shard: &mut Shard, slot: Slot) {
         self.drop_copy(shard, slot);
         let header = shard.header_mut(slot);
-        header.copy.forfeit();
+        header.copy.forget_terms();
         header.watermarks.clear();
     }
 

@@ -54,9 +54,7 @@ impl Roles {
             return primary;
         }
         let next = view.replica_set(slot).map(|placed| placed.node).find(|node| answers(*node));
-        let fallback =
-            Target { node: node.filter(|node| !self.links.is_excluded(*node)), ..primary };
-        next.map_or(fallback, |node| Target { node: Some(node), term: 0, failover: true })
+        next.map_or(primary, |node| Target { node: Some(node), term: 0, failover: true })
     }
 
     /// Redirects the hints that the reports of this round contradict. Only the copies of a slot are

@@ -55,6 +55,11 @@ impl MemberStats {
         lock(&self.by_node).get(&node).map_or(0, |reported| reported.stats.used_bytes)
     }
 
+    /// Returns the number of keys that a member last reported.
+    pub(crate) fn keys(&self, node: NodeId) -> u64 {
+        lock(&self.by_node).get(&node).map_or(0, |reported| reported.stats.keys)
+    }
+
     /// Returns the memory limit that a member last reported.
     pub(crate) fn limit_bytes(&self, node: NodeId) -> Option<u64> {
         Some(lock(&self.by_node).get(&node)?.stats.limit_bytes).filter(|limit| *limit > 0)
@@ -76,22 +81,18 @@ impl MemberStats {
             lost: roles.slots_lost() as u64,
             ..own
         };
-        let view = roles.context.view();
-        let wait = roles.restart_wait(&view).filter(|it| it.is_for_snapshots);
-        let wait = wait.map_or(0, |it| u64::try_from(it.left.as_millis() + 1).unwrap_or(u64::MAX));
+        let wait = roles.standing().restart_wait.as_ref().map(|wait| wait.left);
+        let wait = wait.map_or(0, |left| u64::try_from(left.as_millis() + 1).unwrap_or(u64::MAX));
         let optional = [
             (StatId::RESTART_WAIT_MILLIS, wait),
-            (StatId::NEWEST_WRITE, roles.newest_write().max(1)),
             (StatId::HAS_HELD_KEYS, roles.has_held_keys().into()),
-            (StatId::HANDED_OVER_SINCE, roles.restart_options().handed_over_since),
-            (StatId::ROLLED_BACK_SLOTS, roles.warm_restart().rolled_back()),
+            (StatId::ROLLED_BACK_SLOTS, roles.rolled_back.load(Ordering::Relaxed) as u64),
             (StatId::CUSTODY_DECLINED, roles.custody_declined_under()),
-            (StatId::RECOVERED_SLOTS, roles.slots_recovered() as u64),
             (StatId::STALE_SLOTS, roles.stale.load(Ordering::Relaxed) as u64),
-            (StatId::DROPPED_WRITES, roles.provisional.dropped()),
+            (StatId::STARTED_AT, self.started.0),
+            (StatId::LOAD_STATE, roles.gate.stage().load as u64),
         ];
-        let optional = optional.into_iter().chain(roles.restart_stats(&view));
-        for (id, value) in optional.filter(|(_, value)| *value > 0) {
+        for (id, value) in optional.into_iter().filter(|(_, value)| *value > 0) {
             stats.set(id, value);
         }
         stats

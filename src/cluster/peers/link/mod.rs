@@ -8,7 +8,6 @@
 
 mod assignment;
 mod dirty_slots;
-mod exclusion;
 pub(crate) mod handle;
 mod linger;
 pub(crate) mod peer_health;
@@ -27,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use assignment::{QueueFull, Queues};
-use chickadee_base::types::{NodeId, Slot};
+use chickadee_base::types::{NodeId, Slot, SlotSet};
 use chickadee_peer::wire::abridged::Reference;
 use chickadee_peer::wire::message::ApplyOutcome;
 use chickadee_peer::wire::replication;
@@ -48,15 +47,11 @@ pub(crate) struct Link {
     /// The peer.
     pub(crate) node: NodeId,
     queues: Queues,
-    /// The positions up to which `has_arrived` checks delivery, with the link's counters at the
-    /// time when they were taken. They are valid until those counters change.
-    checkpoint: Mutex<Option<(LinkEpoch, QueueEnds)>>,
     /// The slots in which the peer missed writes.
     dirty_slots: Mutex<DirtySlots>,
     /// [`DirtySlots::changes`], readable without the lock.
     dirty_changes: Arc<AtomicU64>,
-    /// The peer's health, which decides whether writes are sent to the peer, and whether they wait
-    /// for its acknowledgement.
+    /// Whether the peer is alive, and answers.
     pub(crate) health: PeerHealth,
     pub(crate) waits: waits::ReplicaWaits,
     pub(crate) origins: references::Origins,
@@ -75,17 +70,6 @@ pub(crate) struct Link {
 /// Indexes of queues, each with the number of write batches that it had received at some time.
 #[derive(Debug)]
 pub(crate) struct QueueEnds(Vec<(usize, u64)>);
-
-/// The counters whose change invalidates a link's checkpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LinkEpoch {
-    /// The number of placement changes.
-    placements: u64,
-    /// The number of drops.
-    drops: u64,
-    /// A counter that grows with each missed write and each repair.
-    missed: u64,
-}
 
 /// The payload of one call to a replica.
 #[derive(Debug)]
@@ -118,18 +102,24 @@ impl<'a> OutgoingWriteBatch<'a> {
 
 impl Link {
     /// Creates a link with as many queues as the store has shards.
+    #[cfg(test)]
     pub(crate) fn new(node: NodeId, shards: usize) -> Self {
+        Self::notifying(node, shards, Arc::default())
+    }
+
+    /// Creates a link with as many queues as the store has shards. It notifies `undelivered` of each
+    /// write that begins to wait for a strike or a repair.
+    pub(crate) fn notifying(node: NodeId, shards: usize, undelivered: Arc<Notify>) -> Self {
         let dirty_slots = DirtySlots::default();
         Self {
             node,
             queues: Queues::new(shards),
-            checkpoint: Mutex::default(),
             dirty_changes: dirty_slots.change_counter(),
             dirty_slots: Mutex::new(dirty_slots),
             health: PeerHealth::default(),
             waits: waits::ReplicaWaits::default(),
             origins: references::Origins::default(),
-            undelivered: undelivered::UndeliveredWrites::default(),
+            undelivered: undelivered::UndeliveredWrites::new(undelivered),
             drops: AtomicU64::new(0),
             missing_bases: AtomicU64::new(0),
             transfers: Semaphore::new(1),
@@ -142,25 +132,37 @@ impl Link {
         self.queues.bytes()
     }
 
-    /// Marks the peer as unreachable, and stops waiting for its acknowledgements.
-    pub(crate) fn set_unreachable(&self) {
-        self.health.set_unreachable();
+    /// Stops waiting for the peer's answers in `slots`, of which it is no holder any more. A sync to it
+    /// fails, because it gets no further write.
+    pub(crate) fn release(&self, slots: &SlotSet) {
+        self.drops.fetch_add(1, Ordering::SeqCst);
         for index in self.queues.indexes() {
-            self.queues.lock(index).give_up_waiting();
+            self.queues.lock(index).give_up_waiting(slots);
         }
-        self.undelivered.release();
+        self.undelivered.take(slots).into_iter().for_each(|(_, acks)| acks.give_up_one());
+        self.drained.notify_waiters();
     }
 
-    /// Lets the writes that the peer has missed continue, because it answers again.
-    pub(crate) fn release_undelivered(&self) {
-        if !self.undelivered.is_empty() {
-            self.undelivered.release();
-        }
+    /// Returns whether a write waits for the peer.
+    pub(crate) fn is_awaited(&self) -> bool {
+        !self.undelivered.slots().is_empty()
+            || self.queued_bytes() > 0
+                && self.queues.indexes().any(|index| self.queues.lock(index).has_counters())
+    }
+
+    /// Returns the slots in which writes wait for a strike or a repair of the peer.
+    pub(crate) fn undelivered_slots(&self) -> SlotSet {
+        self.undelivered.slots()
+    }
+
+    /// Removes and returns those writes in `slots`.
+    pub(crate) fn take_undelivered(&self, slots: &SlotSet) -> Vec<(Slot, Arc<AckCounter>)> {
+        self.undelivered.take(slots)
     }
 
     /// Records that a write will not reach the peer. Called by the slot's primary, under its lock.
     pub(crate) fn note_undelivered(&self, acks: Arc<AckCounter>) {
-        self.undelivered.add(acks, self.undelivered.fences(), &self.health);
+        self.undelivered.add(acks, self.undelivered.fences());
     }
 
     /// Returns the drop counter, which grows whenever write batches for this peer are dropped.
@@ -203,16 +205,9 @@ impl Link {
     /// start sending it.
     pub(crate) fn push(&self, outgoing: OutgoingWriteBatch<'_>) -> Option<usize> {
         let OutgoingWriteBatch { slot, acks, .. } = outgoing;
-        let acks = acks.filter(|acks| {
-            let waited_for = self.health.is_waited_for();
-            if !waited_for {
-                acks.give_up_one();
-            }
-            waited_for
-        });
         let mut full = None;
-        if self.health.takes_writes() {
-            match self.queues.push(OutgoingWriteBatch { acks, ..outgoing }) {
+        if !self.health.is_gone() {
+            match self.queues.push(outgoing) {
                 Ok(idle) => return idle,
                 Err(QueueFull(index)) => full = Some(index),
             }
@@ -228,26 +223,6 @@ impl Link {
         None
     }
 
-    /// Returns whether the queues were delivered up to the checkpoint.
-    ///
-    /// The first call sets the checkpoint to the queues' ends, and returns `false`. So does the
-    /// first call after a drop, a missed write, a repair, or a change of `placements`, the number
-    /// of placement changes.
-    pub(crate) fn has_arrived(&self, placements: u64) -> bool {
-        let missed = self.dirty_slots().changes();
-        let epoch = LinkEpoch { placements, drops: self.drops(), missed };
-        let mut checkpoint = lock(&self.checkpoint);
-        let Some((_, ends)) = checkpoint.as_ref().filter(|(known, _)| *known == epoch) else {
-            // This call returns `false` even if the queues are empty, because a write that started
-            // under another placement may be entering one right now.
-            *checkpoint = Some((epoch, self.ends()));
-            return false;
-        };
-        // Check the drops last: `drops` is incremented before a dropped write batch is counted as
-        // ended.
-        self.has_ended(ends) && self.drops() == epoch.drops
-    }
-
     /// Returns the current ends of all queues.
     pub(crate) fn ends(&self) -> QueueEnds {
         self.ends_at(self.queues.indexes())
@@ -260,11 +235,16 @@ impl Link {
         self.ends_at(queues.into_iter())
     }
 
-    /// Returns whether a write to a slot would wait for the peer, and either the slot has
-    /// unanswered write batches, or the peer is unresponsive and may have taken the slot over.
+    /// Returns whether the peer may lack a write to a slot, or is silent and may have taken it over.
     pub(crate) fn is_unconfirmed(&self, slot: Slot) -> bool {
-        self.health.is_waited_for()
-            && (self.health.is_unresponsive() || self.queues.holding(slot).is_some())
+        self.health.is_unresponsive()
+            || self.health.is_gone()
+            || self.queues.holding(slot).is_some()
+            || self.is_dirty(slot)
+    }
+
+    fn is_dirty(&self, slot: Slot) -> bool {
+        self.dirty_slots().contains(slot)
     }
 
     /// Asks for the answer to a slot's write batches, if the peer is delaying it.
@@ -352,7 +332,7 @@ impl Link {
             self.queues.release_bytes(index, items.len());
         }
         for acks in write_batches.into_iter().filter_map(|write_batch| write_batch.acks) {
-            self.undelivered.add(acks, fences, &self.health);
+            self.undelivered.add(acks, fences);
         }
     }
 
@@ -388,6 +368,9 @@ impl Link {
         // sees it.
         match outcomes {
             None => self.mark_dirty(message.batch.items()),
+            Some(all) if all.contains(&ApplyOutcome::Refused) => {
+                self.mark_dirty(message.batch.items())
+            }
             Some(all) if all.contains(&ApplyOutcome::MissingBase) => {
                 self.missing_bases.fetch_add(1, Ordering::SeqCst);
                 let lacking =
@@ -397,9 +380,6 @@ impl Link {
             Some(_) => {}
         }
         self.queues.release_bytes(message.queue, message.batch.items().len());
-        if outcomes.is_some() {
-            self.release_undelivered();
-        }
         let fences = self.undelivered.fences();
         let mut queue = self.queues.lock(message.queue);
         let is_awaited = queue.is_awaited();
@@ -417,8 +397,15 @@ impl Link {
                         acks,
                     });
                 }
+                (None | Some(ApplyOutcome::Refused | ApplyOutcome::Gap), Some(acks)) => {
+                    self.undelivered.add(acks, fences)
+                }
+                (Some(ApplyOutcome::InSync), Some(acks))
+                    if acks.slot_to_repair().is_some_and(|slot| self.is_dirty(slot)) =>
+                {
+                    self.undelivered.add(acks, fences)
+                }
                 (Some(outcome), Some(acks)) => acks.record_answer(outcome),
-                (None, Some(acks)) => self.undelivered.add(acks, fences, &self.health),
                 (_, None) => {}
             }
         });

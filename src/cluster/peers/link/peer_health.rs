@@ -1,22 +1,10 @@
-//! The health of a peer, which decides whether writes are sent to the peer, and whether they wait
-//! for its acknowledgement.
-//!
-//! The health has two parts. Membership provides the peer's liveness. This node's own calls show
-//! whether the peer answers:
-//!
-//! ```text
-//!             a call is not answered                  a quorum agrees
-//!  ANSWERING ───────────────────────► UNRESPONSIVE ─────────────────► UNREACHABLE
-//!      ▲                                   │                               │
-//!      └────────────── any answer ─────────┴───────────────────────────────┘
-//! ```
+//! The health of a peer. Membership provides its liveness. It is *unresponsive* from an unanswered
+//! call of this node until its next answer.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
 use chickadee_base::types::WallMillis;
-
-use crate::peers::link::exclusion::Exclusion;
 
 /// The bit of `PeerHealth::answers` that asks for the next answer to be counted.
 const WATCHED: u64 = 1;
@@ -32,24 +20,16 @@ pub enum Liveness {
     Gone,
 }
 
-/// The reachability of a peer, from best to worst.
-enum Reachability {
-    Answering,
-    Unresponsive,
-    Unreachable,
-}
-
 /// The health of one peer. Initially the peer is alive and answering.
 #[derive(Debug, Default)]
 pub(crate) struct PeerHealth {
     liveness: AtomicU8,
-    reach: AtomicU8,
+    is_unresponsive: AtomicBool,
     /// Twice the number of counted answers, plus [`WATCHED`]. Counting all answers would make every
     /// command of every thread write here.
     answers: AtomicU64,
     /// The time of the latest [`Self::answers_at`].
     watched_at: AtomicU64,
-    pub(crate) exclusion: Exclusion,
 }
 
 impl PeerHealth {
@@ -58,20 +38,9 @@ impl PeerHealth {
         self.liveness.load(Relaxed) == Liveness::Gone as u8
     }
 
-    /// Returns whether writes are sent to the peer.
-    pub(crate) fn takes_writes(&self) -> bool {
-        !self.is_gone() && !self.exclusion.is_set()
-    }
-
-    /// Returns whether writes wait for the peer's acknowledgements.
-    pub(crate) fn is_waited_for(&self) -> bool {
-        self.reach.load(Relaxed) != Reachability::Unreachable as u8
-    }
-
-    /// Returns whether the peer is excluded, or failed to answer a call, and has not answered
-    /// since.
+    /// Returns whether the peer has failed to answer a call, and has not answered since.
     pub(crate) fn is_unresponsive(&self) -> bool {
-        self.reach.load(Relaxed) != Reachability::Answering as u8 || self.exclusion.is_set()
+        self.is_unresponsive.load(Relaxed)
     }
 
     /// Returns a number that grows with the peer's next answer, so that a caller can detect any
@@ -100,21 +69,14 @@ impl PeerHealth {
         if answers & WATCHED != 0 {
             self.answers.fetch_max(answers + 1, Relaxed);
         }
-        if self.reach.load(Relaxed) != Reachability::Answering as u8 && !self.exclusion.is_set() {
-            self.reach.store(Reachability::Answering as u8, Relaxed);
+        if self.is_unresponsive() {
+            self.is_unresponsive.store(false, Relaxed);
         }
     }
 
     /// Records an unanswered call. Returns whether the peer was answering until now.
     pub(crate) fn set_unresponsive(&self) -> bool {
-        self.reach.fetch_max(Reachability::Unresponsive as u8, Relaxed)
-            == Reachability::Answering as u8
-    }
-
-    /// Records that no write waits. Only the peer's `Link`, which holds its replication queues,
-    /// may call this, because the link must also release the writes that wait for the peer.
-    pub(crate) fn set_unreachable(&self) {
-        self.reach.store(Reachability::Unreachable as u8, Relaxed);
+        !self.is_unresponsive.swap(true, Relaxed)
     }
 
     /// Records the peer's liveness. Only the peer's `Link` may call this, because it drops the

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use chickadee_base::types::NodeId;
+use chickadee_base::types::SlotSet;
 use chickadee_peer::wire::abridged::Reference;
 use chickadee_peer::wire::message::{HEAD_MAX, Request};
 
@@ -261,14 +262,22 @@ impl Queue {
         self.write_batches.iter_mut().filter_map(|write_batch| write_batch.acks.take())
     }
 
-    pub(super) fn give_up_waiting(&mut self) {
-        self.take_counters().for_each(|acks| acks.give_up_one());
+    /// Lets the writes to `slots` continue without the peer.
+    pub(super) fn give_up_waiting(&mut self, slots: &SlotSet) {
+        let is_struck =
+            |acks: &mut Arc<AckCounter>| acks.slot().is_some_and(|it| slots.contains(it));
+        let struck = self.write_batches.iter_mut().filter_map(|it| it.acks.take_if(is_struck));
+        struck.for_each(|acks| acks.give_up_one());
+    }
+
+    pub(super) fn has_counters(&self) -> bool {
+        self.write_batches.iter().any(|it| it.acks.is_some())
     }
 }
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.give_up_waiting();
+        self.take_counters().for_each(|acks| acks.give_up_one());
     }
 }
 

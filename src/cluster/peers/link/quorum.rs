@@ -5,17 +5,15 @@
 //! | `InSync` | applied | counts it |
 //! | `OutOfSync` | applied, but the copy is still syncing | does not count it |
 //! | `Superseded` | has a newer version | counts it if that version has the same origin |
-//! | `Gap` | applied, but the preceding write is missing | counts it, and repairs the slot |
+//! | `Gap` | applied, but the preceding write is missing | repairs the slot, and asks again |
 //! | `MissingBase` | lacks the version that the change applies to | sends the full value |
 //! | `Partial` | has only parts of a large collection | does not count it, and repairs the slot |
-//! | `Unwanted` | has dropped the slot | stops sending it |
+//! | `Unwanted` | has no copy, and is not syncing | does not count it |
+//! | `Refused` | answers no write of this node | strikes or repairs it |
 //! | `Deposed` | knows a higher term | gives up its role |
 //!
-//! A write waits for a silent replica until a quorum has excluded it, even if the write could not
-//! be queued or delivered. It does not wait for a paused member without a connection.
-//!
-//! Followers do not count, but a write with too few acknowledgements waits for them. So a leaving
-//! node has every write until its replacement is in sync.
+//! A write waits for every holder, until that has answered or is struck. One that could not be
+//! queued or delivered waits for the repair of its slot.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -25,6 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use chickadee_base::types::Slot;
 use chickadee_peer::wire::message::ApplyOutcome;
 use chickadee_system::runtime::clock::{Alarm, Clock, timer_now, within};
 use chickadee_system::runtime::tasks::lock;
@@ -47,6 +46,10 @@ pub(crate) struct AckCounter {
     state: Mutex<AckState>,
     /// Whether an answer has released the verdict `Enough`. Reading this takes no lock.
     is_confirmed: AtomicBool,
+    /// The slot of a write. Without one, the counter waits for no strike and no repair.
+    slot: Option<Slot>,
+    /// Whether the write rests on earlier ones, so that a dirty copy's answer does not count.
+    needs_repair: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -57,13 +60,8 @@ struct AckState {
     waiting: u8,
     /// Whether a copy that is out of sync counts too.
     accepts_any_copy: bool,
-    /// Whether the verdict waits for all replicas, even when enough have answered.
-    awaits_all: bool,
     verdict: Option<Verdict>,
     waker: Option<Waker>,
-    /// Set only in a counter made by `for_followers`: the counter that counts the replicas'
-    /// acknowledgements of the same write.
-    parent: Option<Arc<AckCounter>>,
     /// Whether the wait for a copy has ended without its answer.
     is_missed: bool,
     hold: Option<LeaseHold>,
@@ -218,7 +216,7 @@ pub(crate) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
     let Some(items @ [.., last]) = items else { return ApplyOutcome::InSync };
     // An item that lost to another node's version keeps the whole write batch from counting.
     let overruled = ApplyOutcome::Superseded { same_origin: false };
-    [ApplyOutcome::MissingBase, ApplyOutcome::Partial, overruled]
+    [ApplyOutcome::Refused, ApplyOutcome::MissingBase, ApplyOutcome::Partial, overruled]
         .into_iter()
         .find(|it| items.contains(it))
         .unwrap_or(*last)
@@ -227,9 +225,29 @@ pub(crate) fn outcome(items: Option<&[ApplyOutcome]>) -> ApplyOutcome {
 impl AckCounter {
     /// Creates a counter that needs `needed` acknowledgements from `waiting` replicas.
     pub(crate) fn new(needed: u8, waiting: u8) -> Arc<Self> {
+        Self::of_write(None, needed, waiting)
+    }
+
+    /// Like [`Self::new`], for a write to `slot` that waits for its holders.
+    pub(crate) fn of_write(slot: Option<Slot>, needed: u8, waiting: u8) -> Arc<Self> {
         let mut state = AckState { needed, waiting, ..AckState::default() };
         state.conclude();
-        Arc::new(Self { state: Mutex::new(state), is_confirmed: AtomicBool::new(false) })
+        let (is_confirmed, needs_repair) = (AtomicBool::new(false), AtomicBool::new(false));
+        Arc::new(Self { state: Mutex::new(state), is_confirmed, slot, needs_repair })
+    }
+
+    pub(super) const fn slot(&self) -> Option<Slot> {
+        self.slot
+    }
+
+    /// Makes the write wait until the holders have all earlier writes of its slot.
+    pub(crate) fn await_repair(&self) {
+        self.needs_repair.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the slot, after [`Self::await_repair`].
+    pub(super) fn slot_to_repair(&self) -> Option<Slot> {
+        self.slot.filter(|_| self.needs_repair.load(Ordering::Relaxed))
     }
 
     /// Creates a counter that needs the answer of one copy, in sync or not.
@@ -244,31 +262,17 @@ impl AckCounter {
         lock(&self.state).accepts_any_copy
     }
 
-    /// Creates a second counter, for the answers of the write's followers. `self` waits for all
-    /// followers together as if they were one replica, so the `waiting` with which `self` was
-    /// created must include one for them.
-    ///
-    /// The followers' answers are not acknowledgements. But a write with too few acknowledgements
-    /// waits for them, because a former replica may have the only other in-sync copy.
-    pub(crate) fn for_followers(self: &Arc<Self>, followers: u8) -> Arc<Self> {
-        let counter = Self::new(followers, followers);
-        lock(&counter.state).parent = Some(Arc::clone(self));
-        counter
-    }
-
-    /// Withholds the verdict until each replica has answered or was given up on.
-    pub(crate) fn await_all_replicas(&self) {
-        lock(&self.state).awaits_all = true;
-    }
-
     /// Returns whether anyone but the caller may still need the verdict.
     pub(super) fn is_awaited(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) > 1 || lock(&self.state).parent.is_some()
+        Arc::strong_count(self) > 1
     }
 
-    /// Withholds the verdict until all copies have answered, or until `end`.
-    pub(crate) fn hold_until(&self, end: TimerInstant) {
-        lock(&self.state).hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
+    /// Withholds the verdict until all copies have answered, or until `end`. If a copy `is_missed`,
+    /// because it gets no writes, only `end` counts.
+    pub(crate) fn hold_until(&self, end: TimerInstant, is_missed: bool) {
+        let mut state = lock(&self.state);
+        state.is_missed |= is_missed;
+        state.hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
     }
 
     /// Returns a counter whose verdict is `Enough` once this one is no longer held; `None` if it is
@@ -277,7 +281,7 @@ impl AckCounter {
         let mut state = lock(&self.state);
         let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
         let observer = Self::new(0, 1);
-        observer.hold_until(hold.end);
+        observer.hold_until(hold.end, false);
         hold.observers.push(Arc::clone(&observer));
         Some(observer)
     }
@@ -296,6 +300,7 @@ impl AckCounter {
             ApplyOutcome::OutOfSync
             | ApplyOutcome::Partial
             | ApplyOutcome::Unwanted
+            | ApplyOutcome::Refused
             | ApplyOutcome::MissingBase
             | ApplyOutcome::Superseded { same_origin: false } => {}
             ApplyOutcome::Deposed { .. } => state.decide(Verdict::Deposed),
@@ -312,13 +317,8 @@ impl AckCounter {
 
     /// Stops waiting for one of the replicas.
     pub(crate) fn give_up_one(&self) {
-        self.end_one(true);
-    }
-
-    /// Ends the wait for one party that provides no acknowledgement.
-    fn end_one(&self, is_missed: bool) {
         let mut state = lock(&self.state);
-        state.is_missed |= is_missed;
+        state.is_missed = true;
         state.waiting = state.waiting.saturating_sub(1);
         state.conclude();
     }
@@ -344,10 +344,8 @@ impl AckState {
         if self.waiting == 0 && !self.is_missed {
             self.release();
         }
-        if self.needed == 0 && (self.waiting == 0 || !self.awaits_all) {
-            self.decide(Verdict::Enough);
-        } else if self.waiting == 0 {
-            self.decide(Verdict::Short);
+        if self.waiting == 0 {
+            self.decide(if self.needed == 0 { Verdict::Enough } else { Verdict::Short });
         }
     }
 
@@ -358,11 +356,6 @@ impl AckState {
             self.verdict = Some(verdict);
             if let Some(waker) = self.waker.take() {
                 waker.wake();
-            }
-            match self.parent.take() {
-                Some(counter) if verdict == Verdict::Deposed => counter.disown(),
-                Some(counter) => counter.end_one(self.is_missed),
-                None => {}
             }
         }
     }

@@ -1,64 +1,68 @@
-//! The writes that did not reach a peer, and wait for proof that this node is not cut off.
+//! The writes that did not reach a holder. Each waits until the holder is struck, or is repaired.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
+use chickadee_base::types::{Slot, SlotSet};
 use chickadee_system::runtime::tasks::lock;
+use tokio::sync::Notify;
 
 use crate::fault_injection::Rule;
-use crate::peers::link::peer_health::PeerHealth;
 use crate::peers::link::quorum::AckCounter;
 
-/// The counters of undelivered writes. The next round or answer releases them, or a fence disowns
-/// them.
+/// The counters of undelivered writes. A strike or a repair releases them, or a fence disowns them.
 #[derive(Debug, Default)]
 pub(super) struct UndeliveredWrites {
-    counters: Mutex<Vec<Arc<AckCounter>>>,
-    has_counters: AtomicBool,
+    counters: Mutex<Vec<(Slot, Arc<AckCounter>)>>,
     fences: AtomicU64,
+    /// Shared by the links of a node.
+    added: Arc<Notify>,
 }
 
 impl UndeliveredWrites {
+    pub(super) fn new(added: Arc<Notify>) -> Self {
+        Self { added, ..Self::default() }
+    }
+
     /// Returns the number of fences. Read it before a counter is taken from its queue, where a
     /// fence would find it.
     pub(super) fn fences(&self) -> u64 {
         self.fences.load(SeqCst)
     }
 
-    pub(super) fn add(&self, acks: Arc<AckCounter>, fences: u64, peer: &PeerHealth) {
+    pub(super) fn add(&self, acks: Arc<AckCounter>, fences: u64) {
         let mut counters = lock(&self.counters);
         if fences != self.fences() {
             acks.disown();
-        } else if peer.is_waited_for() && !Rule::WitnessedAcks.is_broken() {
+        } else if let Some(slot) = acks.slot().filter(|_| !Rule::HoldersAreAwaited.is_broken()) {
             if counters.len() == counters.capacity() {
-                counters.retain(AckCounter::is_awaited);
+                counters.retain(|(_, acks)| acks.is_awaited());
             }
-            counters.push(acks);
-            self.has_counters.store(true, SeqCst);
+            counters.push((slot, acks));
+            self.added.notify_one();
         } else {
             acks.give_up_one();
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        !self.has_counters.load(SeqCst)
+    /// Returns the slots of the writes that a client still waits for.
+    pub(super) fn slots(&self) -> SlotSet {
+        let mut counters = lock(&self.counters);
+        counters.retain(|(_, acks)| acks.is_awaited());
+        counters.iter().map(|(slot, _)| *slot).collect()
     }
 
-    /// Lets the writes continue without the peer.
-    pub(super) fn release(&self) {
-        let mut counters = lock(&self.counters);
-        self.has_counters.store(false, SeqCst);
-        for acks in std::mem::take(&mut *counters) {
-            acks.give_up_one();
-        }
+    /// Removes and returns the writes to `slots`.
+    pub(super) fn take(&self, slots: &SlotSet) -> Vec<(Slot, Arc<AckCounter>)> {
+        lock(&self.counters).extract_if(.., |(slot, _)| slots.contains(*slot)).collect()
     }
 
     /// Marks the outcome of the writes as unknown.
     pub(super) fn disown(&self) {
         let mut counters = lock(&self.counters);
         self.fences.fetch_add(1, SeqCst);
-        for acks in std::mem::take(&mut *counters) {
+        for (_, acks) in std::mem::take(&mut *counters) {
             acks.disown();
         }
     }

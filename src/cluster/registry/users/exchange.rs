@@ -94,7 +94,7 @@ impl UserExchange {
         let (answered, _) = join(join_all(calls), current).await;
         let mut present: BTreeSet<_> = answered.into_iter().flatten().collect();
         present.insert(self.0.context.options.me);
-        let has_majority = self.0.roles.is_majority(&present);
+        let has_majority = self.0.roles.is_quorum(&present);
         Ok(UserSurvey { turn, has_majority, silent: &peers - &present, present })
     }
 
@@ -169,7 +169,7 @@ impl UserExchange {
         missed.sort_unstable();
         answers.retain(|_, answer| answer.outcome == UserOutcome::Saved);
         let saved = answers.into_keys().chain((own_save == Some(true)).then_some(me)).collect();
-        let unsaved = (!self.0.roles.is_majority(&saved)).then_some(NOT_DURABLE);
+        let unsaved = (!self.0.roles.is_quorum(&saved)).then_some(NOT_DURABLE);
         let has_lasted = survey.turn.end().await;
         UserConfirmation { missed, doubt: unsaved.or_else(|| (!has_lasted).then_some(TURN_LOST)) }
     }
@@ -270,12 +270,13 @@ impl UserExchange {
         let view = self.0.context.view();
         let compared: BTreeSet<_> = comparisons.keys().copied().chain([view.me]).collect();
         let members = view.table.members.iter().filter(|it| it.is_placed() || !it.is_gone());
-        let all: BTreeSet<_> = members.map(|it| it.identity.node).chain(roles.voters().0).collect();
+        let all: BTreeSet<_> =
+            members.map(|it| it.identity.node).chain(roles.voters(&view)).collect();
         let absent = all.difference(&compared).count();
         if absent > 0 {
-            let has_resumed = roles.is_wait_over() || roles.has_resumed(&view);
+            let has_resumed = roles.has_resumed();
             let has_majority =
-                roles.is_majority(&compared) && running_peers(&view).is_subset(&compared);
+                roles.is_quorum(&compared) && running_peers(&view).is_subset(&compared);
             if !(has_resumed && has_majority) {
                 return;
             }

@@ -451,8 +451,7 @@ impl ProxiedCommand {
     }
 
     async fn try_at(&mut self, target: Target) -> AttemptResult {
-        let Some(node) = target.node.filter(|node| !self.coordinator.links.is_excluded(*node))
-        else {
+        let Some(node) = target.node else {
             return AttemptResult::NotPrimary(None);
         };
         let fails_over = target.failover && self.spec.is_write();

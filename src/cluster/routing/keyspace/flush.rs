@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use chickadee_base::resp::errors;
-use chickadee_base::types::{Db, Quorum, Slot, SlotSet, Version};
+use chickadee_base::types::{Db, Slot, SlotSet, Version};
 use chickadee_peer::wire::message::{Request, Response};
 
 use super::KeyspaceCommands;
@@ -34,7 +34,7 @@ impl KeyspaceCommands {
     /// slots of which this node is the primary. Then tells all tracking clients, and waits until
     /// the snapshots cannot bring the keys back.
     pub(crate) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
-        if self.roles.quorum() == Quorum::Lost {
+        if self.roles.lacks_quorum() {
             return Err(errors::NEEDS_MAJORITY.to_owned());
         }
         let slots = match port {
@@ -175,9 +175,6 @@ impl KeyspaceCommands {
             {
                 continue;
             }
-            if self.roles.provisional.is_open() {
-                self.roles.provisional.list_flush(slot, db);
-            }
             // A floor of all databases replaces those of single ones, which take memory.
             let frees_floors = db.is_none() && header.floors().filter_map(|it| it.0).count() > 1;
             // A snapshot may still have a key that has since been removed without a trace.
@@ -200,7 +197,7 @@ impl KeyspaceCommands {
                 self.observers.events.mark(Marker::SlotFlushed);
                 self.observers.waits.keys_flushed();
                 write_batch.end(shard.header_mut(slot).copy.count_write());
-                self.replication.queue_write(&view, &shard, slot, &write_batch, &mut to_drive)
+                self.replication.queue_write(&view, slot, &write_batch, &mut to_drive)
             };
             match self.replication.release(slot, own) {
                 Some(awaited) => waiting.push((slot, awaited)),

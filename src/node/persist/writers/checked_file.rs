@@ -60,11 +60,18 @@ impl CheckedFile {
         bytes: &[u8],
         cluster: &ClusterName,
     ) -> Option<T> {
+        let (name, contents) = self.decode_any(bytes)?;
+        (name == cluster.as_str()).then_some(contents)
+    }
+
+    /// Returns the cluster's name and the contents; `None` if the file is damaged.
+    pub(crate) fn decode_any<'b, T: DeserializeOwned>(
+        &self,
+        bytes: &'b [u8],
+    ) -> Option<(&'b str, T)> {
         let (checked, hash) = bytes.split_last_chunk()?;
         let is_intact = xxh3_64(checked).to_le_bytes() == *hash;
-        let body = checked.strip_prefix(self.marker).filter(|_| is_intact)?;
-        let (name, contents): (&str, T) = postcard::from_bytes(body).ok()?;
-        (name == cluster.as_str()).then_some(contents)
+        postcard::from_bytes(checked.strip_prefix(self.marker).filter(|_| is_intact)?).ok()
     }
 }
 

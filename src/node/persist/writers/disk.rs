@@ -5,8 +5,6 @@
 //! | `snapshot` | the data for the next start | the node, after it was loaded completely, unless snapshots are kept |
 //! | `keep-snapshots` | nothing; a client has asked for a snapshot | an operator |
 //! | `flushes` | the flushes that `snapshot` lacks (see `flush_file`) | a later snapshot |
-//! | `served-since-snapshot` | nothing, or `others` if only they have served; `snapshot` may lack writes | the last node to stop in order |
-//! | `provisional-snapshot` | nothing; `snapshot` was taken without a majority | the next snapshot with one |
 //! | `snapshot-unused-N` | data that the cluster has not taken, and that may have no other copy | an operator |
 //! | `snapshot-superseded` | older data than the cluster has | the next superseded file |
 //!
@@ -17,13 +15,10 @@
 //! only without such files removes them. The price: data that the operator has left there can be
 //! lost.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use chickadee_base::log;
-use chickadee_cluster::SnapshotLag;
 use chickadee_system::metrics::{Metrics, level};
-use chickadee_system::runtime::tasks::lock;
 use metrics::{Counter, Gauge};
 use tokio::sync::{Notify, Semaphore};
 
@@ -32,13 +27,9 @@ use crate::limits::UNUSED_SNAPSHOTS_MAX;
 use crate::persist::snapshot_file::{KEEP_NAME, NAME, SUPERSEDED_NAME};
 use crate::persist::{Files, SnapshotReader, Storage, StorageError, aside};
 
-/// The file that tells which writes the snapshot may lack.
-const LAG_NAME: &str = "served-since-snapshot";
-/// Its contents for [`SnapshotLag::Outlived`].
-const OUTLIVED: &[u8] = b"others\n";
-
-/// The file that marks the snapshot as taken without a majority.
-pub(crate) const PROVISIONAL_NAME: &str = "provisional-snapshot";
+/// The marks of releases without a roster. Unless the first has only `others` in it, each says that
+/// the snapshot is not that of an orderly stop.
+const OLD_MARKS: [&str; 2] = ["served-since-snapshot", "provisional-snapshot"];
 
 /// The snapshot files of a node.
 pub(crate) struct Disk {
@@ -52,11 +43,10 @@ pub(crate) struct Disk {
     had_data: bool,
     /// Notified whenever unused files are counted.
     pub(crate) counted: Notify,
-    /// Whether that file was taken without a majority.
-    pub(crate) was_provisional: bool,
+    /// Whether that file is of an orderly stop, if its release had no roster.
+    pub(crate) was_orderly: bool,
     /// Whether a client has ever asked this node for a snapshot.
     was_requested: AtomicBool,
-    lag: Mutex<SnapshotLag>,
     /// The number of unused files at the last count.
     unused: AtomicUsize,
     /// Whether setting the snapshot file aside failed, so that it still has its usual name.
@@ -96,13 +86,9 @@ impl Disk {
             had_snapshot: storage.contains(NAME)?,
             had_data,
             counted: Notify::new(),
-            was_provisional: storage.contains(PROVISIONAL_NAME)?,
+            was_orderly: storage.read(OLD_MARKS[0])?.is_none_or(|mark| mark == b"others\n")
+                && !storage.contains(OLD_MARKS[1])?,
             was_requested: storage.contains(KEEP_NAME)?.into(),
-            lag: Mutex::new(match storage.read(LAG_NAME)?.as_deref() {
-                None => SnapshotLag::Complete,
-                Some(OUTLIVED) => SnapshotLag::Outlived,
-                Some(_) => SnapshotLag::Behind,
-            }),
             unused: AtomicUsize::new(0),
             is_stuck: AtomicBool::new(false),
             unused_gauge: metrics.cluster.snapshots_unused.clone(),
@@ -130,24 +116,12 @@ impl Disk {
         Ok(())
     }
 
-    /// Returns which writes the snapshot may lack.
-    pub(crate) fn lag(&self) -> SnapshotLag {
-        *lock(&self.lag)
-    }
-
-    /// Records that for the next start. The caller holds `snapshot_lock`.
-    pub(crate) async fn set_lag(&self, lag: SnapshotLag) {
-        if lag == self.lag() {
-            return;
-        }
-        let mark = move |storage: &dyn Storage| match lag {
-            SnapshotLag::Complete => storage.remove(LAG_NAME),
-            SnapshotLag::Outlived => storage.write(LAG_NAME, OUTLIVED),
-            SnapshotLag::Behind => storage.write(LAG_NAME, &[]),
-        };
-        match self.files.run(mark).await {
-            Ok(()) => *lock(&self.lag) = lag,
-            Err(error) => log::warn!(%error, "the snapshot's marker could not be updated"),
+    /// Removes the marks of an earlier release, which a roster has replaced.
+    pub(crate) async fn remove_old_marks(&self) {
+        let remove =
+            |storage: &dyn Storage| OLD_MARKS.iter().try_for_each(|name| storage.remove(name));
+        if let Err(error) = self.files.run(remove).await {
+            log::warn!(%error, "an obsolete file could not be removed");
         }
     }
 

@@ -6,7 +6,7 @@
 //! - `flush_file`: the flushes that the snapshot lacks.
 //! - `disk`: the snapshot files that exist.
 //! - `key_file`, `library_file`, `user_file`: gossip keys, function libraries and users.
-//! - `provisional_file`, `export_times`: provisional writes, and the times of the last exports.
+//! - `roster_file`, `export_times`: the roster with this node's votes, and the times of the last exports.
 //! - `checked_file`: the layout of the small files.
 
 mod checked_file;
@@ -16,7 +16,7 @@ pub(crate) mod flush_file;
 pub(crate) mod key_file;
 pub(crate) mod library_file;
 pub(crate) mod node_file_writer;
-pub(crate) mod provisional_file;
+pub(crate) mod roster_file;
 mod set_aside;
 pub(crate) mod snapshots;
 pub(crate) mod user_file;

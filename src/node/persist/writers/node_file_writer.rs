@@ -14,17 +14,17 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Phase, Trailer};
+use chickadee_base::types::{Generation, MemberState, NodeId, NodeMeta, NodeName, Trailer};
 use chickadee_base::{hlc, log};
+use chickadee_cluster::ClusterState;
 use chickadee_cluster::limits::CLOCK_RESERVE;
-use chickadee_cluster::{ClusterState, OlderSlots};
 use chickadee_peer::membership::service::{ClusterIds, MemberInfo, MemberTable, Members};
 use chickadee_system::runtime::clock::within;
 use chickadee_system::runtime::tasks::{Latch, lock};
 
 use crate::limits::STALL_TIMEOUT;
 use crate::persist::node_file::History;
-use crate::persist::stored_ring::{SnapshotHistory, StoredOlderSlots, StoredRing, placeholder};
+use crate::persist::stored_ring::{StoredRing, placeholder};
 use crate::persist::{Files, NodeFile, NodeFileError, Owner, Seed};
 
 /// A handle that persists the state that must survive a restart.
@@ -49,74 +49,19 @@ struct State {
     stored: Content,
     /// The content that should be on disk.
     wanted: Content,
-    /// The voters, which stay in the file even if they are dead or the member table lacks them.
-    remembered: BTreeSet<NodeId>,
-    voters_revision: u64,
-    lacks_majority: bool,
-    /// The joining members that had the only copies of some slots when this node stopped.
-    indispensable: BTreeSet<NodeId>,
     ring: StoredRing,
     /// Failed writes since the file was last up to date.
     failures: u64,
 }
 
-impl State {
-    /// Returns the members that have no place in the last content.
-    fn unplaced_members(&self) -> BTreeSet<NodeId> {
-        let ring = self.wanted.owner.as_ref().and_then(|it| it.history.0.as_ref()?.ring.0.as_ref());
-        let members = ring.into_iter().flat_map(|ring| &ring.members);
-        members.filter(|it| it.removed).map(|it| it.identity.node).collect()
-    }
-
-    /// Returns the voters that have vanished while they served, or have never appeared, if they are
-    /// a majority. They may serve without this node, so its next start must wait for them.
-    fn vanished_majority(&self, table: &MemberTable) -> BTreeSet<NodeId> {
-        let has_vanished = |member: &MemberInfo| {
-            member.state == MemberState::Dead && member.identity.phase == Phase::Active
-        };
-        let mut vanished = self.remembered.clone();
-        vanished.retain(|node| table.get(*node).is_some_and(has_vanished));
-        let is_majority = self.lacks_majority && vanished.len() * 2 > self.remembered.len() + 1;
-        if is_majority { vanished } else { BTreeSet::new() }
-    }
-}
-
-/// Replaces the members of a stored ring by those of `table` that `stays` selects. The `awaited`
-/// members get places in any case, so that the next start waits for them. The `unplaced` ones had
-/// none until now.
-fn record_members(
-    ring: &mut StoredRing,
-    table: &MemberTable,
-    stays: impl Fn(NodeId) -> bool,
-    awaited: &BTreeSet<NodeId>,
-    unplaced: &BTreeSet<NodeId>,
-) {
-    let others = || {
-        table.members.iter().filter(|it| it.identity.node != table.me && stays(it.identity.node))
-    };
+/// Replaces the members of a stored ring by those of `table` that `stays` selects.
+fn record_members(ring: &mut StoredRing, table: &MemberTable, stays: impl Fn(NodeId) -> bool) {
     ring.members.retain(|it| table.get(it.identity.node).is_none() && stays(it.identity.node));
-    let is_outlived = table.get(table.me).is_some_and(|own| own.identity.phase != Phase::Active)
-        && others().any(|member| member.identity.phase == Phase::Active && !member.is_gone());
-    ring.members.extend(others().map(|member| {
-        let has_place = match member.identity.phase {
-            Phase::Joining => false,
-            // It still has its data, unless it was stopped in its join.
-            Phase::Leaving => !unplaced.contains(&member.identity.node),
-            Phase::Active | Phase::Returning | Phase::Paused => true,
-        };
-        let is_placed = has_place && !member.removed || awaited.contains(&member.identity.node);
-        let mut record = placeholder(&member.identity, member.meta.as_deref().cloned(), is_placed);
-        if is_outlived && member.identity.phase == Phase::Joining && !member.is_gone() {
-            record.identity.phase = Phase::Joining;
-        }
-        record
+    let others =
+        table.members.iter().filter(|it| it.identity.node != table.me && stays(it.identity.node));
+    ring.members.extend(others.map(|member| {
+        placeholder(&member.identity, member.meta.as_deref().cloned(), member.is_placed())
     }));
-    ring.has_paused_member &= others().any(|it| it.is_placed() && it.identity.is_placeholder());
-    ring.has_paused_member |= others().any(|it| it.identity.phase == Phase::Paused);
-}
-
-fn stored_older_slots(older: OlderSlots, snapshot_clock: u64) -> StoredOlderSlots {
-    StoredOlderSlots { snapshot_clock, clock: older.clock, slots: older.slots }
 }
 
 /// Returns the clock's *high-water mark* after the node has issued the timestamp `newest`. The mark
@@ -128,12 +73,9 @@ fn reserved(mark: u64, newest: u64) -> u64 {
     if mark < at(reserve / 2) { at(reserve) } else { mark }
 }
 
-/// Returns whether the next start expects a member. It never expects one that has stopped in order
-/// and left the ring.
-fn is_expected(member: &MemberInfo, is_voter: bool) -> bool {
-    let has_retired = member.state == MemberState::Left
-        || (member.identity.phase == Phase::Paused && member.removed);
-    !has_retired && (is_voter || !member.is_gone() || member.is_placed())
+/// Returns whether the next start looks for a member.
+fn is_expected(member: &MemberInfo, is_in_roster: bool) -> bool {
+    member.state != MemberState::Left && (is_in_roster || !member.is_gone() || member.is_placed())
 }
 
 impl NodeFileWriter {
@@ -143,19 +85,8 @@ impl NodeFileWriter {
         let floor = file.clock_high;
         let ring =
             owner.as_ref().and_then(|it| it.history.0.as_ref()?.ring.0.clone()).unwrap_or_default();
-        // This process may crash with roles of its own.
-        let ring = StoredRing { handed_over_since: Trailer(None), ..ring };
         let wanted = Content { file, owner };
-        let state = State {
-            stored: wanted.clone(),
-            wanted,
-            remembered: BTreeSet::new(),
-            voters_revision: 0,
-            lacks_majority: false,
-            indispensable: BTreeSet::new(),
-            ring,
-            failures: 0,
-        };
+        let state = State { stored: wanted.clone(), wanted, ring, failures: 0 };
         Self { state: Arc::new(Mutex::new(state)), files, floor, writable: Latch::new() }
     }
 
@@ -179,104 +110,34 @@ impl NodeFileWriter {
         self.update(|Content { file, .. }| file.generation = file.generation.max(generation)).await;
     }
 
-    /// Sets the voters and their revision, for the next [`Self::note`].
-    fn remember_voters(&self, cluster_state: &ClusterState) {
-        let (voters, revision) = cluster_state.voters();
-        let lacks_majority = cluster_state.isolated_since().is_some();
-        let mut state = lock(&self.state);
-        state.remembered = voters;
-        state.lacks_majority = lacks_majority;
-        state.voters_revision = revision;
-    }
-
-    /// Sets the cluster's past, for the next [`Self::note`].
-    fn remember_past(&self, cluster_state: &ClusterState) {
-        let has_held_keys = cluster_state.has_held_keys();
-        let late_members = cluster_state.late_members();
-        let snapshot = cluster_state.snapshot_under_review();
-        let awaits_snapshots = cluster_state.awaits_snapshots();
-        let absence = cluster_state.last_absence();
-        let activated_at = cluster_state.activated_at();
-        let last_loss = cluster_state.lasting_loss();
-        let left_out = cluster_state.left_out_members();
-        let ring = &mut lock(&self.state).ring;
-        ring.has_held_keys = has_held_keys;
-        ring.absence = Trailer(Some(absence));
-        ring.activated_at = Trailer(Some(activated_at));
-        ring.last_loss = Trailer(Some(last_loss));
-        ring.left_out = Trailer(Some(left_out));
-        // The member that has told of the snapshots may be absent after the next outage.
-        ring.has_paused_member |= awaits_snapshots;
-        ring.late_members = late_members;
-        if let Some(facts) = snapshot {
-            ring.snapshot = Trailer(Some(SnapshotHistory {
-                outlived_by: facts.outlived_by,
-                resumed_at: facts.resumed_at,
-                newest_stamp: facts.newest_stamp,
-                isolated_since: facts.isolated_since,
-                last_primary: facts.last_primary,
-                unchanged_since: facts.unchanged_since,
-                older: facts.older.map(|older| stored_older_slots(older, facts.clock)),
-            }));
-        }
-    }
-
-    /// Sets the members that have ceased to serve before this node, and those that outlive it, for
-    /// the next [`Self::note`]. `clock` is that of its snapshot.
-    pub(crate) fn remember_stop(&self, cluster_state: &ClusterState, clock: u64) {
-        let stopped_earlier = cluster_state.stopped_members();
-        let history = SnapshotHistory {
-            outlived_by: cluster_state.outliving_members(),
-            resumed_at: 0,
-            newest_stamp: cluster_state.newest_stamp().max(cluster_state.newest_write()),
-            isolated_since: cluster_state.isolated_since(),
-            last_primary: Some(cluster_state.dropped_roles()),
-            unchanged_since: cluster_state.unchanged_since(),
-            older: cluster_state.older_slots().map(|older| stored_older_slots(older, clock)),
-        };
-        let handed_over_since = cluster_state.handed_over_since();
-        let indispensable = cluster_state.indispensable_joiners();
-        let state = &mut *lock(&self.state);
-        state.indispensable = indispensable;
-        let ring = &mut state.ring;
-        ring.handed_over_since = Trailer(Some(handed_over_since));
-        ring.stopped_earlier = Some(stopped_earlier);
-        ring.snapshot = Trailer(Some(history));
-    }
-
-    /// Adds the members that have begun to outlive this node during its last save, by a sync
-    /// that has ended meanwhile.
-    pub(crate) fn remember_successors(&self, cluster_state: &ClusterState) {
-        let successors = cluster_state.outliving_members();
-        if let Some(history) = &mut lock(&self.state).ring.snapshot.0 {
-            history.outlived_by.extend(successors);
-        }
-    }
-
-    /// Writes the file if it is out of date. `served` is the clock up to which the node has served.
+    /// Writes the file if it is out of date.
     pub(crate) async fn refresh(
         &self,
         cluster_state: &ClusterState,
         members: &Members,
         name: &NodeName,
-        served: u64,
     ) {
-        self.remember_voters(cluster_state);
-        self.remember_past(cluster_state);
-        let table = members.table();
-        let ids = members.ids();
-        self.note(&table, name, &ids, cluster_state.newest_stamp().max(served)).await;
+        lock(&self.state).ring.has_held_keys = cluster_state.has_held_keys();
+        let mut voters = cluster_state.view().roster.nodes();
+        if voters.is_empty() {
+            voters.extend(lock(&self.state).wanted.file.members.iter().map(|seed| seed.node));
+        }
+        self.note(&members.table(), name, &members.ids(), &voters, cluster_state.newest_stamp())
+            .await;
     }
 
     /// Records the cluster facts, the members, and the clock's high-water mark. `newest` is the
     /// node's latest timestamp. The mark stays several seconds ahead of it, so that the clock
     /// normally does not pass the mark before the next call.
-    async fn note(&self, table: &MemberTable, name: &NodeName, ids: &ClusterIds, newest: u64) {
-        let (voters, voters_revision, mut ring, awaited) = {
-            let state = lock(&self.state);
-            let awaited = &state.vanished_majority(table) | &state.indispensable;
-            (state.remembered.clone(), state.voters_revision, state.ring.clone(), awaited)
-        };
+    async fn note(
+        &self,
+        table: &MemberTable,
+        name: &NodeName,
+        ids: &ClusterIds,
+        voters: &BTreeSet<NodeId>,
+        newest: u64,
+    ) {
+        let mut ring = lock(&self.state).ring.clone();
         let stays = |node: NodeId| {
             let is_voter = voters.contains(&node);
             table.get(node).map_or(is_voter, |member| is_expected(member, is_voter))
@@ -284,7 +145,7 @@ impl NodeFileWriter {
         let lacks_address = |node| {
             table.get(node).is_none_or(|it| it.meta.is_none() || it.identity.is_placeholder())
         };
-        record_members(&mut ring, table, stays, &awaited, &lock(&self.state).unplaced_members());
+        record_members(&mut ring, table, stays);
         self.update(|Content { file, owner }| {
             if newest > self.floor {
                 file.clock_high = reserved(file.clock_high, newest);
@@ -305,7 +166,7 @@ impl NodeFileWriter {
                 let had_id = owner.as_ref().is_some_and(|owner| owner.cluster.is_some());
                 let cluster = ids.own.filter(|_| had_id || !file.members.is_empty());
                 let history = History {
-                    voters_revision,
+                    reserved: 0,
                     ancestry: (*ids.ancestry).clone(),
                     ring: Trailer(Some(ring)),
                 };
@@ -363,7 +224,7 @@ impl NodeFileWriter {
             written
         } else {
             self.count_failure();
-            log::warn!("writing the node file has stalled: a crash may go unreported");
+            log::warn!("writing the node file has stalled");
             writing.await
         };
         match written {

@@ -1,9 +1,10 @@
-//! Writes the copies in memory to an unused snapshot file, before this node gives them up.
+//! Keeps the old copies in an unused snapshot file, before this node gives them up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chickadee_base::{hlc, log};
-use chickadee_cluster::ClusterState;
+use chickadee_cluster::{ClusterState, SetAside};
 use chickadee_system::runtime::tasks::Stop;
 
 use super::disk::next_unused_name;
@@ -14,11 +15,15 @@ impl Snapshots {
     pub(crate) async fn serve_set_aside(self: Arc<Self>, mut stop: Stop) {
         let serving = async {
             loop {
-                self.cluster_state.set_aside_requested().await;
+                let way = self.cluster_state.set_aside_requested().await;
+                if way == SetAside::Snapshot && self.set_aside_loaded_file().await {
+                    self.cluster_state.finish_set_aside();
+                    continue;
+                }
                 if !self.config.enabled {
                     log::warn!("copies are given up without a file: snapshots are switched off");
                 } else if let Err(error) = self.set_aside_copies().await {
-                    // The node must rejoin even so: while it is fenced, no slot can fail over.
+                    // The slots must get their copies even so.
                     self.disk.health.note_snapshot_failed();
                     self.metrics.cluster.snapshots_failed.increment(1);
                     log::error!(%error, "copies could not be set aside, and are given up");
@@ -27,6 +32,16 @@ impl Snapshots {
             }
         };
         stop.until(serving).await;
+    }
+
+    /// Renames the snapshot with which this node has started. Returns `false` if that is gone.
+    async fn set_aside_loaded_file(&self) -> bool {
+        let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
+        let is_in_place = self.has_loaded_file.swap(false, Ordering::SeqCst);
+        if is_in_place {
+            self.disk.set_aside_late("the cluster has started slots without it").await;
+        }
+        is_in_place
     }
 
     async fn set_aside_copies(&self) -> Result<(), StorageError> {

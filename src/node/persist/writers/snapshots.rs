@@ -6,11 +6,12 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chickadee_base::log;
 use chickadee_base::types::{NodeId, NodeName, Slot, WallMillis};
-use chickadee_cluster::{ClusterState, SnapshotLag};
+use chickadee_cluster::{ClusterState, SnapshotId};
 use chickadee_peer::membership::service::Members;
 use chickadee_system::config::SnapshotConfig;
 use chickadee_system::metrics::{Metrics, level};
@@ -19,7 +20,7 @@ use chickadee_system::runtime::tasks::{Executor, Latch, Stop, TaskGroup};
 use futures_util::future::join;
 use thiserror::Error;
 
-use super::disk::{Disk, PROVISIONAL_NAME};
+use super::disk::Disk;
 use super::node_file_writer::NodeFileWriter;
 use crate::admin::status::ActivityKind;
 use crate::health::progress::Activities;
@@ -106,6 +107,9 @@ pub(crate) enum SnapshotError {
     /// The node could not set an earlier snapshot aside. An operator must move that file first.
     #[error("its earlier snapshot must be moved away first")]
     Blocked,
+    /// The roster's file cannot be written, so the next start takes the snapshot for an old one.
+    #[error("the roster could not be written")]
+    Unmarked,
     /// The data folder cannot be written.
     #[error(transparent)]
     Storage(StorageError),
@@ -124,6 +128,9 @@ pub(crate) struct Snapshots {
     pub(crate) metrics: Metrics,
     pub(crate) activities: Arc<Activities>,
     pub(crate) stopping: Latch,
+    /// Whether the file on disk is the one that this node has loaded. It changes under the disk's
+    /// `snapshot_lock`.
+    pub(crate) has_loaded_file: AtomicBool,
 }
 
 impl Snapshots {
@@ -142,19 +149,6 @@ impl Snapshots {
     /// is then synced to disk, and stays until a newer one replaces it.
     pub(crate) fn are_kept(&self) -> bool {
         self.disk.was_requested() || !self.config.interval.is_zero()
-    }
-
-    /// Returns the clock up to which the node has served, even without writes; 0 unless a client
-    /// has asked for a snapshot. The next start judges an outdated snapshot by it.
-    pub(crate) fn serving_clock(&self) -> u64 {
-        /// Half of the least tolerance for outdated snapshots. Each step writes the node file.
-        const STEP_MILLIS: u64 = 30_000;
-        let is_serving =
-            || self.cluster_state.own_held() > 0 && !self.cluster_state.has_unproved_copies();
-        if !self.disk.was_requested() || !is_serving() {
-            return 0;
-        }
-        chickadee_base::hlc::reading_at(WallMillis(self.clock.wall().0 / STEP_MILLIS * STEP_MILLIS))
     }
 
     /// Publishes the time of the snapshot file that is on disk.
@@ -197,15 +191,10 @@ impl Snapshots {
             return Err(SnapshotError::Disabled);
         }
         let _one_at_a_time = self.disk.snapshot_lock.acquire().await;
-        let is_final = self.stopping.is_open();
-        if !self.cluster_state.prepare_snapshot(is_final) {
-            log::info!("snapshot not written: this node has no data of its own");
-            return Ok(());
-        }
-        let Some(clock) = self.cluster_state.snapshot_clock() else {
+        if self.cluster_state.is_loading() {
             log::info!("snapshot not written: the existing file was not loaded yet");
             return Err(SnapshotError::NotLoaded);
-        };
+        }
         if self.node_file.is_on_hold() {
             log::info!("snapshot not written: this node is in no cluster yet");
             return Err(SnapshotError::OnHold);
@@ -214,18 +203,14 @@ impl Snapshots {
             log::error!("no snapshot is written until the earlier one is moved away");
             return Err(SnapshotError::Blocked);
         }
-        let lag = self.snapshot_lag(is_final);
-        let ends_run = is_final && !self.cluster_state.has_unproved_copies();
-        if ends_run {
-            self.node_file.remember_stop(&self.cluster_state, clock);
-        }
+        let Some(contents) = self.cluster_state.snapshot_contents() else {
+            log::info!("snapshot not written: this node has no data of its own");
+            return Ok(());
+        };
+        let clock = contents.clock;
         // The snapshot needs its ring. And a release that does not support the level in the node
         // file refuses to start, and so never reads the snapshot.
-        self.node_file
-            .refresh(&self.cluster_state, &self.members, &self.name, self.serving_clock())
-            .await;
-        // After a crash, the marker must be true of whichever file is in place.
-        self.disk.set_lag(lag.max(self.disk.lag())).await;
+        self.node_file.refresh(&self.cluster_state, &self.members, &self.name).await;
         let began = self.clock.now();
         let head = SnapshotHead { node: self.me, taken_at: self.clock.wall(), clock };
         match self.write_or_free_space(head).await {
@@ -236,11 +221,10 @@ impl Snapshots {
                 self.show(head);
                 self.cluster_state.flush_log().note_snapshot(head.clock);
                 log::info!(keys, bytes, ?took, "snapshot written");
-                self.disk.set_lag(lag).await;
-                if ends_run {
-                    self.node_file.remember_successors(&self.cluster_state);
-                }
-                Ok(())
+                self.has_loaded_file.store(false, Ordering::SeqCst);
+                let file = SnapshotId { taken_at: head.taken_at, clock };
+                let is_marked = self.cluster_state.mark_snapshot(file, contents).await;
+                if is_marked { Ok(()) } else { Err(SnapshotError::Unmarked) }
             }
             Err(error) => {
                 self.disk.health.note_snapshot_failed();
@@ -248,29 +232,6 @@ impl Snapshots {
                 log::error!(%error, "snapshot could not be written");
                 Err(SnapshotError::Storage(error))
             }
-        }
-    }
-
-    fn snapshot_lag(&self, is_final: bool) -> SnapshotLag {
-        if self.cluster_state.has_unproved_copies() {
-            // Such a file keeps the clock of the previous one. A stop also gives it the marker of
-            // that one, unless this node has served and changed the data.
-            let state = &self.cluster_state;
-            let has_own_writes = || state.has_served() && state.unchanged_since().is_none();
-            match state.snapshot_under_review() {
-                Some(loaded) if is_final && !has_own_writes() => loaded.lag,
-                _ if state.has_served() => SnapshotLag::Behind,
-                _ => self.disk.lag(),
-            }
-        } else if !is_final
-            || self.cluster_state.recovers_from_crash()
-            || self.cluster_state.older_slots().is_some()
-        {
-            SnapshotLag::Behind
-        } else if self.cluster_state.has_serving_peer() {
-            SnapshotLag::Outlived
-        } else {
-            SnapshotLag::Complete
         }
     }
 
@@ -293,29 +254,15 @@ impl Snapshots {
         if self.cluster_state.snapshot_requests().is_pending() {
             self.cluster_state.flush_log().set_needed(true);
             self.disk.record_request().await?;
+            self.cluster_state.set_keeps_snapshots(true);
         }
         let files = &self.disk.files;
-        // A node that has only waited saves its copies as it has loaded them.
-        let has_provisional_data = || {
-            self.cluster_state.has_provisional_data()
-                && (self.disk.was_provisional || self.cluster_state.own_held() > 0)
-        };
-        let was_provisional = has_provisional_data();
         let is_kept = self.are_kept();
         let writer = files.run(move |storage| SnapshotWriter::begin(storage, head)).await?;
         let (writer, keys) =
             self.write_slots(writer, ClusterState::snapshot_piece, is_kept).await?;
-        let is_provisional = was_provisional || has_provisional_data();
-        let commit = files.run(move |storage| {
-            if is_provisional {
-                storage.write(PROVISIONAL_NAME, &[])?;
-            }
-            let bytes = if is_kept { writer.commit_durably() } else { writer.commit() }?;
-            if !is_provisional && storage.contains(PROVISIONAL_NAME)? {
-                storage.remove(PROVISIONAL_NAME)?;
-            }
-            Ok::<_, StorageError>(bytes)
-        });
+        let commit =
+            files.run(move |_| if is_kept { writer.commit_durably() } else { writer.commit() });
         Ok(SnapshotSize { keys, bytes: commit.await? })
     }
 

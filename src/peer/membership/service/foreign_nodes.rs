@@ -31,12 +31,6 @@ pub struct ClusterIds {
     pub inherited_voters: BTreeSet<NodeId>,
     /// Whether this node has formed its cluster on the operator's command.
     pub is_forced: bool,
-    /// Whether it has done so on `chickadee form`, which gives up the absent members.
-    pub has_given_up: bool,
-    /// Whether it has done so after waiting for them in vain.
-    pub has_waited: bool,
-    /// Whether it has met a node with a snapshot while both were looking for the cluster.
-    pub has_met_snapshot: bool,
     /// The ancestry, for the node file.
     pub ancestry: Arc<Ancestry>,
 }

@@ -9,24 +9,18 @@
 //!    member. If the lists differ and several such nodes reach each other, the one with the lowest
 //!    id.
 //! 3. If no such node is reachable, a starter that reaches more than half of the seeds and is in
-//!    contact with no starter of a lower id, after five seconds. While the name of a seed is not
-//!    resolved, it is enough to reach more than half of the members that the cluster had before
-//!    this node's start.
+//!    contact with no starter of a lower id, after five seconds. One that has been in the cluster
+//!    before needs no seed, because the roster keeps it from serving without a quorum.
 //! 4. A node that the operator tells to form it: `serve --form` once all seeds were asked or after
 //!    ten seconds, or `chickadee form` at once.
 //!
 //! A starter with a snapshot goes before one with only a node file, and that before an empty one:
-//! rules 2 and 3 choose among the starters of the highest [`Rank`]. A starter with a snapshot that
-//! reaches too few seeds forms the cluster after `cluster.restart_wait`. One that is alone on its
-//! stored ring needs no other seed.
+//! rules 2 and 3 choose among the starters of the highest [`Rank`].
 //!
-//! A node that is cut off sees no difference from a cluster that has not started. So rules 2 and 3
-//! need a majority in two cases, with the node itself counted:
-//!
-//! - If the first seed is `HOST.DOMAIN` and another seed is `DOMAIN`, that one is the *roster*: it
-//!   lists all nodes, as a headless service of Kubernetes does. A node must reach more than half of
-//!   its addresses or, while that name is unresolved, of its former members.
-//! - A node that refuses commands in a minority must reach more than half of its former members.
+//! A new node that is cut off sees no difference from a cluster that has not started. If its first
+//! seed is `HOST.DOMAIN` and another seed is `DOMAIN`, that one is the *listing*: it has all nodes,
+//! as a headless service of Kubernetes does. Rules 2 and 3 then need more than half of its
+//! addresses, with the node itself counted.
 //!
 //! These rules never let a node with seeds form a second cluster while a member of an existing one
 //! answers it. A node that a member has refused waits until it is admitted. It keeps waiting if
@@ -157,13 +151,13 @@ struct Starter {
 
 /// The seed whose name lists all nodes.
 #[derive(Clone, Copy, Debug)]
-struct Roster {
+struct Listing {
     index: usize,
     /// The number of nodes that it lists besides this one; `None` while it is not resolved.
     others: Option<usize>,
 }
 
-impl Roster {
+impl Listing {
     fn among(seeds: &[String]) -> Option<Self> {
         let (_host, domain) = seeds.first()?.split_once('.')?;
         Some(Self { index: seeds.iter().position(|seed| seed == domain)?, others: None })
@@ -190,13 +184,8 @@ pub(super) struct ClusterSearch {
     seeds: Vec<(String, SeedState)>,
     /// The other members of the cluster that this node was in before its start.
     last_known: BTreeSet<NodeId>,
-    /// Whether more than half of the last known members are needed to form a cluster.
-    needs_majority: bool,
-    /// `cluster.restart_wait`, if this node has a snapshot.
-    snapshot_wait: Option<Duration>,
-    /// Whether this node held all slots when it stopped.
-    is_alone_on_ring: bool,
-    roster: Option<Roster>,
+    has_snapshot: bool,
+    listing: Option<Listing>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
     rejections: BTreeMap<SocketAddr, Rejection>,
@@ -205,7 +194,7 @@ pub(super) struct ClusterSearch {
 impl ClusterSearch {
     /// Starts the search.
     pub(super) fn new(me: NodeId, seeds: Vec<String>, form_when_asked: bool, now: Instant) -> Self {
-        let roster = Roster::among(&seeds);
+        let listing = Listing::among(&seeds);
         let seeds = seeds.into_iter().map(|seed| (seed, SeedState::Unasked)).collect();
         let starters = BTreeMap::new();
         let rejections = BTreeMap::new();
@@ -216,10 +205,8 @@ impl ClusterSearch {
             form_when_asked,
             seeds,
             last_known,
-            needs_majority: false,
-            snapshot_wait: None,
-            is_alone_on_ring: false,
-            roster,
+            has_snapshot: false,
+            listing,
             starters,
             rejections,
         }
@@ -230,32 +217,12 @@ impl ClusterSearch {
         Self { last_known: nodes.collect(), ..self }
     }
 
-    /// Sets whether more than half of the last known members are needed to form a cluster.
-    pub(super) fn needing_majority(self, needs_majority: bool) -> Self {
-        Self { needs_majority, ..self }
-    }
-
-    pub(super) fn with_snapshot(self, snapshot_wait: Option<Duration>) -> Self {
-        Self { snapshot_wait, ..self }
-    }
-
-    pub(super) fn alone_on_ring(self, is_alone_on_ring: bool) -> Self {
-        Self { is_alone_on_ring, ..self }
+    pub(super) fn with_snapshot(self, has_snapshot: bool) -> Self {
+        Self { has_snapshot, ..self }
     }
 
     pub(super) fn rank(&self) -> Rank {
-        Rank::new(self.snapshot_wait.is_some(), self.last_known.len())
-    }
-
-    /// Returns the rest of `cluster.restart_wait`, if this node forms the cluster after it.
-    pub(super) fn wait_left(&self, now: Instant) -> Option<Duration> {
-        let wait = self.snapshot_wait.filter(|_| self.missing_majority().is_none())?;
-        Some(wait.saturating_sub(self.waited(now)))
-    }
-
-    /// Returns whether `cluster.restart_wait` has just ended.
-    pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        self.snapshot_wait.is_some_and(|wait| (wait..wait + FORM_DELAY).contains(&self.waited(now)))
+        Rank::new(self.has_snapshot, self.last_known.len())
     }
 
     /// Returns whether a former member, or a node that replaces it, is a starter.
@@ -275,32 +242,15 @@ impl ClusterSearch {
         self.last_known.iter().filter(|node| self.has_found(**node)).count()
     }
 
-    /// Describes the majority that this node needs and lacks. Without it, this node may be cut off
-    /// from a running cluster.
+    /// Describes the majority of the listed nodes that this new node lacks. Without it, it may be cut
+    /// off from a running cluster.
     fn missing_majority(&self) -> Option<String> {
-        let shortfall = |starters: usize, others: usize, group: &str| {
-            let reached = starters + 1;
-            let all = others + 1;
-            (reached * 2 <= all)
-                .then(|| format!("{reached} of {all} {group} reached, more than half are needed"))
+        let Some(others) = self.listing.filter(|_| self.rank() == Rank::Empty)?.others else {
+            return Some("waiting for the name that lists all nodes".to_owned());
         };
-        let former = shortfall(self.last_known_starters(), self.last_known.len(), "former members");
-        former.filter(|_| self.needs_majority).or_else(|| match self.roster?.others {
-            Some(others) => shortfall(self.starters.len(), others, "listed nodes"),
-            None if self.has_last_known_majority() => None,
-            None => Some("waiting for the name that lists all nodes".to_owned()),
-        })
-    }
-
-    /// Returns whether the last known members can stand in for seeds whose names are not resolved:
-    /// more than half of them, this node included, are starters.
-    fn has_last_known_majority(&self) -> bool {
-        let lacks_address =
-            |state: &SeedState| matches!(state, SeedState::Unasked | SeedState::Unresolved(_));
-        let reached = self.last_known_starters();
-        self.seeds.iter().any(|(_, state)| lacks_address(state))
-            && reached > 0
-            && (reached + 1) * 2 > self.last_known.len() + 1
+        let (reached, all) = (self.starters.len() + 1, others + 1);
+        (reached * 2 <= all)
+            .then(|| format!("{reached} of {all} listed nodes reached, more than half are needed"))
     }
 
     /// Records the result of a request to a seed.
@@ -312,8 +262,8 @@ impl ClusterSearch {
 
     /// Records how many addresses a seed has besides this node's; `None` if it was not resolved.
     pub(super) fn note_addresses(&mut self, index: usize, others: Option<usize>) {
-        if let Some(roster) = self.roster.as_mut().filter(|roster| roster.index == index) {
-            roster.others = others;
+        if let Some(listing) = self.listing.as_mut().filter(|listing| listing.index == index) {
+            listing.others = others;
         }
     }
 
@@ -447,11 +397,11 @@ impl ClusterSearch {
         if let Some(missing) = self.missing_majority() {
             return Decision::Wait(format!("{missing}: {}", self.summary()));
         }
-        self.choose_former(now)
+        self.choose_former()
     }
 
     /// Decides which of the starters of this node's rank forms the cluster.
-    fn choose_former(&self, now: Instant) -> Decision {
+    fn choose_former(&self) -> Decision {
         let equals = || {
             self.starters.iter().filter(|(_, it)| it.rank.is_none_or(|rank| rank == self.rank()))
         };
@@ -477,10 +427,8 @@ impl ClusterSearch {
             .filter(|(_, state)| matches!(state, SeedState::Myself | SeedState::Starter))
             .count();
         let may_form = reached.saturating_mul(2) > self.seeds.len()
-            || self.has_last_known_majority()
-            || self.is_alone_on_ring
-            || self.starters.values().any(|starter| starter.first)
-            || self.wait_left(now) == Some(Duration::ZERO);
+            || self.rank() > Rank::Empty
+            || self.starters.values().any(|starter| starter.first);
         if !may_form {
             return Decision::Wait(format!(
                 "{reached} of {} seeds reached, more than half are needed: {}",

@@ -66,12 +66,10 @@ impl MembershipTask {
         }
         match decision {
             Some(Decision::Form) => {
-                let is_overdue = self.forming.as_ref().is_some_and(|it| it.is_overdue(now));
                 self.form(now, self.forming.as_ref().is_some_and(ClusterSearch::is_forced));
-                self.ids.send_modify(|ids| ids.has_waited = is_overdue);
             }
             Some(Decision::Wait(mut why)) => {
-                why.extend(self.describe_missing(now));
+                why.extend(self.describe_missing());
                 if why != self.waiting_for {
                     self.waiting_for = why;
                     self.changed = true;
@@ -82,18 +80,15 @@ impl MembershipTask {
         }
     }
 
-    /// Names the members of the stored ring that this starter has not found, and the time left.
-    fn describe_missing(&self, now: Instant) -> Option<String> {
+    /// Names the members of the stored ring that this starter has not found.
+    fn describe_missing(&self) -> Option<String> {
         let search = self.forming.as_ref()?;
         let missing =
             self.stored_ring.iter().filter(|it| !it.removed && !search.has_found(it.identity.node));
         let mut names: Vec<_> =
             missing.filter_map(|it| Some(it.meta.as_ref()?.name.to_string())).collect();
         names.sort_unstable();
-        let left = search.wait_left(now).filter(|left| !left.is_zero());
-        let left = left.map(|it| format!(" for up to {} min", it.as_millis().div_ceil(60_000)));
-        (!names.is_empty())
-            .then(|| format!("; waiting{} for {}", left.unwrap_or_default(), names.join(", ")))
+        (!names.is_empty()).then(|| format!("; waiting for {}", names.join(", ")))
     }
 
     /// Logs which nodes this node waits for, once its seeds had time to answer.
@@ -347,8 +342,7 @@ impl MembershipTask {
         if let Some(by) = forming.refused_by(now) {
             return Err(FormError::Refused(by));
         }
-        self.form(now, true);
-        self.ids.send_modify(|ids| ids.has_given_up = true);
+        self.form(now, false);
         Ok(())
     }
 
@@ -544,9 +538,6 @@ impl MembershipTask {
         let replaces = stored.find(|meta| meta.name == join.meta.name).map(|meta| meta.node);
         let Some(search) = &mut self.forming else { return };
         search.note_past(join.identity.node, rank, replaces);
-        if rank == Rank::Snapshot {
-            self.ids.send_if_modified(|ids| !std::mem::replace(&mut ids.has_met_snapshot, true));
-        }
         let is_unequal = rank != search.rank();
         if is_new && self.lineage.id().is_some() && join.affiliation.is_to_seed {
             self.ask_back(join);

@@ -63,7 +63,7 @@ use bytes::Bytes;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{
     ClusterFacts, ClusterId, Generation, HostNameTable, HostNames, Identity, LevelReport,
-    MemberRecord, MemberState, NodeId, NodeMeta, OptionalPorts, Phase, Quorum, WallMillis,
+    MemberRecord, MemberState, NodeId, NodeMeta, OptionalPorts, Phase, WallMillis,
 };
 use chickadee_system::config::GossipProfile;
 use chickadee_system::metrics::GossipMetrics;
@@ -158,15 +158,13 @@ pub struct MembersOptions {
     pub last_known: Vec<(NodeId, SocketAddr)>,
     /// The placeholders of the last known members, with which this node resumes their ring.
     pub stored_ring: Vec<MemberRecord>,
-    /// `cluster.restart_wait`, if this node has a snapshot with keys of its cluster.
-    pub snapshot_wait: Option<Duration>,
+    /// Whether this node has a snapshot with keys of its cluster.
+    pub has_snapshot: bool,
     /// The time for which a dead member stays on the ring, unless [`Members::set_dispensable`]
     /// names it.
     pub room_wait: Duration,
     /// Whether the last known members count as seeds.
     pub asks_last_known: bool,
-    /// Whether this node forms a cluster only with more than half of the last known members.
-    pub needs_majority: bool,
     /// Whether to form a cluster once all seeds were asked and none of them is in a cluster.
     pub form: bool,
     /// The message codec.
@@ -302,7 +300,7 @@ pub enum FormError {
 enum Command {
     Serve(Caller, MemberRequest, oneshot::Sender<MemberAnswer>),
     SetPhase(Phase),
-    SetQuorum(Quorum),
+    SetQuorum(bool),
     SetAwaited(BTreeSet<NodeId>),
     EndWait,
     SetDispensable(BTreeSet<NodeId>),
@@ -406,9 +404,9 @@ impl Members {
         self.send(Command::SetPhase(phase)).await;
     }
 
-    /// Reports how much of the cluster answers this node.
-    pub async fn set_quorum(&self, quorum: Quorum) {
-        self.send(Command::SetQuorum(quorum)).await;
+    /// Reports whether a quorum answers this node.
+    pub async fn set_quorum(&self, has_quorum: bool) {
+        self.send(Command::SetQuorum(has_quorum)).await;
     }
 
     /// Sets the dead members that stay on the ring beyond `ring_grace`, as all placeholders do.

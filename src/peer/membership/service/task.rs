@@ -213,9 +213,7 @@ fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> Clu
     let addresses = seeds.iter().map(|seed| seed.address.clone()).collect();
     ClusterSearch::new(options.identity.node, addresses, options.form, now)
         .with_last_known(options.last_known.iter().map(|(node, _)| *node))
-        .needing_majority(options.needs_majority)
-        .with_snapshot(options.snapshot_wait)
-        .alone_on_ring(options.id.is_some() && options.stored_ring.iter().all(|it| it.removed))
+        .with_snapshot(options.has_snapshot)
 }
 
 fn member_client(options: &MembersOptions, parts: &MembersParts) -> MemberClient {
@@ -646,7 +644,7 @@ impl MembershipTask {
         if before == Some(MemberState::Dead)
             && !member.is_gone()
             && phase == Phase::Active
-            && !self.core.has_majority()
+            && !self.core.has_quorum()
         {
             self.rounds.dead_retry = self.now();
             self.rounds.reunion_until = self.now() + REUNION_WAIT;

@@ -251,9 +251,6 @@ impl MembershipTask {
             ids.start_overs += 1;
             ids.inherited_voters.clear();
             ids.is_forced = false;
-            ids.has_given_up = false;
-            ids.has_waited = false;
-            ids.has_met_snapshot = false;
         });
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chickadee_base::types::{
-    Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase, Quorum,
+    Generation, Identity, Instant, MemberRecord, MemberState, NodeId, Phase,
 };
 use chickadee_system::metrics::level;
 use foca::{Header, Message, State};
@@ -349,8 +349,8 @@ impl Membership {
         }
     }
 
-    pub(crate) fn has_majority(&self) -> bool {
-        self.quorum == Quorum::Majority
+    pub(crate) const fn has_quorum(&self) -> bool {
+        self.has_quorum
     }
 
     /// Arms the removal of each dead member on the ring, for `earliest` or later.

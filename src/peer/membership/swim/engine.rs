@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use chickadee_base::log;
-use chickadee_base::types::{Generation, Identity, Instant, MemberState, NodeId, Phase, Quorum};
+use chickadee_base::types::{Generation, Identity, Instant, MemberState, NodeId, Phase};
 use chickadee_system::config::GossipProfile;
 use chickadee_system::metrics::{GossipMetrics, level};
 use foca::{Foca, Notification, Timer};
@@ -198,7 +198,7 @@ pub struct Membership {
     pub(super) events: VecDeque<Event>,
     pub(super) life: Life,
     pub(super) ring_grace: Duration,
-    pub(super) quorum: Quorum,
+    pub(super) has_quorum: bool,
     /// The recent failures of each member, since this node last lacked a majority.
     pub(super) failures: BTreeMap<NodeId, FailureSeries>,
     /// The number of copies of each slot.
@@ -275,7 +275,7 @@ impl Membership {
             events: VecDeque::new(),
             life: Life::Member,
             ring_grace: options.ring_grace,
-            quorum: Quorum::Majority,
+            has_quorum: true,
             failures: BTreeMap::new(),
             replicas: 1,
             awaited: BTreeSet::new(),
@@ -318,7 +318,7 @@ impl Membership {
         };
         *self = Self {
             events: [Event::Identity(identity)].into(),
-            quorum: self.quorum,
+            has_quorum: self.has_quorum,
             room_wait: self.room_wait,
             refutations: self.refutations,
             is_closed: true,
@@ -619,7 +619,7 @@ impl Membership {
     ) {
         let Some(member) = self.table.get(node) else { return };
         let same = member.identity.generation == generation && member.state == MemberState::Dead;
-        if !same || member.removed || self.quorum == Quorum::Lost {
+        if !same || member.removed || !self.has_quorum {
             return;
         }
         // A node that is saving its snapshot must store the ring of that snapshot.
@@ -676,7 +676,7 @@ impl Membership {
             .iter()
             .filter(|member| member.is_gone() && now.saturating_since(member.since) > REMEMBERED)
             // Forgetting the others would turn a minority into a majority.
-            .filter(|_| self.has_majority())
+            .filter(|_| self.has_quorum())
             .map(|member| member.identity.clone())
             .collect();
         // These members are alive but off the ring, and have not yet taken the higher generation

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use chickadee_base::types::{Generation, Instant, MemberState, NodeId, Phase, Quorum};
+use chickadee_base::types::{Generation, Instant, MemberState, NodeId, Phase};
 
 use crate::membership::swim::engine::Membership;
 use crate::membership::swim::member::Member;
@@ -78,7 +78,7 @@ impl Membership {
         let others = self.table.iter().filter(is_placed).filter(|it| it.identity.node != node);
         let absent = others.filter(|it| !it.is_steady() || it.identity.phase != Phase::Active);
         let is_dispensable = absent.count().saturating_add(1) < usize::from(self.replicas)
-            && self.quorum == Quorum::Majority
+            && self.has_quorum
             && self.identity().phase == Phase::Active;
         is_dispensable.then_some(series.began)
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chickadee_base::types::{Identity, Instant, MemberState, Quorum};
+use chickadee_base::types::{Identity, Instant, MemberState};
 use foca::{State, Timer};
 
 use crate::membership::swim::backchannel::{Backchannel, ProbeAnswer};
@@ -19,29 +19,24 @@ const ACCUSE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Records how much of the cluster answers this node. No member is removed from the ring while
-    /// the quorum is lost.
-    pub(crate) fn set_quorum(&mut self, now: Instant, quorum: Quorum) {
-        let before = std::mem::replace(&mut self.quorum, quorum);
-        if quorum == Quorum::Majority && before != quorum {
+    /// Records whether a quorum answers this node. Without one, it removes no member from the ring.
+    pub(crate) fn set_quorum(&mut self, now: Instant, has_quorum: bool) {
+        let is_regained = !std::mem::replace(&mut self.has_quorum, has_quorum) && has_quorum;
+        if is_regained {
             self.majority_regained = Some(now);
             // The failures that it has seen meanwhile may have been its own.
             self.failures.clear();
+            // After a split, the members that are still dead here may be about to return.
+            self.schedule_removals(now + self.ring_grace);
         }
         self.review_credibility(now);
-        if before == Quorum::Lost {
-            // After a split, the members that are still dead here may be about to return.
-            let delay = if quorum == Quorum::Majority { self.ring_grace } else { Duration::ZERO };
-            self.schedule_removals(now + delay);
-        }
     }
 
     /// Decides whether this node gossips deaths as mere suspicions, which a healthy member refutes.
     /// It does so without a majority, and until the suspicions of that time have run out.
     pub(super) fn review_credibility(&self, now: Instant) {
         let is_recent = |at: Instant| now < at + self.suspicion_timeout() * 2;
-        let is_doubtful =
-            self.quorum != Quorum::Majority || self.majority_regained.is_some_and(is_recent);
+        let is_doubtful = !self.has_quorum || self.majority_regained.is_some_and(is_recent);
         self.back.with(|back| back.set_doubts_deaths(is_doubtful));
     }
 

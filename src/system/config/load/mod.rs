@@ -324,7 +324,7 @@ fn blank(machine: &Machine, form: bool) -> Config {
             replicas: 1,
             acks: Acks::Quorum,
             acks_shortfall: AcksShortfall::Accept,
-            minority: MinorityPolicy::Serve,
+            minority: MinorityPolicy::Refuse,
             virtual_nodes: 1,
             ring_grace: zero,
             tombstone_grace: zero,

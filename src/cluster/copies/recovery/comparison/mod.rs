@@ -213,7 +213,7 @@ impl CopyTransfer {
             // Read the header last, so that it accounts for each entry that the list lacks.
             let shard = self.context.store.lock(asked.slot);
             let header = shard.header(asked.slot);
-            let is_in_sync = header.copy.is_in_sync() && !self.roles.is_defeated();
+            let is_in_sync = header.copy.is_in_sync();
             slots.push(SlotListing {
                 term: is_in_sync.then(|| header.copy.term()),
                 floors: header.floors().collect(),

@@ -1,8 +1,9 @@
 //! Sync: transfers a slot's records to a node that lacks them.
 //!
-//! 1. The target opens a bulk stream to the primary, which is the source, and names the slots.
-//! 2. For each slot the source registers the target as a follower, under the shard lock. From then
-//!    on the target also gets every write to the slot. The source then scans the slot.
+//! 1. The target, which is listed as a holder by then, opens a bulk stream to the primary, the
+//!    source, and names the slots.
+//! 2. The source checks under each slot's lock that it knows the listing. So the target also gets
+//!    every further write to the slot. The source then scans the slot.
 //! 3. When the scan has ended and the target has answered the writes that were sent meanwhile, the
 //!    source sends `Synced` on the stream, with the eviction watermark. The target is then in sync,
 //!    and its watermark is the clock `as_of` in that message.
@@ -176,13 +177,13 @@ impl SyncScope {
     }
 }
 
-/// A slot for which the source has registered the target as a follower.
+/// A slot for which the source knows that the target is a holder.
 struct OpenSlot {
     slot: Slot,
     term: Term,
     part: SyncScope,
     link: Arc<Link>,
-    /// The link's count of lost writes at the registration.
+    /// The link's count of lost writes when the scan began.
     losses: u64,
 }
 
@@ -217,7 +218,6 @@ impl CopyTransfer {
         let mut refusals = Refusals::new();
         let mut stream =
             self.calls.peers.open_bulk(source, self.context.options.op_timeout).await?;
-        self.roles.drop_provisional_copies(left);
         let pruned = self.prune(source, left).await?;
         let existing = self.recovery.existing_copies(left, &pruned);
         let mut verifier = Verifier::new(self, source, &existing);
@@ -258,8 +258,8 @@ impl CopyTransfer {
         on.outgoing.send(message).await.map_err(|_| CallError::Lost)
     }
 
-    /// Registers the target as a follower, and sends the floors. Declines the slot instead if this
-    /// node is not its primary.
+    /// Begins the sync of a slot with its floors. Declines it instead if this node is not its primary,
+    /// or does not know the target as a holder.
     fn open_slot(
         &self,
         slot: Slot,
@@ -270,11 +270,11 @@ impl CopyTransfer {
         let mut shard = self.context.store.lock(slot);
         let header = shard.header_mut(slot);
         let term = header.copy.term();
-        let Some(link) = self.links.link(sender.target).filter(|_| header.copy.is_primary()) else {
+        let is_source = self.recovery.is_source(header, slot, term, sender.target);
+        let Some(link) = self.links.link(sender.target).filter(|_| is_source) else {
             sender.put(&declined(slot, term));
             return None;
         };
-        header.add_follower(sender.target);
         let losses = link.losses();
         link.dirty_slots().clear(slot);
         for (db, version) in header.floors() {
@@ -324,12 +324,10 @@ impl CopyTransfer {
         }
         if let SyncScope::AllThenRepair(until) = part {
             link.set_dirty(slot);
-            if !term.is_hollow() {
-                // `until` comes from the target, and the slot's new versions must exceed every
-                // watermark. Cap `until` at this node's clock, so that a target whose clock was
-                // wrong cannot push those versions into the future.
-                watermarks::raise(header, target, until.min(as_of));
-            }
+            // `until` comes from the target, and the slot's new versions must exceed every
+            // watermark. Cap `until` at this node's clock, so that a target whose clock was
+            // wrong cannot push those versions into the future.
+            watermarks::raise(header, target, until.min(as_of));
         } else {
             watermarks::raise(header, target, as_of);
         }
@@ -506,13 +504,11 @@ impl<'a> SyncSender<'a> {
 }
 
 impl Recovery {
-    /// Returns whether this node still replicates the slot to `target` under `term`. Replication
-    /// can end during a sync even if the term stays the same: if the target answers an earlier
-    /// write by saying that it does not hold the slot, this node stops sending it writes.
+    /// Returns whether this node replicates the slot to `target` under `term`.
     fn is_source(&self, header: &SlotHeader, slot: Slot, term: Term, target: NodeId) -> bool {
-        let follows = header.followers.contains(&target)
-            || self.context.view.load().placement.holds(target, slot);
-        follows && header.copy.is_primary() && header.copy.term() == term
+        header.copy.is_primary()
+            && header.copy.term() == term
+            && self.context.view.load().roster.holds(target, slot)
     }
 
     /// Describes this node's existing copies of the slots that it requests.
@@ -524,14 +520,9 @@ impl Recovery {
             let header = shard.header(slot);
             let digest = header.digest();
             let as_of = header.copy.as_of();
-            // Only a stale copy can have writes that the source never saw. A copy from before a
-            // restart got all its writes from a primary. `u64::MAX` therefore tells the source that
-            // every entry that only this copy has was deleted or evicted.
-            let is_pruned = pruned.contains(slot);
-            let known_up_to = if header.copy.is_stale() && !is_pruned { as_of } else { u64::MAX };
-            let is_void = !is_pruned && self.is_void(header);
-            if !is_void {
-                Some((slot, ExistingCopy::Comparable { digest, as_of, known_up_to }))
+            // `u64::MAX` tells the source that every entry that only this copy has was deleted or evicted.
+            if pruned.contains(slot) || !header.copy.is_old() {
+                Some((slot, ExistingCopy::Comparable { digest, as_of, known_up_to: u64::MAX }))
             } else if may_try {
                 Some((slot, ExistingCopy::Nearly { digest, as_of }))
             } else {
@@ -552,6 +543,9 @@ impl Recovery {
         refusals: &mut Refusals,
         mut defers: impl FnMut(&Item<'_>) -> bool,
     ) -> Result<(), CallError> {
+        if left.count_outside(self.context.view.load().roster.slots_of(source)) > 0 {
+            return Err(CallError::Lost);
+        }
         let mut keys = 0;
         for write_batch in replication::write_batches(message) {
             let write_batch = write_batch.map_err(|_| CallError::not_understood())?;
@@ -569,7 +563,7 @@ impl Recovery {
                 &mut |applied| outcome = applied,
             );
             let is_synced = match (op, outcome) {
-                (ReplicationOp::Declined, _) => false,
+                (ReplicationOp::Declined, _) | (_, ApplyOutcome::Refused) => false,
                 (_, ApplyOutcome::Deposed { term, primary }) => {
                     refusals.insert(slot, (term, primary));
                     false

@@ -1,6 +1,5 @@
-//! Prepares the sync of copies that must contribute nothing: the stale copies of an outvoted node,
-//! whose extra writes were never acknowledged, and those of a snapshot that is outdated, or without
-//! which the cluster has continued.
+//! Prepares the sync of old copies, which must contribute nothing: their extra writes were never
+//! acknowledged, and their extra keys may have been deleted.
 //!
 //! A sync only merges, so the target first removes what the source does not have. The rest is what
 //! an interrupted sync could have left, and need not travel again.
@@ -13,23 +12,12 @@ use chickadee_peer::wire::comparison::EntrySummary;
 use chickadee_store::SlotHeader;
 
 use super::verify::accepts_sync;
+use crate::copies::recovery::CopyTransfer;
 use crate::copies::recovery::comparison::{Comparison, batches, exceeds};
-use crate::copies::recovery::{CopyTransfer, Recovery};
 use crate::limits::{PRUNE_STEP, WALK_STEP};
 
-impl Recovery {
-    /// Returns whether nothing that only this copy has may survive its sync.
-    pub(super) fn is_void(&self, header: &SlotHeader) -> bool {
-        if header.copy.is_stale() {
-            self.roles.is_outvoted()
-        } else {
-            self.roles.warm_restart().is_void() && !header.copy.is_in_sync()
-        }
-    }
-}
-
 impl CopyTransfer {
-    /// Prunes the void copies among `slots`. Returns those that are left with nothing of their own.
+    /// Prunes the old copies among `slots`. Returns those that are left with nothing of their own.
     pub(super) async fn prune(
         &self,
         source: NodeId,
@@ -37,11 +25,9 @@ impl CopyTransfer {
     ) -> Result<SlotSet, CallError> {
         let store = &self.context.store;
         let mut pruned = SlotSet::new();
-        let has_versions = |it: &SlotHeader| {
-            it.has_entries() || !it.copy.is_stale() && it.floors().next().is_some()
-        };
-        let void = store.slots_where(|it| has_versions(it) && self.recovery.is_void(it));
-        for batch in batches(store, &void.intersection(slots)) {
+        let has_versions = |it: &SlotHeader| it.has_entries() || it.floors().next().is_some();
+        let old = store.slots_where(|it| has_versions(it) && it.copy.is_old());
+        for batch in batches(store, &old.intersection(slots)) {
             let comparisons = match self.compare_for_sync(source, &batch).await {
                 // The remaining copies are dropped unless their digests prove them equal.
                 Err(CallError::TimedOut) => break,
@@ -49,7 +35,7 @@ impl CopyTransfer {
             };
             for comparison in comparisons {
                 let Some(differing) = self.begin_pruning(&comparison) else {
-                    self.drop_kept_copy(comparison.slot);
+                    self.drop_old_copy(comparison.slot);
                     continue;
                 };
                 let mut from = (!differing.is_empty()).then_some(0);
@@ -65,11 +51,10 @@ impl CopyTransfer {
         Ok(pruned)
     }
 
-    /// Drops a copy from a snapshot. Even with equal values, its floors could hide later writes.
-    fn drop_kept_copy(&self, slot: Slot) {
+    /// Drops an old copy. Even with equal values, its floors could hide later writes.
+    fn drop_old_copy(&self, slot: Slot) {
         let mut shard = self.context.store.lock(slot);
-        let copy = &shard.header(slot).copy;
-        if !copy.is_in_sync() && !copy.is_stale() {
+        if !shard.header(slot).copy.is_in_sync() {
             self.roles.drop_copy(&mut shard, slot);
         }
     }
@@ -89,7 +74,7 @@ impl CopyTransfer {
         }
         let mut shard = self.context.store.lock(*slot);
         let header = shard.header_mut(*slot);
-        let term = theirs.term.filter(|term| !term.is_hollow() && accepts_sync(header, *term))?;
+        let term = theirs.term.filter(|term| accepts_sync(header, *term))?;
         let floors: Vec<_> = header.floors().collect();
         // Such floors and versions could beat the source's later writes.
         if exceeds(&floors, &theirs.floors) || header.newest_term() > term.counter {
@@ -97,7 +82,6 @@ impl CopyTransfer {
         }
         // A pruned copy is incomplete, so no node may merge it or trust its watermark.
         if !differing.is_empty() && header.copy.drop_copy() {
-            header.followers.clear();
             header.forgotten = 0;
             self.roles.reports().changed();
         }

@@ -82,7 +82,7 @@ impl<'a> Verifier<'a> {
         if !is_suspect || !accepts_sync(header, term) || Rule::SyncIsVerified.is_broken() {
             return false;
         }
-        let known_up_to = unproved.filter(|_| !term.is_hollow()).map_or(0, |it| as_of.min(*it));
+        let known_up_to = unproved.map_or(0, |it| as_of.min(*it));
         let synced = Item { slot, term, op: ReplicationOp::Synced { as_of, forgotten, writes } };
         self.deferred.push(DeferredSlot { synced, known_up_to, retired_here: header.forgotten });
         self.due_at.get_or_insert_with(|| context.clock.now() + COLLECTING_TIME);

@@ -7,7 +7,6 @@
 
 pub(crate) mod change;
 mod lend;
-mod provisional;
 mod receipt;
 mod redundant;
 mod rename;
@@ -101,8 +100,6 @@ pub(crate) struct SlotKeyspace<'a> {
     view: Option<&'a View>,
     /// Whether anything was written or removed.
     wrote: bool,
-    /// Whether a key was listed as written provisionally.
-    is_listed: bool,
     /// A shortage that occurred before the first write. All further writes are then skipped, and
     /// the operation runs again.
     pub(crate) shortage: Option<MemoryShortage>,
@@ -174,7 +171,6 @@ impl<'a> SlotKeyspace<'a> {
             is_replicated: false,
             view: None,
             wrote: false,
-            is_listed: false,
             shortage: None,
             may_repeat: false,
             permit: None,
@@ -186,9 +182,7 @@ impl<'a> SlotKeyspace<'a> {
     /// Determines whether other nodes must receive the writes, which have about `bytes` bytes.
     pub(crate) fn enable_replication(&mut self, view: &'a View, bytes: usize) {
         self.view = Some(view);
-        self.is_replicated = !self.shard.header(self.slot).followers.is_empty()
-            || view.table.members.len() > 1
-                && view.replica_set(self.slot).any(|placed| placed.link.is_some());
+        self.is_replicated = view.links(self.slot).next().is_some();
         if self.is_replicated {
             self.items = WriteBatch::with_capacity(bytes);
         }
@@ -242,7 +236,6 @@ impl<'a> SlotKeyspace<'a> {
         self.uses.settle(self.shard);
         if self.wrote {
             self.items.end(self.shard.header_mut(self.slot).copy.count_write());
-            self.count_if_provisional();
         }
         self.items.make_standalone(self.permit);
         self.wrote.then_some(self.items)
@@ -320,11 +313,8 @@ impl<'a> SlotKeyspace<'a> {
     fn leaves_tombstones(&self) -> bool {
         // Even with one copy of each slot, another node may be about to receive the slot, or may
         // have held it before.
-        self.view.is_some_and(|view| {
-            view.table.facts.replicas > 1
-                || view.table.members.len() > 1
-                || self.primary.roles.provisional.is_open()
-        }) && !Rule::Tombstones.is_broken()
+        self.view.is_some_and(|view| view.table.facts.replicas > 1 || view.table.members.len() > 1)
+            && !Rule::Tombstones.is_broken()
     }
 
     /// Returns the store location of a key of this slot.
@@ -541,11 +531,8 @@ impl<'a> SlotKeyspace<'a> {
         if value >= LARGE_VALUE {
             return true;
         }
-        let replicas = view.links(self.slot);
-        let followers = &self.shard.header(self.slot).followers;
-        replicas
+        view.links(self.slot)
             .map(|link| link.node)
-            .chain(followers.iter().copied())
             .all(|node| self.primary.roles.reports().is_in_sync(node, self.slot))
     }
 }
@@ -680,7 +667,6 @@ impl Keyspace for SlotKeyspace<'_> {
         if !self.skips_set(name, value, expires_at) {
             self.write(name, BodyRef::String(value), expires_at);
         }
-        self.list_if_provisional(name);
         self.notify_written(name);
         if is_new_expiry {
             self.notify(Event::Expire, name);
@@ -824,7 +810,6 @@ impl Keyspace for SlotKeyspace<'_> {
             self.shard.remove(self.slot, place.stored(), Version::MAX);
             self.wrote = true;
         }
-        self.list_if_provisional(name);
         if was_live {
             if self.command.has(Property::EmptiesByRemoval) {
                 self.announce(name);

@@ -42,7 +42,9 @@ impl SlotKeyspace<'_> {
         value: &[u8],
         expires_at: Option<WallMillis>,
     ) -> bool {
-        !self.command.has(Property::CarriedOver) && self.skips_result(name, value, expires_at)
+        !self.command.has(Property::StoresPlain)
+            && !self.command.has(Property::ReplacesValue)
+            && self.skips_result(name, value, expires_at)
     }
 
     #[inline(never)]
@@ -55,7 +57,7 @@ impl SlotKeyspace<'_> {
     }
 }
 
-/// Returns whether a command that is not carried over stores a string regardless of the old one.
+/// Returns whether any other command stores a string regardless of the old one.
 fn replaces_value(command: Id) -> bool {
     let spec = command.spec();
     spec.keys.access == ["OW", "update"] || spec.group == Group::Generic

@@ -24,8 +24,7 @@ pub(super) fn postpone_syncs(
     if plan.syncs.is_empty() || view.phase == Phase::Joining || !expects_relief(view, own, peers) {
         return;
     }
-    let held =
-        store.slots_where(|it| it.copy.is_in_sync() || it.copy.is_stale() || it.copy.as_of() != 0);
+    let held = store.slots_where(|it| it.copy.is_in_sync() || it.copy.is_old());
     let missing = view.target.slots_of(view.me).count_outside(&held) as u64;
     let needed = store.used().saturating_mul(missing).checked_div(held.len() as u64).unwrap_or(0);
     if store.has_free(needed) {

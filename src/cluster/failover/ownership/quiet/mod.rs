@@ -49,13 +49,13 @@ use std::sync::atomic::Ordering;
 
 use chickadee_base::types::{MemberState, NodeId, Phase, SLOTS, SlotSet};
 use chickadee_peer::wire::message::{Request, RoundNotice, SlotReport};
+use chickadee_peer::wire::roster::RosterId;
 use chickadee_system::runtime::tasks::lock;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use schedule::{Revisions, RoundKind, RoundStart};
 
 use super::{Ownership, Reconciler};
-use crate::failover::roles::quorum_state::voters::Attendance;
 use crate::failover::roles::reports::PeerReport;
 use crate::limits::REPORT_TIMEOUT;
 use crate::view::View;
@@ -74,8 +74,17 @@ impl Ownership {
         lock(&self.schedule).is_quiet()
     }
 
-    /// Handles the notice in a peer's request for this node's slot report.
-    pub(crate) fn handle_notice(&self, from: NodeId, notice: Option<RoundNotice>) {
+    /// Handles the notice and the roster in a peer's request for this node's slot report.
+    pub(crate) fn handle_notice(
+        &self,
+        from: NodeId,
+        notice: Option<RoundNotice>,
+        roster: RosterId,
+    ) {
+        let own = self.context.view.load().roster.id;
+        if roster.follows(own) || roster.is_rival_of(own) {
+            self.roles.request_round();
+        }
         match notice {
             Some(RoundNotice::Alarm) => {
                 // An alarm starts a round at once only if this node was running quiet rounds. If
@@ -131,7 +140,7 @@ impl Ownership {
         let is_settled = is_idle
             && !self.has_pending_handovers()
             && self.roles.syncs().in_progress().is_empty()
-            && !self.roles.has_unproved_copies()
+            && !self.roles.is_recovering()
             && is_settled(
                 &self.context.view(),
                 &self.roles.own_report(),
@@ -155,7 +164,7 @@ impl Ownership {
     fn has_no_problem(&self, view: &View) -> bool {
         self.clocks.agree()
             && self.links.unresponsive(view).is_empty()
-            && !self.roles.needs_count()
+            && !self.roles.lacks_quorum()
             && self.replication.lagging(view).is_empty()
     }
 }
@@ -174,6 +183,7 @@ impl Reconciler {
                 known: reports.known(node),
                 heard: view.live_fingerprint(),
                 notice: notice.clone(),
+                roster: view.roster.id,
             };
             let call = self.calls.peers.call(node, request.encode(), timeout);
             async move { (node, call.await) }
@@ -182,7 +192,7 @@ impl Reconciler {
         let mut late = 0;
         while let Some((node, answer)) = calls.next().await {
             late += usize::from(answer.is_err());
-            self.ownership.store_report(&view, node, &answer, asked_at, &mut Attendance::default());
+            self.ownership.store_report(&view, node, &answer, asked_at);
         }
         let is_confirmed =
             late == 0 && reports.peer_changes() == changes && self.ownership.clocks.agree();
@@ -198,7 +208,7 @@ impl Reconciler {
 
 /// Returns whether the reports of a full round leave nothing to do for any node:
 ///
-/// - Every member that is on the ring or not gone is alive and active, and has reported in this
+/// - Every member that is on the ring or not gone is an alive and active voter, and has reported in this
 ///   round.
 /// - Each has this node's placement, and exactly its assigned slots in sync, none of them doubtful.
 /// - None is fenced, has copies from before a restart, or sees a live member that is dead or
@@ -218,7 +228,9 @@ fn is_settled(view: &View, own: &SlotReport, peers: &BTreeMap<NodeId, PeerReport
             && report.in_sync == *view.placement.slots_of(node)
             && report.doubtful.is_empty()
             && !report.fenced
-            && report.kept == 0;
+            && !report.is_recovering
+            && view.roster.slots_of(node) == view.placement.slots_of(node)
+            && view.roster.is_voter(node);
         if !is_at_rest {
             return false;
         }

@@ -1,12 +1,12 @@
 //! The claim of slots without a primary: the steps that precede taking the primary role.
 //!
-//! One in-sync copy may have acknowledged a write that was still in flight to another. And after a
-//! partition, no node can tell which copy has the acknowledged writes. So the claimant merges all
-//! other copies into its own, keeping the newer record of each key. Fetching another node's records
+//! One current copy may have a write that was still in flight to another, and whose receipt a
+//! coordinator will ask for. So the claimant merges all other current copies
+//! into its own, keeping the newer record of each key. Fetching another node's records
 //! for that merge is a *pull*.
 //!
-//! A round merges at most 256 differing slots from each node. It skips an in-sync copy that started
-//! empty, or that follows a term which the claimant itself began. `recovery::pull` also applies the
+//! A round merges at most 256 differing slots from each node. It skips a copy that comes from a
+//! snapshot, or that follows a term which the claimant itself began. `recovery::pull` also applies the
 //! deletions whose tombstones are gone.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,9 @@ use chickadee_peer::wire::message::{CopyDescription, Terms};
 use super::Action;
 use super::effect::{ClaimedRoles, CopyComparison, PeerCopy};
 use crate::failover::ownership::attempt::ClaimAttempt;
+use crate::fault_injection::Rule;
 use crate::limits::PULLS_PER_ROUND_MAX;
+use crate::view::View;
 
 /// The slots that this node claims in a round.
 #[derive(Debug)]
@@ -25,8 +27,6 @@ pub(super) struct Claim {
     attempt: ClaimAttempt,
     /// The slots of which this node has an in-sync copy.
     takes: SlotSet,
-    /// The slots of which no node has an in-sync copy.
-    promotes: SlotSet,
     /// The other nodes' copies that remain to be merged, with their digests.
     copies: BTreeMap<NodeId, Vec<(Slot, u64)>>,
     /// The slots of which no other node has a copy that equals this node's.
@@ -36,40 +36,50 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Creates a claim. This node has an in-sync copy of the slots in `takes`. No node has an
-    /// in-sync copy of the slots in `promotes`.
-    pub(super) fn new(attempt: ClaimAttempt, takes: SlotSet, promotes: SlotSet) -> Self {
+    pub(super) fn new(attempt: ClaimAttempt, takes: SlotSet) -> Self {
         let copies = BTreeMap::new();
         let lone = SlotSet::full();
         let pulling = SlotSet::new();
-        Self { attempt, takes, promotes, copies, lone, pulling }
+        Self { attempt, takes, copies, lone, pulling }
     }
 
     /// Returns all claimed slots.
     pub(super) fn slots(&self) -> SlotSet {
-        let mut slots = self.takes.clone();
-        slots.union_with(&self.promotes);
-        slots
+        self.takes.clone()
     }
 
     fn give_up(&mut self, slots: &SlotSet) {
         self.takes.subtract(slots);
-        self.promotes.subtract(slots);
     }
 
     /// Handles the other members' answers to the claim, and returns the copies that those members
-    /// have of the claimed slots. Gives up the slots that turn out to have a primary.
-    pub(super) fn handle_terms(&mut self, terms: &BTreeMap<NodeId, Terms>) -> Vec<PeerCopy> {
+    /// have of the claimed slots. Gives up the slots that turn out to have a primary, or a holder
+    /// that has not answered.
+    pub(super) fn handle_terms(
+        &mut self,
+        view: &View,
+        terms: &BTreeMap<NodeId, Terms>,
+    ) -> Vec<PeerCopy> {
         let slots = self.slots();
+        for (node, held) in &view.roster.holders {
+            if *node != view.me
+                && !terms.contains_key(node)
+                && !Rule::ClaimStrikes.is_broken()
+                && !Rule::HighestTerm.is_broken()
+            {
+                self.give_up(held);
+            }
+        }
         let mut copies = Vec::new();
         for (node, answer) in terms {
             let copy = |(slot, held): (Slot, &Option<CopyDescription>)| {
-                Some(PeerCopy { node: *node, slot, held: (*held)? })
+                let held = held.filter(|_| view.roster.holds(*node, slot))?;
+                Some(PeerCopy { node: *node, slot, held })
             };
             copies.extend(slots.iter().zip(&answer.held).filter_map(copy));
             self.give_up(&answer.taken);
             let remembered = answer.remembered.unwrap_or_default();
-            let floors = answer.floors.iter().filter(|floor| self.promotes.contains(floor.slot));
+            let floors = answer.floors.iter().filter(|floor| self.takes.contains(floor.slot));
             self.attempt.floors.extend(floors);
             self.attempt.remembered = self.attempt.remembered.max(remembered);
         }
@@ -80,15 +90,11 @@ impl Claim {
     pub(super) fn handle_comparisons(&mut self, comparisons: &[CopyComparison]) {
         for &CopyComparison { copy, is_equal, is_own_term } in comparisons {
             let PeerCopy { node, slot, held } = copy;
-            *self.attempt.other_copies.entry(slot).or_default() += 1;
             if is_equal {
                 self.lone.remove(slot);
             }
-            // A stale copy is always merged, because after a partition it may be the one with the
-            // acknowledged writes. Of the others, skip one that started empty (under the hollow
-            // term). Also skip one that has the same term as this node's copy, if this node began
-            // that term: no other node wrote under it.
-            if held.is_stale || !held.term.is_hollow() && !is_own_term {
+            // No other node has written under this node's own term.
+            if held.term.is_known() && !is_own_term {
                 self.copies.entry(node).or_default().push((slot, held.digest));
             }
         }
@@ -121,7 +127,7 @@ impl Claim {
 
     /// Ends the claim, and returns the slots that were not given up.
     pub(super) fn into_roles(self) -> ClaimedRoles {
-        ClaimedRoles { attempt: self.attempt, takes: self.takes, promotes: self.promotes }
+        ClaimedRoles { attempt: self.attempt, takes: self.takes }
     }
 
     /// Handles the end of a pull, and gives up its slots that are not in `done`.

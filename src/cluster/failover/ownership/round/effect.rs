@@ -6,13 +6,11 @@ use std::sync::Arc;
 use chickadee_base::types::{NodeId, Phase, Slot, SlotSet, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::membership::service::MemberTable;
-use chickadee_peer::wire::message::{CopyDescription, Terms};
-use chickadee_peer::wire::split::ExclusionNotice;
+use chickadee_peer::wire::message::CopyDescription;
 
 use crate::failover::ownership::attempt::ClaimAttempt;
 use crate::failover::ownership::plan::Plan;
 use crate::failover::roles::reports::PeerReport;
-use crate::peers::link::ToDrive;
 
 /// A read or a change of this node's own state. It never waits.
 ///
@@ -20,19 +18,11 @@ use crate::peers::link::ToDrive;
 /// variant's documentation.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// Record that a member answered a ping, which ends its exclusion.
+    /// Record that a member answered a ping.
     NoteAnswered(NodeId),
-    /// Handle the answer of an excluded member that it has had a majority too.
-    NoteRebuttal(NodeId, ExclusionNotice),
     /// Read how many calls each of these members has answered so far, for `handle_answer_counts`. A
     /// higher count than before shows that the member has answered in between.
     CountAnswers(Vec<NodeId>),
-    /// Fence this node if too many members have failed their pings.
-    CheckIsolation,
-    /// Count the reports and choose the members to exclude, for `handle_vote_opened`.
-    OpenVote,
-    /// Count the witnesses and stop waiting for the absent members, for `handle_vote_closed`.
-    CloseVote,
     /// Begin an exchange of slot reports with these members, for `handle_exchange_begun`.
     BeginExchange(Vec<NodeId>),
     /// Store a member's answer to the request for its slot report.
@@ -44,14 +34,10 @@ pub(crate) enum Effect {
     /// Read the peers' slot reports, for `handle_reports`. Also mark for repair the doubtful copies
     /// that they report, in the slots of which this node is the primary.
     ReviewReports,
-    /// List the copies that were in sync at the last fence, for `handle_fenced_slots`.
-    ListFencedSlots,
-    /// Check this node's copies of `slots` against the other members' terms, and lift the fence.
-    /// `count` is the number of fences that `ListFencedSlots` read. If the node has been fenced
-    /// again since then, it stays fenced.
-    LiftFence { count: u64, slots: SlotSet, terms: BTreeMap<NodeId, Terms> },
-    /// Make a plan from these slot reports, for `handle_plan`.
-    MakePlan(BTreeMap<NodeId, PeerReport>),
+    /// Lift the fence with this number, unless the node has been fenced again.
+    LiftFence(u64),
+    /// Make a plan from these slot reports, without the `withheld` slots, for `handle_plan`.
+    MakePlan { peers: BTreeMap<NodeId, PeerReport>, withheld: SlotSet },
     /// Carry out the local part of a plan, for `handle_plan_started`.
     StartPlan(Box<RoundPlan>),
     /// Compare these copies with this node's, for `handle_comparisons`. Also record their terms in
@@ -82,8 +68,6 @@ pub(crate) struct SilentMember {
     /// The members through which it is pinged; `None` if it is not pinged at all, because its peer
     /// address is unknown.
     pub(crate) witnesses: Option<Vec<NodeId>>,
-    /// The notice that the ping carries if the member is excluded.
-    pub(crate) notice: Option<ExclusionNotice>,
 }
 
 /// A plan, with the slot reports from which it was made.
@@ -98,11 +82,6 @@ pub(crate) struct RoundPlan {
 /// The result of [`Effect::StartPlan`].
 #[derive(Debug)]
 pub(crate) struct PlanStart {
-    /// The replication queues that have something to send.
-    pub(crate) to_drive: ToDrive,
-    /// Whether a former replica of one of this node's primary slots may drop its copy as soon as
-    /// queued writes or repairs complete. The round then does not count as idle.
-    pub(crate) is_settling: bool,
     /// The handovers that are now registered as pending.
     pub(crate) handovers: Vec<(NodeId, Arc<SlotSet>)>,
     /// The phase that this node should now announce.
@@ -135,6 +114,4 @@ pub(crate) struct ClaimedRoles {
     pub(crate) attempt: ClaimAttempt,
     /// The slots of which this node has a copy in sync.
     pub(crate) takes: SlotSet,
-    /// The slots of which no copy is in sync.
-    pub(crate) promotes: SlotSet,
 }

@@ -2,10 +2,9 @@
 //! runs a node's rounds one after another; it is the round's *driver*.
 //!
 //! 1. The node pings unresponsive members, directly and through others.
-//! 2. It collects the slot reports of all members, and holds a `vote` on those that are silent.
-//!    From the reports, `plan` decides the syncs and role changes.
-//! 3. It claims slots without a primary, and the other members describe their copies. After a fence
-//!    it requests the same descriptions, to find out which of its own copies are still valid.
+//! 2. It collects the slot reports of all members, and applies the rules of the roster (`consult`).
+//!    If a quorum confirms that, it lifts any fence, or `plan` decides the syncs and role changes.
+//! 3. It claims slots without a primary, and the other members describe their copies.
 //! 4. It merges the other copies into its own, and becomes the primary.
 //!
 //! A round reads no clock and takes no lock. It emits two kinds of work:
@@ -32,20 +31,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::types::{Generation, NodeId, Phase, Quorum, SLOTS, Slot, SlotSet, WallMillis};
+use chickadee_base::types::{Generation, NodeId, Phase, SLOTS, Slot, SlotSet, WallMillis};
 use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{Request, Response, RoundNotice, Terms};
 use claim::Claim;
 use effect::{CopyComparison, Effect, Epoch, PlanStart, RoundPlan, SilentMember};
 use ping::PingState;
 
-use crate::failover::ownership::vote::Ballot;
-use crate::failover::roles::quorum::VoteStart;
-use crate::failover::roles::reports::{PeerReport, any_sees_more_members};
+use crate::failover::ownership::consult::{Mandate, Silence};
+use crate::failover::roles::reports::PeerReport;
 use crate::fault_injection::Rule;
 use crate::limits::{PROBE_TIMEOUT, REPORT_TIMEOUT};
 use crate::peers::link::ToDrive;
 use crate::view::View;
+use chickadee_peer::wire::roster::{Amendment, Change, Roster};
 
 /// An action for the driver of a round.
 #[derive(Debug)]
@@ -84,6 +83,19 @@ pub(crate) enum Action {
         /// The requested slots for which both this node and `of` hold the primary role.
         both: SlotSet,
     },
+    /// Fence this node if too many voters have failed their pings.
+    CheckIsolation(Silence),
+    /// Apply the rules of the roster. The result goes to [`Round::handle_mandate`].
+    Consult(Silence),
+    /// Request a change of the roster, without waiting for it.
+    Amend {
+        /// The node to ask.
+        proposer: NodeId,
+        /// The roster to change.
+        base: Arc<Roster>,
+        /// The change.
+        change: Change,
+    },
     /// Announce a new phase of this node.
     Announce(Phase),
 }
@@ -97,8 +109,6 @@ pub(crate) enum Subject {
     PresenceOf(NodeId),
     /// The node's slot report.
     Report,
-    /// The exclusion of silent members.
-    Vote,
     /// The descriptions of the node's copies, with their terms and digests. The request is named
     /// `Terms`, and this module calls its answer *the terms* of the slots.
     Terms,
@@ -111,11 +121,8 @@ enum Step {
     Pings(BTreeMap<NodeId, PingState>),
     /// Waiting for the slot reports requested at this time.
     Reports(WallMillis),
-    /// Waiting for the witnesses of exclusions.
-    Vote,
-    /// Waiting for the terms of the given slots, which were in sync on this node when it was
-    /// fenced. The number identifies that fence.
-    Fence(u64, SlotSet),
+    /// Waiting for the rules of the roster.
+    Consult,
     /// Waiting for the terms of the claimed slots, and then for their records.
     Claim(Claim),
     Over,
@@ -125,9 +132,10 @@ enum Step {
 #[derive(Debug)]
 pub(crate) struct Round {
     view: Arc<View>,
-    ballot: Ballot,
-    /// Whether the vote has found a quorum.
-    has_quorum: bool,
+    /// The number of fences at the start.
+    fences: u64,
+    silence: Silence,
+    mandate: Mandate,
     /// The notice that the requests for slot reports carry: this node's changed statistics, or an
     /// alarm that makes the receiver ask all members for their reports.
     notice: Option<RoundNotice>,
@@ -148,14 +156,15 @@ impl Round {
     /// Begins a round under `view`.
     pub(super) fn new(
         view: Arc<View>,
-        start: VoteStart,
+        fences: u64,
         silent: Vec<SilentMember>,
         notice: Option<RoundNotice>,
     ) -> Self {
         let mut round = Self {
             view,
-            ballot: Ballot::new(start),
-            has_quorum: false,
+            fences,
+            silence: Silence::default(),
+            mandate: Mandate::default(),
             notice,
             step: Step::Over,
             effects: VecDeque::new(),
@@ -199,12 +208,7 @@ impl Round {
 
     /// Returns the members that answered neither direct nor indirect pings.
     pub(super) const fn unreachable(&self) -> &BTreeSet<NodeId> {
-        &self.ballot.unreachable
-    }
-
-    /// Returns the state of the vote, for the effects that update it.
-    pub(super) const fn ballot_mut(&mut self) -> &mut Ballot {
-        &mut self.ballot
+        &self.silence.unreachable
     }
 
     /// Handles a node's answer, or the lack of one. An answer to an earlier step is ignored.
@@ -214,10 +218,7 @@ impl Round {
                 if let Some(pinged) = pinged.get_mut(&node) {
                     pinged.handle_own(answer.is_ok());
                 }
-                if let Ok(answer) = &answer {
-                    if let Some(Response::Excluded(notice)) = Response::decode(answer) {
-                        self.effects.push_back(Effect::NoteRebuttal(node, notice));
-                    }
+                if answer.is_ok() {
                     self.effects.push_back(Effect::NoteAnswered(node));
                 }
                 self.end_pings();
@@ -237,17 +238,7 @@ impl Round {
                 self.outstanding -= 1;
                 self.end_step();
             }
-            (Step::Vote, Subject::Vote) => {
-                if !matches!(
-                    answer.as_deref().map(Response::decode),
-                    Ok(Some(Response::Present(true)))
-                ) {
-                    self.ballot.attendance.present.remove(&node);
-                }
-                self.outstanding -= 1;
-                self.end_step();
-            }
-            (Step::Fence(..) | Step::Claim(_), Subject::Terms) => {
+            (Step::Claim(_), Subject::Terms) => {
                 self.handle_terms(node, &answer);
                 self.end_step();
             }
@@ -261,7 +252,7 @@ impl Round {
             self.is_idle = false;
             return self.end();
         }
-        if matches!(self.step, Step::Vote) {
+        if matches!(self.step, Step::Consult) {
             self.effects.push_back(Effect::ReviewReports);
         } else if let Step::Claim(claim) = std::mem::replace(&mut self.step, Step::Over) {
             self.effects.push_back(Effect::TakeRoles(Box::new(claim.into_roles())));
@@ -279,17 +270,16 @@ impl Round {
         }
         let terms = std::mem::take(&mut self.terms);
         match &mut self.step {
-            Step::Reports(_) => self.effects.extend([Effect::SetClock, Effect::OpenVote]),
-            Step::Vote => self.effects.push_back(Effect::CloseVote),
-            Step::Fence(count, slots) => {
-                let slots = std::mem::take(slots);
-                self.effects.push_back(Effect::LiftFence { count: *count, slots, terms });
-                self.end();
+            Step::Reports(_) => {
+                self.step = Step::Consult;
+                self.effects.push_back(Effect::SetClock);
+                self.actions.push_back(Action::Consult(self.silence.clone()));
             }
             Step::Claim(claim) => {
-                self.effects.push_back(Effect::CompareCopies(claim.handle_terms(&terms)));
+                self.effects
+                    .push_back(Effect::CompareCopies(claim.handle_terms(&self.view, &terms)));
             }
-            Step::Pings(_) | Step::Over => {}
+            Step::Pings(_) | Step::Consult | Step::Over => {}
         }
     }
 
@@ -300,12 +290,12 @@ impl Round {
     /// Returns whether the answers of this round may no longer be true: since it began, this node
     /// has been fenced or the member table has been replaced.
     fn is_outdated(&self, epoch: &Epoch) -> bool {
-        epoch.fences != self.ballot.start.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
+        epoch.fences != self.fences || !Arc::ptr_eq(&epoch.table, &self.view.table)
     }
 
     /// Returns the other members that are neither gone nor unreachable.
     fn reachable(&self) -> Vec<NodeId> {
-        self.view.peers().filter(|node| !self.ballot.unreachable.contains(node)).collect()
+        self.view.peers().filter(|node| !self.silence.unreachable.contains(node)).collect()
     }
 }
 
@@ -313,14 +303,13 @@ impl Round {
 impl Round {
     fn ping(&mut self, silent: Vec<SilentMember>) {
         let mut pinged = BTreeMap::new();
-        for SilentMember { node, answers, witnesses, notice } in silent {
+        for SilentMember { node, answers, witnesses } in silent {
             self.answers.insert(node, answers);
             if Rule::FailoverPings.is_broken() {
                 pinged.insert(node, PingState::UNREACHABLE);
             } else if let Some(witnesses) = witnesses {
                 pinged.insert(node, PingState::new(witnesses.len(), witnesses.is_empty()));
-                let ping = notice.map_or(Request::Present, Request::Readmit);
-                self.ask(node, Subject::Presence, &ping, PROBE_TIMEOUT);
+                self.ask(node, Subject::Presence, &Request::Present, PROBE_TIMEOUT);
                 for witness in witnesses {
                     let probe = Request::Probe { node };
                     self.ask(witness, Subject::PresenceOf(node), &probe, PROBE_TIMEOUT);
@@ -348,12 +337,13 @@ impl Round {
             counts.iter().filter(|(node, count)| *count == self.answers.get(node).copied());
         let Step::Pings(pinged) = &self.step else { return };
         for (node, _) in silent {
-            self.ballot.attendance.silent.insert(*node);
+            self.silence.silent.insert(*node);
             if pinged.get(node).is_some_and(PingState::is_unreachable) {
-                self.ballot.unreachable.insert(*node);
+                self.silence.unreachable.insert(*node);
             }
         }
-        self.effects.extend([Effect::CheckIsolation, Effect::BeginExchange(self.reachable())]);
+        self.effects.push_back(Effect::BeginExchange(self.reachable()));
+        self.actions.push_back(Action::CheckIsolation(self.silence.clone()));
     }
 }
 
@@ -370,47 +360,35 @@ impl Round {
         self.outstanding = known.len();
         for (node, known) in known {
             let notice = self.notice.clone();
-            let request =
-                Request::SlotReport { known, heard: self.view.live_fingerprint(), notice };
+            let request = Request::SlotReport {
+                known,
+                heard: self.view.live_fingerprint(),
+                notice,
+                roster: self.view.roster.id,
+            };
             self.ask(node, Subject::Report, &request, REPORT_TIMEOUT);
         }
         self.end_step();
     }
 
-    /// Asks `witnesses` to record the exclusions of the ballot.
-    pub(super) fn handle_vote_opened(&mut self, witnesses: Vec<NodeId>) {
-        self.step = Step::Vote;
-        self.outstanding = witnesses.len();
-        let request = Request::Exclude(self.ballot.exclusions.clone().unwrap_or_default());
-        for node in witnesses {
-            self.ask(node, Subject::Vote, &request, REPORT_TIMEOUT);
-        }
-        self.end_step();
-    }
-
-    /// Continues after the vote. If that has decided nothing, the round may still sync and hand
-    /// over slots, but claims none.
-    pub(super) fn handle_vote_closed(&mut self, quorum: Option<Quorum>) {
-        if quorum == Some(Quorum::Lost) || self.ballot.attendance.is_refused {
-            // The return of a dead member starts a round by itself.
-            self.is_idle = quorum.is_some() && self.ballot.attendance.silent.is_empty();
+    /// Continues after the rules of the roster, which may have changed the `view`.
+    pub(super) fn handle_mandate(&mut self, mandate: Mandate, view: Arc<View>) {
+        if !mandate.is_confirmed || !Arc::ptr_eq(&view.table, &self.view.table) {
+            self.is_idle = mandate.is_idle && !mandate.is_confirmed;
             return self.end();
         }
-        self.has_quorum = quorum.is_some();
+        (self.view, self.mandate) = (view, mandate);
         self.effects.push_back(Effect::ReadEpoch);
     }
 
-    /// Continues with the plan or, if this node is fenced, with lifting the fence.
+    /// Continues with the plan or, if this node is fenced, lifts the fence.
     pub(super) fn handle_reports(&mut self, peers: BTreeMap<NodeId, PeerReport>, is_fenced: bool) {
-        if !is_fenced {
-            self.effects.push_back(Effect::MakePlan(peers));
-        } else if !self.has_quorum || any_sees_more_members(&peers) {
-            // A member that only other nodes see as alive may be the primary of this node's former
-            // slots, so this node stays fenced.
-            self.end();
-        } else {
-            self.effects.push_back(Effect::ListFencedSlots);
+        if is_fenced {
+            self.effects.push_back(Effect::LiftFence(self.fences));
+            return self.end();
         }
+        let withheld = std::mem::take(&mut self.mandate.withheld);
+        self.effects.push_back(Effect::MakePlan { peers, withheld });
     }
 
     /// Starts a plan, unless the round became outdated while the plan was being made.
@@ -424,12 +402,22 @@ impl Round {
     /// Begins the syncs and handovers of a plan, and claims its slots without a primary.
     pub(super) fn handle_plan_started(&mut self, plan: RoundPlan, start: PlanStart) {
         let RoundPlan { plan, primary, peers } = plan;
-        self.actions.push_back(Action::Send(start.to_drive));
+        let mut change = std::mem::take(&mut self.mandate.change);
         // A fenced member holds up the claims of free slots, and usually not for long.
         let roles: usize = peers.values().map(|peer| peer.report.primary.len()).sum();
         let is_held_up = roles + primary.len() < usize::from(SLOTS)
             && peers.values().any(|peer| peer.fresh && !peer.is_reliable());
-        self.is_idle = plan.is_idle() && !start.is_settling && !is_held_up;
+        self.is_idle = plan.is_idle() && self.mandate.is_idle && change.is_empty() && !is_held_up;
+        if !plan.listings.is_empty() {
+            change.push(Amendment::List { node: self.view.me, slots: plan.listings });
+        }
+        if let Some(proposer) = self.mandate.proposer.filter(|_| !change.is_empty()) {
+            self.actions.push_back(Action::Amend {
+                proposer,
+                base: Arc::clone(&self.view.roster),
+                change,
+            });
+        }
         for (source, slots) in plan.syncs {
             self.actions.push_back(Action::Sync(source, slots));
         }
@@ -438,15 +426,11 @@ impl Round {
             self.actions.push_back(Action::AskHandover { of, slots, both });
         }
         self.actions.extend(start.next_phase.map(Action::Announce));
-        if !self.has_quorum {
-            self.is_idle = false;
-            return self.end();
-        }
-        let claim = Claim::new(start.attempt, plan.takes, plan.promotes);
+        let claim = Claim::new(start.attempt, plan.takes);
         let slots = claim.slots();
         self.step = Step::Claim(claim);
         if !slots.is_empty() && !Rule::HighestTerm.is_broken() {
-            self.ask_terms(slots, true);
+            self.ask_terms(slots);
         }
         self.end_step();
     }
@@ -454,37 +438,30 @@ impl Round {
 
 /// Steps 3 and 4: the copies of others, and taking the role.
 impl Round {
-    fn ask_terms(&mut self, slots: SlotSet, claims: bool) {
+    fn ask_terms(&mut self, slots: SlotSet) {
         let reachable = self.reachable();
         self.outstanding = reachable.len();
-        let claims = claims.then(|| reachable.iter().map(|node| node.tag()).collect());
+        let claims = reachable.iter().map(|node| node.tag()).collect();
         let request = Request::Terms { slots, claims };
         for node in reachable {
             self.ask(node, Subject::Terms, &request, REPORT_TIMEOUT);
         }
     }
 
-    /// Handles an answer to `Terms`. The round ends if a member that was asked does not answer,
-    /// unless that member is paused: it has then stopped, after handing over its slots.
+    /// Handles an answer to `Terms`. The round ends if a member that was asked does not answer, or
+    /// has missed a strike and may still route to its node. A paused member may have stopped.
     fn handle_terms(&mut self, node: NodeId, answer: &Answer) {
         self.outstanding -= 1;
         match answer.as_deref().map(Response::decode) {
-            Ok(Some(Response::Terms(terms))) => {
+            Ok(Some(Response::Terms(terms)))
+                if !self.view.roster.id.follows(terms.roster)
+                    && !self.view.roster.id.is_rival_of(terms.roster) =>
+            {
                 self.terms.insert(node, terms);
             }
-            Err(_) if self.view.phase_of(node) == Some(Phase::Paused) => {}
+            _ if self.view.phase_of(node) == Some(Phase::Paused) => {}
             _ => (self.is_idle, self.step) = (false, Step::Over),
         }
-    }
-
-    /// Asks for the terms of the slots that were in sync when this node was fenced. `fenced` has
-    /// the number of the fence and those slots. It is `None` while another thread is still dropping
-    /// roles.
-    pub(super) fn handle_fenced_slots(&mut self, fenced: Option<(u64, SlotSet)>) {
-        let Some((count, slots)) = fenced else { return self.end() };
-        self.step = Step::Fence(count, slots.clone());
-        self.ask_terms(slots, false);
-        self.end_step();
     }
 
     /// Begins to pull from the nodes whose copies may have records that this node lacks.
@@ -529,6 +506,6 @@ impl Round {
     /// another round soon.
     pub(super) fn handle_roles_taken(&mut self, to_drive: ToDrive, unresponsive: &[NodeId]) {
         self.actions.push_back(Action::Send(to_drive));
-        self.is_idle &= unresponsive.iter().all(|node| self.ballot.unreachable.contains(node));
+        self.is_idle &= unresponsive.iter().all(|node| self.silence.unreachable.contains(node));
     }
 }
