@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chickadee_base::types::units::{format_span, parse_span};
 use chickadee_base::types::{ByteSize, ClusterId, Phase};
-use chickadee_node::admin::status::{LeaveForecast, Left, ReloadReport};
+use chickadee_node::admin::status::{GivenUp, LeaveForecast, Left, ReloadReport};
 use chickadee_system::config::keys;
 use serde_json::Value;
 
@@ -18,6 +18,9 @@ use crate::cli::serve::one_signal;
 
 /// The time that an action may take beyond the node's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
+
+/// How long `form` may take: it waits for late nodes, and then for the disks of the voters.
+const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long `leave` waits without progress, beyond `cluster.leave_timeout`. A node that does not
 /// hang ends a stalled handover much earlier.
@@ -40,6 +43,12 @@ fn describe_forecast(forecast: &LeaveForecast) -> Option<String> {
     (!nodes.is_empty()).then_some(lack)
 }
 
+/// Describes the single failure that would stop the cluster after a leave, if there is one.
+fn describe_risk(forecast: &LeaveForecast) -> Option<String> {
+    let risk = forecast.quorum.as_ref()?.risk()?;
+    Some(format!("after the leave: {} {}", risk.failure, risk.advice))
+}
+
 /// Runs `leave --dry-run`.
 pub(super) async fn forecast_leave(
     admin_client: &AdminClient,
@@ -48,7 +57,8 @@ pub(super) async fn forecast_leave(
     let forecast: LeaveForecast = admin_client.get(FORECAST_PATH).await?;
     let text = describe_forecast(&forecast)
         .unwrap_or_else(|| "the copies of this node fit into the other nodes".to_owned());
-    output.page(&Page { json: serde_json::json!(forecast), head: &[], rows: vec![vec![text]] })
+    let rows = [text].into_iter().chain(describe_risk(&forecast)).map(|line| vec![line]).collect();
+    output.page(&Page { json: serde_json::json!(forecast), head: &[], rows })
 }
 
 /// Runs `leave`. Exits with 1 if the node stays in the cluster, or if it was forced to leave with
@@ -94,9 +104,10 @@ async fn request_leave(
     force: bool,
 ) -> Result<Left, Failure> {
     // Nodes keep running the previous release after their package is upgraded.
-    let forecast = admin_client.get_if_offered(FORECAST_PATH).await?;
-    if let Some(lack) = forecast.as_ref().and_then(describe_forecast) {
-        output::note(&lack);
+    if let Some(forecast) = admin_client.get_if_offered(FORECAST_PATH).await? {
+        for warning in describe_forecast(&forecast).into_iter().chain(describe_risk(&forecast)) {
+            output::note(&warning);
+        }
     }
     let path = format!("/v1/leave?force={force}");
     if let Some(total) = timeout {
@@ -136,9 +147,31 @@ pub(super) async fn cancel_leave(
 
 /// Runs `form`.
 pub(super) async fn form(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
-    let _response: Value = admin_client.post("/v1/form", SLACK).await?;
-    let json = serde_json::json!({ "formed": true });
-    output.page(&Page { json, head: &[], rows: vec![vec!["formed".to_owned()]] })
+    let result: GivenUp = admin_client.post("/v1/form", FORM_TIMEOUT).await?;
+    let mut json = serde_json::json!(result);
+    json["formed"] = true.into();
+    let mut rows = vec![vec!["formed".to_owned()]];
+    rows.extend(result.given_up.iter().map(|name| vec![format!("gave up {name}")]));
+    output.page(&Page { json, head: &[], rows })?;
+    note_consequence(&result);
+    Ok(())
+}
+
+/// Says what `form` or `forget` means for a node that had no quorum.
+fn note_consequence(result: &GivenUp) {
+    if result.may_split {
+        output::note(
+            "This node goes on without a quorum of the former voters. If the absent nodes still \
+             run, the cluster is split: keep clients away from them. When the sides meet, one sets \
+             all its keys aside.",
+        );
+    } else if !result.still_absent.is_empty() {
+        output::note(&format!(
+            "This node still has no quorum. Start or reconnect {}. Only if that is impossible, run \
+             `chickadee form`.",
+            result.still_absent.join(", ")
+        ));
+    }
 }
 
 /// Runs `reload`. Exits with 1 if the node keeps its previous settings.
@@ -164,9 +197,12 @@ pub(super) async fn forget(
     output: Output,
 ) -> Result<(), Failure> {
     let path = format!("/v1/forget?member={}", query_escaped(member));
-    let _response: Value = admin_client.post(&path, SLACK).await?;
-    let json = serde_json::json!({ "forgotten": member });
-    output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })
+    let result: GivenUp = admin_client.post(&path, SLACK).await?;
+    let mut json = serde_json::json!(result);
+    json["forgotten"] = member.into();
+    output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })?;
+    note_consequence(&result);
+    Ok(())
 }
 
 /// Runs `cluster upgrade`, and prints the resulting level.

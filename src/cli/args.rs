@@ -176,7 +176,7 @@ pub(super) enum Verb {
     /// Leave the cluster permanently and stop the node
     #[command(after_help = examples![
         "chickadee leave" => "the node on this machine",
-        "chickadee leave --dry-run" => "whether its data fits into the other nodes",
+        "chickadee leave --dry-run" => "what it would cost the other nodes",
         "chickadee leave --addr 127.0.0.1:9401" => "another one on this machine",
     ])]
     Leave {
@@ -189,11 +189,11 @@ pub(super) enum Verb {
         /// Cancel the leave that is in progress, so that the node stays; Ctrl-C does not
         #[arg(long, conflicts_with_all = ["timeout", "force"])]
         cancel: bool,
-        /// Only say how many keys the other nodes would evict
+        /// Only say what the other nodes would evict, and which failure would then stop them
         #[arg(long, conflicts_with_all = ["timeout", "force", "cancel"])]
         dry_run: bool,
     },
-    /// Form a cluster now, or end the wait of a restarted one for its absent members
+    /// Go on without the absent nodes, at the price of their writes; or form a new cluster
     Form,
     /// Make a node read its settings, users and certificates again, as SIGHUP does
     Reload,
@@ -449,7 +449,7 @@ pub(super) enum ClusterVerb {
     },
     /// Raise the cluster level now; afterwards no node can be rolled back
     Upgrade,
-    /// Merge with another cluster of the same name that this node has met; keys can be lost
+    /// Join another cluster of the same name that this node has met; one sets its keys aside
     Merge {
         /// The other cluster's id, as `status` shows it
         id: ClusterId,

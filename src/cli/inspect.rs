@@ -169,6 +169,22 @@ pub(super) fn level(level: Field<'_>) -> String {
     }
 }
 
+/// Lists the voters of a status, the senior one first.
+pub(super) fn voters(quorum: Field<'_>) -> String {
+    let describe = |voter: Field<'_>| {
+        let marks = [
+            (voter.at("name").0 == quorum.at("senior").0, "senior"),
+            (voter.at("only_votes").is_true(), "only votes"),
+            (!voter.at("present").is_true(), "absent"),
+            (voter.at("disk_failing").is_true(), "stores no vote"),
+        ];
+        let marks: Vec<_> = marks.into_iter().filter_map(|(is, mark)| is.then_some(mark)).collect();
+        let name = voter.cell("name");
+        if marks.is_empty() { name } else { format!("{name} ({})", marks.join(", ")) }
+    };
+    quorum.at("voters").items().map(describe).collect::<Vec<_>>().join(", ")
+}
+
 /// Returns the page of `status`; `why` has the reasons of a node that is not ready.
 pub(super) fn status_page(json: Value, why: &[String], format: Format) -> Page {
     let status = Field(&json);
@@ -211,6 +227,7 @@ pub(super) fn status_page(json: Value, why: &[String], format: Format) -> Page {
         row("level", level(status.at("level"))),
         row("state", format!("{state}, {}, up {uptime}", status.at("phase"))),
         row("members", counts.join(", ")),
+        row("voters", voters(status.at("quorum"))),
         row("placement", format!("{} of {nodes}", ring.at("placement_id"))),
         row("slots", slots),
         row("keys", keys(store, format)),

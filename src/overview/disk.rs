@@ -21,8 +21,7 @@ pub(super) fn has_disk_faults(input: &HealthInput) -> Option<Verdict> {
     let cost = format!("{first} {fault}. A stop may lose its keys, and its next start may fail.");
     let advice = format!(
         "Do not restart {subjects}. First free space in `node.data_dir`, or repair the disk; the \
-         log has the \
-         error."
+         log has the error."
     );
     Some(Verdict { level: Level::Care, said, cost, advice })
 }
@@ -31,6 +30,9 @@ pub(super) fn has_disk_faults(input: &HealthInput) -> Option<Verdict> {
 fn fault(member: &Member) -> Option<String> {
     let shortfall = member.stat(StatId::DISK_SHORTFALL);
     match member.stat(StatId::FAILED_SNAPSHOTS) {
+        _ if member.stat(StatId::ROSTER_FILE_FAILING) > 0 => {
+            Some("cannot store its votes".to_owned())
+        }
         1 => Some("could not write its last snapshot".to_owned()),
         many @ 2.. => Some(format!("could not write its last {many} snapshots")),
         0 if member.stat(StatId::FAILED_NODE_FILES) > 0 => {

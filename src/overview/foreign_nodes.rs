@@ -19,8 +19,8 @@ pub(super) fn with_foreign_cluster(input: &HealthInput, other: Verdict) -> Verdi
     let advice = format!(
         "The log of {name} has that cluster's address. If it was reused, correct `cluster.join`. \
          To give one cluster up, restart its nodes with empty data folders. \
-         To merge the clusters, which can lose keys of both, run `chickadee cluster merge {id}` on \
-         {name}."
+         To join the clusters, run `chickadee cluster merge {id}` on {name}: one of them then sets \
+         all its keys aside."
     );
     if other.level == Level::Well {
         let cost = "The clusters stay apart, and share no data.".to_owned();

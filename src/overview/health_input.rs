@@ -8,7 +8,7 @@ use chickadee_base::types::{
     LevelReport, MemberState, NodeId, NodeStats, Phase, StatId, WallMillis,
 };
 
-use super::words::names;
+use super::words::all_names;
 
 /// The input of the overview.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +34,11 @@ pub struct HealthInput {
     pub exposed_zones: Vec<(String, u32)>,
     /// The snapshot files of the observing node.
     pub snapshots: SnapshotState,
-    /// The minority that the observing node is in; `None` if it sees a majority.
+    /// The voters with their names, the senior one first. A node without a roster has none.
+    pub voters: Vec<(NodeId, String)>,
+    /// Whether `cluster.minority` is `serve` on the observing node.
+    pub serves_minority: bool,
+    /// The minority that the observing node is in; `None` if it has a quorum.
     pub minority: Option<Minority>,
     /// The names of the absent members for which a restarted cluster waits.
     pub awaited: Vec<String>,
@@ -64,8 +68,7 @@ pub struct RoomShortage {
     pub wait: Duration,
 }
 
-/// The state of a node that sees no more than half of the *voters*: the members that are meant to
-/// serve (active or returning), which count towards a majority.
+/// The state of a node that has no quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Minority {
@@ -78,7 +81,7 @@ pub struct Minority {
 }
 
 impl Minority {
-    /// Describes a node that still serves commands.
+    /// Describes a node that does not refuse commands yet.
     pub const fn serving(seen: usize, silent: Vec<String>) -> Self {
         Self { seen, silent, is_refusing: false }
     }
@@ -87,29 +90,18 @@ impl Minority {
     pub const fn voters(&self) -> usize {
         self.seen + self.silent.len()
     }
-
-    /// Returns whether exactly half of the voters answer, so that no side has a majority.
-    pub(crate) const fn is_half(&self) -> bool {
-        self.seen == self.silent.len()
-    }
-
-    pub(super) fn silent_names(&self) -> String {
-        names(self.silent.iter().map(String::as_str))
-    }
 }
 
 impl fmt::Display for Minority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let silent = self.silent_names();
-        write!(f, "minority: sees {} of {} nodes, but not {silent}", self.seen, self.voters())
+        let silent = all_names(self.silent.iter().map(String::as_str));
+        write!(f, "no quorum: sees {} of {} voters, but not {silent}", self.seen, self.voters())
     }
 }
 
 /// The problems of a node's snapshot files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
-    /// The number of absent members for which a restarted cluster waits.
-    pub awaited_members: usize,
     /// The number of snapshot files that were set aside, and may have the last copy of keys.
     pub unused: usize,
     /// Whether a file that could not be set aside keeps the node from writing a snapshot.
@@ -153,6 +145,8 @@ pub struct Member {
     pub phase: Phase,
     /// Whether it is on the ring.
     pub is_placed: bool,
+    /// Whether its weight is 0, so that it is never on the ring.
+    pub only_votes: bool,
     /// Whether it is fenced.
     pub is_fenced: bool,
     /// Whether it answered the last call.

@@ -218,6 +218,7 @@ fn news(
     let Some(before) = before else {
         let (kind, level, description) = match now.phase {
             _ if now.state != MemberState::Alive => return None,
+            _ if now.only_votes => (Kind::Whole, Level::Well, "has joined, and only votes"),
             Phase::Joining => {
                 (Kind::Joining, Level::Busy, "joins and asks the others for its data")
             }

@@ -18,8 +18,8 @@
 //! this node knows about the cluster at one moment.
 //!
 //! `health_input` defines the input, and `losses` adds up the data that was lost. `symptoms`,
-//! `strain`, `disk`, `host`, `upgrade`, `drift`, `zones` and `weights` hold rules of the verdict,
-//! and `words` formats numbers, names and times.
+//! `quorum`, `strain`, `disk`, `host`, `upgrade`, `drift`, `zones` and `weights` hold rules of the
+//! verdict, and `words` formats numbers, names and times.
 
 mod disk;
 mod drift;
@@ -30,6 +30,7 @@ mod host;
 mod hot_spot;
 mod journal;
 mod losses;
+mod quorum;
 mod restart;
 mod room;
 mod secret;
@@ -56,6 +57,7 @@ use history::{History, proxied_in_span};
 pub use hot_spot::hot_spots;
 use journal::Journal;
 pub use journal::{Event, Kind};
+pub use quorum::{Quorum, QuorumRisk, Voter};
 pub use restart::USERS_UNCONFIRMED;
 pub use secret::{SecretStatus, has_refused_file};
 use serde::{Deserialize, Serialize};
@@ -312,7 +314,6 @@ impl Observer {
         let failures = self.history.failures();
         let loss = self.losses.slots();
         let rollback = self.losses.rolled_back();
-        let dropped_writes = self.losses.writes();
         Observations {
             disagree,
             is_lost,
@@ -320,7 +321,6 @@ impl Observer {
             loss,
             rollback,
             stale: self.losses.stale(),
-            dropped_writes,
             recovery_eta,
             failures,
         }
@@ -483,7 +483,7 @@ fn state_of(member: &Member) -> (&'static str, Level, Option<String>) {
             Some(format!("{} copies pending", words::count(share.awaits))),
         );
     }
-    ("alive", Level::Well, None)
+    ("alive", Level::Well, member.only_votes.then(|| "only votes".to_owned()))
 }
 
 fn moves(input: &HealthInput, recovery_eta: Option<Duration>) -> Vec<Move> {
@@ -569,6 +569,7 @@ mod tests {
             is_mended: false,
             phase: Phase::Active,
             is_placed: true,
+            only_votes: false,
             is_fenced: false,
             answers: true,
             placement: Some(7),
@@ -583,6 +584,7 @@ mod tests {
             replicas: 2,
             ring_grace: Duration::from_secs(30),
             members: (0..nodes).map(member).collect(),
+            voters: (0..nodes).map(member).map(|it| (it.node, it.name)).collect(),
             ..HealthInput::default()
         }
     }

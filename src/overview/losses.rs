@@ -2,8 +2,7 @@
 //!
 //! Each member counts the losses that it has found since its start, and every node adds up the
 //! growth of those counts. A node that starts later has missed some, so it *inherits* the sums of
-//! the members that started before it. Sums pass only from older to younger nodes. That way a loss
-//! which is retracted after a split cannot keep circulating.
+//! the members that started before it. Sums pass only from older to younger nodes.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +13,6 @@ use super::health_input::{HealthInput, Member};
 
 /// The difference of uptimes up to which two nodes count as started together, in seconds.
 const STARTED_TOGETHER: u64 = 5;
-/// The time within which all connected nodes learn of a loss.
-const SPREAD_MILLIS: u64 = 5_000;
 /// The smallest step of the clock that the uptime reveals. The two are not read at the same time.
 const CLOCK_STEP_MILLIS: u64 = 30_000;
 
@@ -38,17 +35,14 @@ impl Run {
 
 /// A kind of loss, and the stats that carry it.
 struct LossKind {
-    /// Returns a member's count since its start. It falls if a loss is retracted.
+    /// Returns a member's count since its start.
     count: fn(&NodeStats) -> u64,
     total: StatId,
     time: StatId,
 }
 
-const LOST_SLOTS: LossKind = LossKind {
-    count: |it| it.lost.saturating_sub(it.get(StatId::RECOVERED_SLOTS).unwrap_or(0)),
-    total: StatId::RECENT_LOST_SLOTS,
-    time: StatId::SLOTS_LOST_AT,
-};
+const LOST_SLOTS: LossKind =
+    LossKind { count: |it| it.lost, total: StatId::RECENT_LOST_SLOTS, time: StatId::SLOTS_LOST_AT };
 const ROLLED_BACK_SLOTS: LossKind = LossKind {
     count: |it| it.get(StatId::ROLLED_BACK_SLOTS).unwrap_or(0),
     total: StatId::RECENT_ROLLED_BACK_SLOTS,
@@ -59,11 +53,6 @@ const STALE_SLOTS: LossKind = LossKind {
     total: StatId::RECENT_STALE_SLOTS,
     time: StatId::STALE_SLOTS_AT,
 };
-const DROPPED_WRITES: LossKind = LossKind {
-    count: |it| it.get(StatId::DROPPED_WRITES).unwrap_or(0),
-    total: StatId::RECENT_DROPPED_WRITES,
-    time: StatId::WRITES_DROPPED_AT,
-};
 
 /// The losses of one kind.
 #[derive(Debug, Default)]
@@ -72,9 +61,6 @@ struct LossTally {
     /// The losses since this node started.
     witnessed: Series,
     inherited: BTreeMap<Run, Series>,
-    /// The losses that this node reports to younger ones. They exclude the sums of members that
-    /// still answer, so that a retraction need not pass through every node in turn.
-    passed_on: Series,
     /// The clock minus the uptime at the last input, in milliseconds.
     origin: Option<u64>,
 }
@@ -82,17 +68,6 @@ struct LossTally {
 impl LossTally {
     fn known(&self) -> Series {
         self.inherited.values().copied().fold(self.witnessed, overlay)
-    }
-
-    /// Takes a loss that this node saw at `seen` out of the inherited sums that can include it. A
-    /// process that has ended cannot do so itself.
-    fn retract_inherited(&mut self, amount: u64, seen: WallMillis) {
-        for series in self.inherited.values_mut() {
-            let includes = |it: &(WallMillis, u64)| seen.saturating_since(it.0) <= SPREAD_MILLIS;
-            if let Some((at, total)) = series.filter(includes) {
-                *series = (total > amount).then(|| (at, total - amount));
-            }
-        }
     }
 
     /// Moves the witnessed losses with a step of the clock, so that they keep their age.
@@ -112,7 +87,7 @@ impl LossTally {
         let Some(own) = input.members.iter().find(|member| member.is_self) else { return 0 };
         self.follow_clock(input.now, own);
         let is_recent = |(at, _): &(WallMillis, u64)| input.now.0.abs_diff(at.0) < SHOWN_MILLIS;
-        let (mut at, mut total) = self.witnessed.filter(is_recent).unwrap_or_default();
+        let (at, total) = self.witnessed.filter(is_recent).unwrap_or_default();
         let mut news = 0u64;
         for member in &input.members {
             let Some(stats) = &member.figures else { continue };
@@ -123,23 +98,15 @@ impl LossTally {
                 _ if member.is_self || has_started_since(stats, own) => 0,
                 _ => count,
             };
-            if count > before {
-                at = input.now;
-                news = news.saturating_add(count - before);
-            } else if count < before {
-                self.retract_inherited(before - count, at);
-            }
-            total = total.saturating_add(count).saturating_sub(before);
+            news = news.saturating_add(count.saturating_sub(before));
             if run < Run::of(own) {
                 let series = stats.get(kind.time).map(WallMillis).zip(stats.get(kind.total));
                 self.inherited.insert(run, series);
             }
         }
-        self.witnessed = (total > 0).then_some((at, total));
+        let at = if news > 0 { input.now } else { at };
+        self.witnessed = Some((at, total.saturating_add(news))).filter(|(_, total)| *total > 0);
         self.inherited.retain(|_, series| series.as_ref().is_some_and(is_recent));
-        let answers = |run: Run| input.members.iter().any(|it| it.is_well() && Run::of(it) == run);
-        let orphaned = self.inherited.iter().filter(|(run, _)| !answers(**run));
-        self.passed_on = orphaned.map(|(_, series)| *series).fold(self.witnessed, overlay);
         news
     }
 }
@@ -160,7 +127,6 @@ pub(super) struct Losses {
     slots: LossTally,
     rolled_back: LossTally,
     stale: LossTally,
-    writes: LossTally,
 }
 
 impl Losses {
@@ -179,16 +145,10 @@ impl Losses {
         self.stale.known()
     }
 
-    /// Returns the provisional writes that were dropped.
-    pub(super) fn writes(&self) -> Series {
-        self.writes.known()
-    }
-
     /// Records a health input, and returns the number of newly lost slots.
     pub(super) fn observe(&mut self, input: &HealthInput) -> u64 {
         self.rolled_back.observe(input, &ROLLED_BACK_SLOTS);
         self.stale.observe(input, &STALE_SLOTS);
-        self.writes.observe(input, &DROPPED_WRITES);
         self.slots.observe(input, &LOST_SLOTS)
     }
 
@@ -198,9 +158,8 @@ impl Losses {
             (&self.slots, LOST_SLOTS),
             (&self.rolled_back, ROLLED_BACK_SLOTS),
             (&self.stale, STALE_SLOTS),
-            (&self.writes, DROPPED_WRITES),
         ] {
-            if let Some((at, total)) = tally.passed_on {
+            if let Some((at, total)) = tally.known() {
                 stats.set(kind.time, at.0);
                 stats.set(kind.total, total);
             }
@@ -294,17 +253,6 @@ mod tests {
         nodes.lost_after(0);
         nodes.lost_after(10 * MINUTE);
         nodes.restart(1);
-        assert_eq!(nodes.lost_after(1_000), [0; 3]);
-    }
-
-    #[test]
-    fn a_retraction_reaches_the_nodes_that_inherited_the_loss() {
-        let mut nodes = Nodes::new();
-        nodes.stats(0).lost = 100;
-        nodes.lost_after(MINUTE);
-        nodes.restart(1);
-        assert_eq!(nodes.lost_after(1_000), [100; 3]);
-        nodes.stats(0).set(StatId::RECOVERED_SLOTS, 100);
         assert_eq!(nodes.lost_after(1_000), [0; 3]);
     }
 }

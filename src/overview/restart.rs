@@ -7,6 +7,7 @@ use chickadee_base::types::StatId;
 
 use super::Level;
 use super::health_input::{HealthInput, Member};
+use super::strain::reporting;
 use super::verdict::{NOT_NOW, Verdict};
 use super::words::{about, named, names};
 
@@ -14,7 +15,8 @@ use super::words::{about, named, names};
 pub const USERS_UNCONFIRMED: &str = "other members have not confirmed the stored users";
 
 pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
-    if input.awaited.is_empty() {
+    // The wait of a node that refuses has no end.
+    if input.awaited.is_empty() || input.minority.as_ref().is_some_and(|it| it.is_refusing) {
         return None;
     }
     let missing = names(input.awaited.iter().map(String::as_str));
@@ -35,7 +37,8 @@ pub(super) fn awaits_members(input: &HealthInput) -> Option<Verdict> {
         Verdict { level: Level::Care, said, cost, advice: format!("{advice} {NOT_NOW}") }
     } else {
         let cost = "Keys are not served until every slot has a current copy. After the wait, the \
-                    slots without one use an older snapshot, or begin empty.";
+                    slots without one begin empty, or from a kept snapshot. `form` starts them from the \
+                    best copy that is present.";
         Verdict { level: Level::Bad, said, cost: cost.to_owned(), advice }
     })
 }
@@ -88,12 +91,14 @@ pub(super) fn awaits_load(input: &HealthInput) -> Option<Verdict> {
 /// Adds the reasons why the observing node is not ready to a verdict.
 pub(super) fn with_readiness(input: &HealthInput, mut verdict: Verdict) -> Verdict {
     let own = input.members.iter().find(|member| member.is_self);
-    // The verdict on a node without a cluster consists of that reason.
-    let Some(own) = own.filter(|_| !input.not_ready.is_empty() && input.waiting_for.is_none())
-    else {
+    // The verdict on a node without a cluster or a quorum consists of that reason.
+    let minority = input.minority.as_ref().map(ToString::to_string);
+    let mut reasons = input.not_ready.clone();
+    reasons.retain(|reason| Some(reason) != minority.as_ref());
+    let Some(own) = own.filter(|_| !reasons.is_empty() && input.waiting_for.is_none()) else {
         return verdict;
     };
-    let reasons = format!("{} is not ready: {}.", own.name, input.not_ready.join("; "));
+    let reasons = format!("{} is not ready: {}.", own.name, reasons.join("; "));
     if verdict.level == Level::Well {
         verdict = Verdict {
             level: Level::Busy,
@@ -138,6 +143,20 @@ pub(super) fn has_unused_snapshots(input: &HealthInput) -> Option<Verdict> {
     let advice = "The log has the reason, and `chickadee doctor` names the files. Remove them, \
                   after `chickadee import FILE` if you want their keys.";
     Some(Verdict { level: Level::Care, said, cost, advice: advice.to_owned() })
+}
+
+pub(super) fn has_unused_writes(input: &HealthInput) -> Option<Verdict> {
+    let holders: Vec<_> = reporting(input, StatId::UNUSED_WRITES).collect();
+    (!holders.is_empty()).then(|| Verdict {
+        level: Level::Care,
+        said: format!("Provisional writes are set aside on {}.", named(&holders)),
+        cost: "An earlier release acknowledged them without a majority, and they may be missing."
+            .to_owned(),
+        advice:
+            "`chickadee doctor` names the file. Remove it, after `chickadee import FILE` if you \
+                 want its writes."
+                .to_owned(),
+    })
 }
 
 #[cfg(test)]

@@ -12,8 +12,10 @@ use super::foreign_nodes::with_foreign_cluster;
 use super::health_input::{HealthInput, Member, SlotsShort};
 use super::host::{has_wrong_clocks, host_faults};
 use super::hot_spot::hot_spots;
+use super::quorum::{lacks_quorum, lacks_votes, with_quorum_risk};
 use super::restart::{
-    awaits_load, awaits_members, has_unused_snapshots, wait_of_peer, with_readiness,
+    awaits_load, awaits_members, has_unused_snapshots, has_unused_writes, wait_of_peer,
+    with_readiness,
 };
 use super::room::with_room_shortage;
 use super::secret::{has_replaced_secrets, with_secret_step};
@@ -58,8 +60,6 @@ pub(super) struct Observations {
     pub(super) rollback: Option<(WallMillis, u64)>,
     /// The same for slots that went back to a copy that had missed writes.
     pub(super) stale: Option<(WallMillis, u64)>,
-    /// The same for provisional writes that were dropped.
-    pub(super) dropped_writes: Option<(WallMillis, u64)>,
     /// The estimated time until all copies are restored.
     pub(super) recovery_eta: Option<Duration>,
     /// Commands that failed in the last ten minutes, client errors excluded.
@@ -95,8 +95,8 @@ pub(super) fn verdict_with(
         has_lost_data(input, observations),
         has_rolled_back(observations),
         has_stale_primaries(observations),
-        has_dropped_writes(input, observations),
         has_unused_snapshots(input),
+        has_unused_writes(input),
         has_replaced_secrets(input),
         has_quarantined_commands(input),
         has_failing_commands(input),
@@ -116,7 +116,7 @@ pub(super) fn verdict_with(
         }
         (judged, None) => judged.unwrap_or_else(|| is_well(input, observations)),
     };
-    let judged = with_secret_step(input, with_readiness(input, judged));
+    let judged = with_secret_step(input, with_quorum_risk(input, with_readiness(input, judged)));
     with_foreign_cluster(input, with_hot_spots(input, judged))
 }
 
@@ -133,14 +133,16 @@ fn without_silence(input: &HealthInput) -> HealthInput {
     input
 }
 
+/// Appends a sentence to a text that lacks it.
+pub(super) fn append(text: &mut String, more: &str) {
+    if !text.contains(more) {
+        text.push_str(if text.is_empty() { "" } else { " " });
+        text.push_str(more);
+    }
+}
+
 /// Appends a warning to a verdict.
 fn combine(mut first: Verdict, warning: &Verdict) -> Verdict {
-    let append = |text: &mut String, more: &str| {
-        if !text.contains(more) {
-            text.push_str(if text.is_empty() { "" } else { " " });
-            text.push_str(more);
-        }
-    };
     append(&mut first.said, &warning.said);
     append(&mut first.cost, &warning.cost);
     append(&mut first.advice, &warning.advice);
@@ -153,8 +155,9 @@ fn first_cause(input: &HealthInput, observations: Observations) -> Option<Verdic
     let rules = [
         looks_for_cluster,
         |input: &HealthInput, _| awaits_members(input),
+        |input: &HealthInput, _| lacks_quorum(input),
         |input: &HealthInput, _| awaits_load(input),
-        sees_minority,
+        |input: &HealthInput, _| lacks_votes(input),
         lacks_data,
         has_members_too_old,
         disagrees,
@@ -232,42 +235,6 @@ fn looks_for_cluster(input: &HealthInput, observations: Observations) -> Option<
     ))
 }
 
-/// Returns the verdict for a node that sees only a minority. This rule comes before the rules about
-/// data, which assume that the silent members are down. Only the first matching rule is shown, so
-/// this verdict's text also includes what those rules find about unserved data.
-fn sees_minority(input: &HealthInput, observations: Observations) -> Option<Verdict> {
-    let minority = input.minority.as_ref()?;
-    let own = named(&of(input, |it| it.is_self));
-    let silent = minority.silent_names();
-    let part = if minority.is_half() {
-        "half of its cluster, which is no majority"
-    } else {
-        "a minority of its cluster"
-    };
-    let mut said =
-        format!("{own} sees only {part}: {} of {} nodes.", minority.seen, minority.voters());
-    if !minority.is_refusing && input.members.iter().any(|it| it.is_self && !it.is_fenced) {
-        said.push_str(" It serves provisionally.");
-    }
-    let effect = if minority.is_refusing {
-        "This node refuses commands until it sees a majority."
-    } else {
-        "If the network is split, reads here are stale and writes here may be lost."
-    };
-    let mut advice = format!(
-        "Check the network, or start {silent} again. `chickadee forget NODE` gives up a node that \
-         will not return."
-    );
-    let unserved = lacks_data(input, observations);
-    let is_mild = minority.is_half() && !minority.is_refusing && unserved.is_none();
-    if let Some(unserved) = unserved {
-        said = format!("{said} {}", unserved.said);
-        advice = format!("{advice} {}", unserved.advice);
-    }
-    let level = if is_mild { Level::Care } else { Level::Bad };
-    Some(verdict(level, said, format!("No answer comes from {silent}. {effect}"), advice))
-}
-
 fn has_members_too_old(input: &HealthInput, _: Observations) -> Option<Verdict> {
     incompatible_releases(&input.level).filter(|_| !input.level.unsupported_by.is_empty())
 }
@@ -308,6 +275,9 @@ fn lacks_data(input: &HealthInput, observations: Observations) -> Option<Verdict
             cost,
             format!("Start {subjects} again now: after `cluster.ring_grace` these slots are lost."),
         )
+    } else if input.members.iter().all(|it| it.only_votes || !it.is_well()) {
+        let cost = "Every running node has the weight 0, and holds no slot.".to_owned();
+        (cost, "Start a node with a `node.weight` above 0.".to_owned())
     } else if gone.is_empty() {
         let cost = format!("{} slots have no primary.", count(input.slots.unserved));
         let advice = wait_of_peer(input)
@@ -330,7 +300,11 @@ fn lacks_data(input: &HealthInput, observations: Observations) -> Option<Verdict
             format!("{subjects} stopped answering at {at}; {slots} slots had their copies there.");
         (cost, "Only cut off? Reconnect one soon: later these slots begin empty.".to_owned())
     };
-    Some(verdict(Level::Bad, said, cost, advice))
+    let mut verdict = verdict(Level::Bad, said, cost, advice);
+    if !gone.is_empty() && !paused.is_empty() && stopping.is_empty() && input.slots.gone > 0 {
+        verdict.advice.insert_str(0, &format!("Start {} again now. ", named(&paused)));
+    }
+    Some(verdict)
 }
 
 fn has_lost_data(input: &HealthInput, observations: Observations) -> Option<Verdict> {
@@ -371,25 +345,8 @@ fn has_stale_primaries(observations: Observations) -> Option<Verdict> {
     let slots = super::slot_count(observations.stale).into();
     let share = part(slots).to_lowercase();
     let said = format!("Any recent writes to {share} of the keys were lost at {}.", time(at));
-    let cost =
-        format!("{} slots lost their current copy while the other was behind.", count(slots));
+    let cost = format!("{} slots continue with a copy that may have missed writes.", count(slots));
     Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
-}
-
-fn has_dropped_writes(input: &HealthInput, observations: Observations) -> Option<Verdict> {
-    let (at, writes) = observations.dropped_writes?;
-    let writes = if writes == 1 {
-        "One write was".to_owned()
-    } else {
-        format!("{} writes were", count(writes.try_into().unwrap_or(u32::MAX)))
-    };
-    let nodes = of(input, |it| it.stat(StatId::DROPPED_WRITES) > 0);
-    let subjects = if nodes.is_empty() { "A node".to_owned() } else { named(&nodes) };
-    let said = format!("{writes} dropped after a network split, at {}.", time(at));
-    let cost =
-        format!("{subjects} served apart from other nodes, and only one side's data is kept.");
-    let advice = "With `cluster.minority = \"refuse\"`, such writes fail.";
-    Some(verdict(Level::Care, said, cost, advice))
 }
 
 fn millis(span: Duration) -> u64 {
@@ -536,10 +493,14 @@ fn moves(input: &HealthInput, observations: Observations) -> Option<Verdict> {
     Some(verdict(Level::Busy, format!("{} {does}. {copies}", named(subjects)), cost, advice))
 }
 
+/// Counts the working members that can hold copies.
+fn holders(input: &HealthInput) -> usize {
+    of(input, |it| it.is_well() && !it.only_votes).len()
+}
+
 /// Describes how many copies each key can have with the current members.
 pub(super) fn copies(input: &HealthInput) -> String {
-    let there = of(input, Member::is_well).len();
-    match usize::from(input.replicas).min(there) {
+    match usize::from(input.replicas).min(holders(input)) {
         1 => "one copy".to_owned(),
         many => format!("{many} copies"),
     }
@@ -570,13 +531,13 @@ fn is_well(input: &HealthInput, observations: Observations) -> Verdict {
         ),
     };
     let advice = if !dead.is_empty() {
-        let restart = match there.len().min(input.replicas.into()) {
+        let restart = match holders(input).min(input.replicas.into()) {
             0 | 1 => "",
             _ => " Others may be restarted, one at a time.",
         };
         format!("Start {} again, or a new node in its place.{restart}", named(&dead))
-    } else if there.len() < usize::from(input.replicas) {
-        format!("Add a node: then every key has {} copies.", there.len() + 1)
+    } else if holders(input) < usize::from(input.replicas) {
+        format!("Add a node: then every key has {} copies.", holders(input) + 1)
     } else if input.replicas == 1 {
         "A crash loses the keys of its node. `chickadee cluster set replicas 2` makes copies."
             .to_owned()
@@ -606,7 +567,6 @@ fn is_well(input: &HealthInput, observations: Observations) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Minority;
     use crate::tests::{NOW, health_input};
 
     fn said(input: &HealthInput) -> (Level, String) {
@@ -616,7 +576,7 @@ mod tests {
 
     #[test]
     fn a_dead_node_is_a_warning_until_its_copies_are_restored() {
-        let mut input = health_input(3);
+        let mut input = HealthInput { serves_minority: true, ..health_input(3) };
         let well = "All well: 3 nodes, every key has 2 copies. | No command has failed in the last ten \
                     minutes. | You may restart a node, one at a time.";
         assert_eq!(said(&input), (Level::Well, well.to_owned()));
@@ -668,28 +628,28 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_is_never_well_even_with_all_slots() {
-        let mut input = health_input(3);
-        for member in &mut input.members[1..] {
-            (member.state, member.is_placed) = (MemberState::Dead, false);
-        }
-        let silent = vec!["node2".to_owned(), "node3".to_owned()];
-        input.minority = Some(Minority { seen: 1, silent, is_refusing: false });
-        let (level, text) = said(&input);
-        assert_eq!(level, Level::Bad);
-        let start = "node1 sees only a minority of its cluster: 1 of 3 nodes. It serves \
-                     provisionally. | No answer comes from node2 and node3. If the network is \
-                     split, reads here are stale";
-        assert!(text.starts_with(start), "{text}");
-        input.slots.unserved = 4_784;
+    fn a_stopped_node_is_named_if_it_may_have_the_missing_copies() {
+        let mut input = health_input(5);
+        input.members[3].phase = Phase::Paused;
+        input.members[3..].iter_mut().for_each(|member| member.state = MemberState::Dead);
+        (input.slots.gone, input.slots.unserved) = (1_600, 1_600);
         let observations = Observations { unserved: true, ..Observations::default() };
-        let said = verdict_on(&input, observations).said;
-        assert!(
-            said.ends_with(
-                "1 of 3 nodes. It serves provisionally. 29 % of the keys are not served."
-            ),
-            "{said}"
-        );
+        let advice = verdict_on(&input, observations).advice;
+        assert!(advice.starts_with("Start node4 again now. Only cut off?"), "{advice}");
+    }
+
+    #[test]
+    fn a_node_that_only_votes_is_no_copy_and_needs_no_memory() {
+        let mut input = health_input(3);
+        for (member, weight) in input.members.iter_mut().zip([1, 1, 0]) {
+            (member.only_votes, member.is_placed) = (weight == 0, weight > 0);
+            let stats = member.figures.as_mut().unwrap();
+            stats.limit_bytes = 8 + weight * 1_000;
+            stats.set(StatId::WEIGHT, weight);
+        }
+        assert_eq!(said(&input), said(&health_input(3)));
+        (input.members[1].state, input.members[1].is_placed) = (MemberState::Dead, false);
+        assert!(said(&input).1.starts_with("All well: 2 nodes, every key has one copy."));
     }
 
     #[test]

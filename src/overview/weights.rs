@@ -57,7 +57,7 @@ pub(super) fn memory_advice_for(input: &HealthInput) -> Option<String> {
         let weight = stats.get(StatId::WEIGHT)?;
         Some(NodeCapacity { name: &member.name, limit: stats.limit_bytes, weight })
     }
-    let working = input.members.iter().filter(|member| member.is_well());
+    let working = input.members.iter().filter(|member| member.is_well() && !member.only_votes);
     let nodes: Vec<_> = working.map(capacity).collect::<Option<_>>()?;
     memory_advice(&nodes, nodes.len() <= input.replicas.into())
 }

@@ -33,16 +33,30 @@ pub(super) fn part(slots: u32) -> String {
 
 /// Formats a list of names: `a`, `a and b`, `a, b and c`, `a, b, c and 4 others`.
 pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
+    list(all, "and", NAMES_MAX)
+}
+
+/// Like [`names`], but omits none.
+pub(super) fn all_names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
+    list(all, "and", usize::MAX)
+}
+
+/// Like [`names`], for alternatives: `a, b or c`.
+pub(super) fn any_of<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
+    list(all, "or", NAMES_MAX)
+}
+
+fn list<'a>(all: impl IntoIterator<Item = &'a str>, conjunction: &str, max: usize) -> String {
     let all: Vec<&str> = all.into_iter().collect();
-    let others = all.len().saturating_sub(NAMES_MAX);
+    let others = all.len().saturating_sub(max);
     let rest = (others > 1).then(|| format!("{others} others"));
-    let said = if rest.is_some() { &all[..NAMES_MAX] } else { &all[..] };
+    let said = if rest.is_some() { &all[..max] } else { &all[..] };
     let mut said: Vec<&str> = said.to_vec();
     said.extend(rest.as_deref());
     match said.split_last() {
         None => String::new(),
         Some((last, [])) => (*last).to_owned(),
-        Some((last, before)) => format!("{} and {last}", before.join(", ")),
+        Some((last, before)) => format!("{} {conjunction} {last}", before.join(", ")),
     }
 }
 

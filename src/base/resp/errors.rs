@@ -62,11 +62,11 @@ pub const MAX_CLIENTS: &str = "ERR max number of clients reached";
 pub const LOGIN_TIMEOUT: &str = "NOAUTH Authentication required: no login came in time";
 /// The node has not joined a cluster yet, and knows no node to proxy a command to.
 pub const LOADING: &str = "LOADING this node is not part of a cluster yet";
-/// The node sees no majority, and `cluster.minority` is `refuse`. Nothing was executed.
-pub const MINORITY: &str = "CLUSTERDOWN this node sees only a minority of its cluster";
+/// The node has no quorum, and `cluster.minority` is `refuse`. Nothing was executed.
+pub const MINORITY: &str = "CLUSTERDOWN this node has no quorum: start or reconnect the nodes that \
+    `chickadee status` names; only if they are lost, run `chickadee form`";
 /// The node has no quorum for a write to all slots. Nothing was executed.
-pub const NEEDS_MAJORITY: &str = "CLUSTERDOWN this write needs a majority: start the dead \
-    nodes, or give them up with `chickadee forget` (`chickadee form` if no member is listed as dead)";
+pub const NEEDS_MAJORITY: &str = MINORITY;
 /// Options that contradict each other, or are unknown.
 pub const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.

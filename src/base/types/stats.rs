@@ -103,7 +103,7 @@ impl StatId {
     /// The additional free disk space, in bytes, that the node needs to write its snapshot and node
     /// file for a restart.
     pub const DISK_SHORTFALL: Self = Self(6);
-    /// 1 while the node sees no majority of its cluster.
+    /// 1 while the node has no quorum.
     pub const MINORITY: Self = Self(7);
     /// The node's weight.
     pub const WEIGHT: Self = Self(8);
@@ -132,7 +132,7 @@ impl StatId {
     pub const KEY_OPERATIONS: Self = Self(20);
     /// The operations a second on the node's busiest primary slot.
     pub const BUSIEST_SLOT_OPERATIONS: Self = Self(21);
-    /// The slots that went back to such a snapshot on the node since its start.
+    /// The slots that went back to a snapshot on the node since its start.
     pub const ROLLED_BACK_SLOTS: Self = Self(23);
     /// Those slots in the whole cluster recently, for nodes that have started since.
     pub const RECENT_ROLLED_BACK_SLOTS: Self = Self(24);
@@ -148,20 +148,12 @@ impl StatId {
     pub const OVERLOADED: Self = Self(30);
     /// One more than the tag of the first peer that the node reaches only through a relay.
     pub const RELAYED_PEER: Self = Self(31);
-    /// Those of the node's `lost` slots whose data was found on the other side of a split.
-    pub const RECOVERED_SLOTS: Self = Self(32);
-    /// Provisional writes that the node has dropped since its start.
-    pub const DROPPED_WRITES: Self = Self(33);
     /// When the node's process started, in milliseconds since 1970.
     pub const STARTED_AT: Self = Self(34);
     /// The slots that the cluster has lost recently, for nodes that have started since.
     pub const RECENT_LOST_SLOTS: Self = Self(35);
     /// When the last of those slots was lost, in milliseconds since 1970.
     pub const SLOTS_LOST_AT: Self = Self(36);
-    /// The provisional writes that the cluster has dropped recently, for the same nodes.
-    pub const RECENT_DROPPED_WRITES: Self = Self(37);
-    /// When the last of those writes was dropped, in milliseconds since 1970.
-    pub const WRITES_DROPPED_AT: Self = Self(38);
     /// The id of another cluster of the same name that the node has recently kept out.
     pub const FOREIGN_CLUSTER: Self = Self(40);
     /// The milliseconds for which the node still waits for members that may have a snapshot.
@@ -192,6 +184,10 @@ impl StatId {
     pub const EXPORTED_AT: Self = Self(125);
     /// The same for exports with `--keep`.
     pub const BACKED_UP_AT: Self = Self(126);
+    /// 1 while the node cannot store the roster, and so casts no vote.
+    pub const ROSTER_FILE_FAILING: Self = Self(127);
+    /// 1 while the node has a file of provisional writes that it has set aside.
+    pub const UNUSED_WRITES: Self = Self(128);
     /// 1 if the node's log collector takes no lines, or lines were dropped in the last minute.
     pub const LOG_BLOCKED: Self = Self(63);
     /// The steps that the node has made since its start in loading, syncing and stopping.

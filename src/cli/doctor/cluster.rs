@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chickadee_base::types::{ByteSize, MemberState};
-use chickadee_node::admin::status::Member;
+use chickadee_node::admin::status::{Member, Quorum};
 use chickadee_overview::{NodeCapacity, memory_advice};
 use chickadee_system::config::keys;
 use chickadee_system::config::load::Origin;
@@ -50,14 +50,19 @@ pub(super) fn node(facts: &Facts) -> Vec<Finding> {
     }]
 }
 
-/// Reports a node that sees no majority of its cluster.
-pub(super) fn majority(facts: &Facts) -> Vec<Finding> {
-    let is_minority = |node: &&NodeFacts| node.stats.get("minority").is_some_and(|it| *it > 0.0);
-    let Some(node) = facts.node.as_ref().filter(is_minority) else { return Vec::new() };
-    let verdict = &node.status.verdict;
-    let finding =
-        if verdict.level == chickadee_overview::Level::Bad { Finding::fail } else { Finding::warn };
-    vec![finding("majority", verdict.said.clone(), verdict.advice.clone())]
+/// Checks that the node has a quorum, and that no single failure would end it.
+pub(super) fn quorum(facts: &Facts) -> Vec<Finding> {
+    const CHECK: &str = "quorum";
+    let Some(node) = &facts.node else { return Vec::new() };
+    if node.stats.get("minority").is_some_and(|it| *it > 0.0) {
+        let verdict = &node.status.verdict;
+        return vec![Finding::fail(CHECK, verdict.said.clone(), verdict.advice.clone())];
+    }
+    let finding = |quorum: &Quorum| match quorum.risk() {
+        Some(risk) => Finding::warn(CHECK, risk.failure, risk.advice),
+        None => Finding::ok(CHECK, inspect::voters(Field(&serde_json::json!(quorum)))),
+    };
+    node.status.quorum.iter().map(finding).collect()
 }
 
 /// Checks that no member is suspect or dead, and that every slot has all its copies.
@@ -285,10 +290,11 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
     const CHECK: &str = "memory by weight";
     let Some(node) = &facts.node else { return Vec::new() };
     let mut nodes = Vec::new();
-    for member in alive(node) {
+    let holders = || alive(node).filter(|member| member.weight > 0);
+    for member in holders() {
         let status = if member.is_self { Some(&node.status) } else { node.others.get(&member.id) };
         let Some(status) = status else { continue };
-        let weight = member.weight.max(1).into();
+        let weight = member.weight.into();
         nodes.push(NodeCapacity { name: &member.name, limit: status.store.limit_bytes, weight });
     }
     nodes.sort_by_key(|it| it.limit / it.weight);
@@ -301,7 +307,7 @@ pub(super) fn memory_per_weight(facts: &Facts) -> Vec<Finding> {
         ByteSize(most.limit / most.weight),
         nodes.len()
     );
-    let is_fully_copied = alive(node).count() <= node.ring.replicas.into();
+    let is_fully_copied = holders().count() <= node.ring.replicas.into();
     vec![if let Some(advice) = memory_advice(&nodes, is_fully_copied) {
         Finding::warn(
             CHECK,
@@ -395,6 +401,22 @@ mod tests {
     }
 
     #[test]
+    fn a_critical_voter_is_a_warning_and_a_lost_quorum_a_failure() {
+        let pair = |critical: &[&str]| {
+            let voter = |name| serde_json::json!({ "name": name, "present": true });
+            let voters = [voter("n1"), voter("n2")];
+            let json =
+                serde_json::json!({ "voters": voters, "senior": "n1", "critical_nodes": critical });
+            quorum(&with(|node| node.status.quorum = serde_json::from_value(json).ok())).remove(0)
+        };
+        assert_eq!((pair(&[]).level, &*pair(&[]).found), (Ok, "n1 (senior), n2"));
+        assert_eq!(pair(&["n1"]).level, Warn);
+        assert!(pair(&["n1"]).fix.unwrap().starts_with("Add a third node"));
+        let lost = with(|node| node.stats.extend([("minority".to_owned(), 1.0)]));
+        assert_eq!(quorum(&lost)[0].level, Fail);
+    }
+
+    #[test]
     fn members_must_be_there_and_enough_of_them() {
         assert_eq!(members(&with(|_| {}))[0].level, Ok);
         let dead = with(|node| node.members[1].state = MemberState::Dead);
@@ -484,6 +506,7 @@ mod tests {
         assert!(found[0].found.starts_with("n1 has 1GiB"), "{found:?}");
         assert!(format!("{found:?}").contains("to 2 on n2, to 1 on n1"), "{found:?}");
         assert_eq!(memory_per_weight(&limits(2 * gib, 2))[0].level, Ok);
+        assert!(memory_per_weight(&limits(1, 0)).is_empty(), "a node of weight 0 holds nothing");
         let silent = with(|node| node.others.clear());
         assert!(memory_per_weight(&silent).is_empty(), "nothing is known of the others");
     }

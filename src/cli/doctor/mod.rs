@@ -98,7 +98,7 @@ const CHECKS: &[fn(&Facts) -> Vec<Finding>] = &[
     reach::mtu,
     reach::offload,
     cluster::node,
-    cluster::majority,
+    cluster::quorum,
     cluster::members,
     cluster::facts,
     cluster::equal_settings,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chickadee_base::types::{ByteSize, ClusterName};
-use chickadee_node::persist::{aside, available_in, snapshot_file};
+use chickadee_node::persist::{aside, available_in, provisional_file, snapshot_file};
 use chickadee_node::{Error, allows_anonymous};
 use chickadee_peer::limits::UDP_BUFFER;
 use chickadee_system::config::load::Loaded;
@@ -82,8 +82,9 @@ fn routes(seeds: &[Seed], node: Option<&NodeFacts>) -> Vec<Route> {
 /// Finds none in an unreadable folder; the function `folder` reports that case.
 fn set_aside(folder: &Path) -> SetAsideFiles {
     let existing = |name: &str| Some(folder.join(name)).filter(|path| path.exists());
+    let unused = [snapshot_file::NAME, provisional_file::NAME].into_iter();
     SetAsideFiles {
-        unused: aside::unused_names(snapshot_file::NAME).filter_map(|it| existing(&it)).collect(),
+        unused: unused.flat_map(aside::unused_names).filter_map(|it| existing(&it)).collect(),
         superseded: existing(snapshot_file::SUPERSEDED_NAME),
     }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use chickadee_command::rdb::{Record, read_file};
+use chickadee_node::persist::provisional_file;
 use chickadee_node::persist::snapshot_file::is_snapshot;
 
 use crate::cli::failure::Failure;
@@ -11,8 +12,8 @@ use crate::cli::import::dataset::Dataset;
 use crate::cli::import::input::{Input, shown};
 use crate::cli::import::job::Job;
 use crate::cli::import::manifest::{is_manifest, listed_files};
-use crate::cli::import::node_snapshot;
 use crate::cli::import::snapshot::Snapshot;
+use crate::cli::import::{node_snapshot, provisional};
 use crate::cli::sources::machine;
 
 /// The number of bytes by which the form of a file is recognized.
@@ -62,6 +63,7 @@ enum Form {
     Base,
     Commands,
     NodeSnapshot,
+    ProvisionalWrites,
 }
 
 impl Files {
@@ -90,6 +92,8 @@ impl Files {
                 let (form, is_replayed) = examine(job, input).await.map_err(untouched)?;
                 if form == Form::NodeSnapshot {
                     return node_snapshot::import(job, std::slice::from_mut(input), false).await;
+                } else if form == Form::ProvisionalWrites {
+                    return provisional::import(job, input, false).await;
                 }
                 job.nodes.announce_replacement(job.report);
                 if !is_replayed {
@@ -101,8 +105,12 @@ impl Files {
                 warn_of_part(job, input, form, has_commands);
             }
             Self::Snapshots { inputs, is_dry_run } => {
+                let is_alone = inputs.len() == 1;
                 for input in &mut *inputs {
-                    if recognize(input).await.map_err(untouched)? != Form::NodeSnapshot {
+                    let form = recognize(input).await.map_err(untouched)?;
+                    if form == Form::ProvisionalWrites && is_alone {
+                        return provisional::import(job, input, *is_dry_run).await;
+                    } else if form != Form::NodeSnapshot {
                         return Err(Failure::Usage(format!("{}: {ONLY_SNAPSHOTS}", input.name())));
                     }
                 }
@@ -135,6 +143,8 @@ async fn recognize(input: &mut Input) -> Result<Form, Failure> {
         return Ok(Form::Empty);
     } else if starts_with_command(head) {
         return Ok(Form::Commands);
+    } else if head.starts_with(provisional_file::MARKER) {
+        return Ok(Form::ProvisionalWrites);
     }
     let has = |at: usize, mark: &[u8]| head.get(at..).is_some_and(|it| it.starts_with(mark));
     if !has(0, b"REDIS0") && !has(0, b"VALKEY0") {
@@ -168,7 +178,7 @@ async fn examine(job: Job<'_>, input: &mut Input) -> Result<(Form, bool), Failur
     let form = recognize(input).await?;
     if form == Form::Empty {
         return Err(input.failure(&"it is empty"));
-    } else if form == Form::NodeSnapshot {
+    } else if matches!(form, Form::NodeSnapshot | Form::ProvisionalWrites) {
         return Ok((form, false));
     } else if form == Form::Commands || input.is_pipe() {
         return Ok((form, form != Form::Rdb));

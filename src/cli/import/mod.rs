@@ -20,6 +20,7 @@
 //! | `files`, `input`, `manifest` | opening files, and recognizing their form |
 //! | `append_only`, `dataset` | replaying an append-only file in memory |
 //! | `node_snapshot` | adding the keys of a node's snapshot that the cluster lacks |
+//! | `provisional` | applying the provisional writes of an earlier release |
 //! | `target`, `nodes`, `stops`, `evictions` | writing to the cluster, and noticing losses there |
 //! | `live`, `link`, `source`, `fetch`, `scan`, `coverage` | reading a running server |
 //! | `masters`, `position`, `lineage`, `journal` | its cluster, replicas and failovers |
@@ -57,6 +58,7 @@ mod masters;
 mod node_snapshot;
 mod nodes;
 mod position;
+mod provisional;
 mod replay;
 mod replies;
 mod report;

@@ -28,7 +28,7 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// accordingly.
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 
-/// The error of a node that sees only a minority of its cluster.
+/// The error of a node that has no quorum.
 const CUT_OFF: &str = "CLUSTERDOWN";
 /// The errors after which a command may succeed later.
 const TEMPORARY: [&str; 6] =

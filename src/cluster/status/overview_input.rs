@@ -17,7 +17,7 @@ use crate::failover::roles::stats::ReportedStats;
 use crate::peers::link::peer_health::Liveness;
 use crate::view::View;
 
-/// How long a node lacks its majority before it reports that, unless the silent voters are dead.
+/// How long a node lacks a quorum before it reports that, unless the silent voters are dead.
 const MINORITY_REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The error of a system clock from which the verdict reports it. NTP keeps clocks much closer.
 const NOTICEABLE_CLOCK_ERROR_MILLIS: u64 = 50;
@@ -138,7 +138,7 @@ impl StatusReporter {
             || tally
                 .silent
                 .iter()
-                .all(|node| view.table.get(*node).is_some_and(MemberInfo::is_gone));
+                .all(|node| view.table.get(*node).is_none_or(MemberInfo::is_gone));
         (tally.is_lost && is_lasting).then(|| {
             let mut silent: Vec<_> =
                 tally.silent.iter().map(|node| self.context.name(*node)).collect();
@@ -180,6 +180,8 @@ impl StatusReporter {
             wait.iter().flat_map(|it| &it.missing).map(|node| self.context.name(*node)).collect();
         awaited.sort_unstable();
         HealthInput {
+            voters: view.roster.voter_ids().map(|node| (node, view.name_of(node))).collect(),
+            serves_minority: false,
             awaited,
             wait_left: wait.map(|it| it.left).unwrap_or_default(),
             not_ready: Vec::new(),
@@ -252,6 +254,7 @@ fn describe_member(
 ) -> Member {
     let identity = &member.identity;
     let meta = member.meta.as_ref();
+    let only_votes = identity.weight.get() == 0;
     let placement = if identity.node == view.me { &view.target } else { &view.placement };
     let its_slots = placement.slots_of(identity.node);
     let share = match report {
@@ -278,7 +281,8 @@ fn describe_member(
         silent_since: None,
         is_mended: false,
         phase: identity.phase,
-        is_placed: member.is_placed(),
+        is_placed: member.is_placed() && !only_votes,
+        only_votes,
         is_fenced: report.is_some_and(|report| report.fenced),
         answers: identity.node == view.me
             || report.is_some() && view.liveness(identity.node) == Liveness::Alive,

@@ -7,7 +7,8 @@ use chickadee_base::types::ClusterId;
 use chickadee_system::runtime::tasks::BoxFuture;
 
 use crate::admin::status::{
-    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left, ReloadReport,
+    ClusterLevel, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left,
+    ReloadReport,
 };
 
 /// The future of an action. The error explains to an operator why nothing was done.
@@ -30,11 +31,11 @@ pub trait Actions: Send + Sync + 'static {
         Box::pin(std::future::ready(Err("this node cannot cancel a leave".to_owned())))
     }
 
-    /// Forms a new cluster now, instead of waiting for a member of an existing one to answer.
-    fn form(&self) -> ActionFuture<'_, ()>;
+    /// Goes on without the absent nodes, or forms a new cluster if the node has found none.
+    fn form(&self) -> ActionFuture<'_, GivenUp>;
 
     /// Removes a dead member, given by name or id, from the cluster at once.
-    fn forget(&self, member: String) -> ActionFuture<'_, ()>;
+    fn forget(&self, member: String) -> ActionFuture<'_, GivenUp>;
 
     /// Changes a cluster-wide setting, given by its name in the section `cluster`.
     fn set_fact(&self, name: String, value: String) -> ActionFuture<'_, Facts>;

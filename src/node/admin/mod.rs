@@ -122,8 +122,7 @@ pub trait AdminSource: Actions {
         self.ready()
     }
 
-    /// Returns a description of the problem if the node reaches only a minority of its cluster, and
-    /// `None` if it reaches a majority.
+    /// Returns a description of the problem if the node has no quorum, and `None` if it has one.
     fn minority(&self) -> Option<String> {
         None
     }

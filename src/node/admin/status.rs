@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::time::UNIX_EPOCH;
 
 use chickadee_base::types::{ByteSize, LevelReport, MemberState, Phase, WallMillis};
+pub use chickadee_overview::{Quorum, QuorumRisk, Voter};
 use chickadee_overview::{SecretStatus, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +73,9 @@ pub struct Status {
     pub progress: Option<WorkProgress>,
     /// Members by state.
     pub members: MemberCounts,
+    /// The voters; `None` until the node has a roster.
+    #[serde(default)]
+    pub quorum: Option<Quorum>,
     /// Placement.
     pub ring: RingStatus,
     /// The store.
@@ -620,6 +624,23 @@ pub struct LeaveForecast {
     pub missing_bytes: u64,
     /// An upper estimate of the keys that they would evict; 0 if `memory.policy` is `refuse`.
     pub evicted_keys: u64,
+    /// The voters that would remain, if any.
+    #[serde(default)]
+    pub quorum: Option<Quorum>,
+}
+
+/// The response to `POST /v1/form` and `POST /v1/forget`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GivenUp {
+    /// The names of the nodes that were given up.
+    pub given_up: Vec<String>,
+    /// Whether this node goes on without a quorum. If the absent nodes still run, the cluster is
+    /// split.
+    pub may_split: bool,
+    /// The absent voters, if this node still has no quorum.
+    pub still_absent: Vec<String>,
 }
 
 /// The response to `POST /v1/reload`.

@@ -26,13 +26,19 @@ fn sentinel_node(member: &MemberInfo, names: &HostNameTable) -> Option<SentinelN
     let is_named = names.of(member.identity.node).client.is_some();
     let reachable =
         |address: Option<SocketAddr>| address.filter(|it| is_named || is_reachable(*it, meta.peer));
+    // A node of weight 0 is no master, because it would proxy every command.
+    let for_clients = |address| reachable(address).filter(|_| member.identity.weight.get() > 0);
     // A member's optional ports arrive together with its range of levels.
     let ports = member.newest_level.is_some().then(|| OptionalPorts {
-        client_tls: reachable(member.ports.client_tls),
+        client_tls: for_clients(member.ports.client_tls),
         sentinel: reachable(member.ports.sentinel),
         sentinel_tls: reachable(member.ports.sentinel_tls),
     });
-    Some(SentinelNode { id: member.identity.node, client: reachable(if_open(meta.client)), ports })
+    Some(SentinelNode {
+        id: member.identity.node,
+        client: for_clients(if_open(meta.client)),
+        ports,
+    })
 }
 
 impl NodeState {
@@ -47,7 +53,7 @@ impl NodeState {
                 Availability::Refusing
             } else if self.shutdown.has_begun() {
                 Availability::Stopping
-            } else if view.phase == Phase::Active {
+            } else if view.phase == Phase::Active && self.config.node.weight.get() > 0 {
                 Availability::Ready
             } else {
                 Availability::NotReady

@@ -5,18 +5,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chickadee_base::types::{ClusterId, MemberState, NodeId};
-use chickadee_cluster::FormRefusal;
 use chickadee_cluster::limits::JOIN_DELAY;
+use chickadee_cluster::{FormRefusal, Tally};
+use chickadee_overview::Quorum;
 use chickadee_peer::membership::service::{
     FactsChange, FormError, KeyChange, KeysError, MemberInfo,
 };
 use chickadee_peer::membership::swim::GossipKey;
+use chickadee_peer::wire::roster::is_quorum;
 use chickadee_system::tls::Secret;
 use tokio::sync::oneshot;
 
 use super::admin_source::{NodeSource, count, shown_facts};
 use crate::admin::status::{
-    ClusterLevel, Facts, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left, ReloadReport,
+    ClusterLevel, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left,
+    ReloadReport,
 };
 use crate::admin::{ActionFuture, Actions};
 
@@ -59,6 +62,7 @@ impl Actions for NodeSource {
                 short_nodes,
                 missing_bytes: forecast.missing_bytes,
                 evicted_keys: if evicts { forecast.evicted_keys } else { 0 },
+                quorum: Quorum::after_leave(&self.0.health_input()),
             })
         })
     }
@@ -67,7 +71,7 @@ impl Actions for NodeSource {
         Box::pin(self.0.cancel_leave())
     }
 
-    fn form(&self) -> ActionFuture<'_, ()> {
+    fn form(&self) -> ActionFuture<'_, GivenUp> {
         Box::pin(async move {
             let has_formed = match self.0.members.form().await {
                 Ok(()) => true,
@@ -79,14 +83,19 @@ impl Actions for NodeSource {
                 tokio::time::sleep(JOIN_DELAY).await;
             }
             match self.0.cluster_state.form().await {
-                Ok(_) => Ok(()),
-                Err(FormRefusal::NothingAwaited) if has_formed => Ok(()),
+                Ok(formed) => {
+                    let mut given_up = formed.given_up;
+                    given_up.sort_unstable();
+                    let may_split = formed.is_new_history && !given_up.is_empty();
+                    Ok(GivenUp { given_up, may_split, still_absent: Vec::new() })
+                }
+                Err(FormRefusal::NothingAwaited) if has_formed => Ok(GivenUp::default()),
                 Err(refusal) => Err(refusal.to_string()),
             }
         })
     }
 
-    fn forget(&self, member: String) -> ActionFuture<'_, ()> {
+    fn forget(&self, member: String) -> ActionFuture<'_, GivenUp> {
         Box::pin(async move {
             let table = self.0.members.table();
             if !table.formed {
@@ -101,8 +110,17 @@ impl Actions for NodeSource {
                 MemberState::Alive | MemberState::Suspect => 1,
                 MemberState::Left => 2,
             });
+            let (tally, _) = self.0.cluster_state.tally();
             let Some(found) = found else {
-                return Err(format!("no member is called {member:?}"));
+                let is_voter = tally.voters.iter().any(|node| self.name(*node) == member);
+                return Err(if is_voter {
+                    format!(
+                        "{member} is a voter, but no longer a member: a new node takes its vote, \
+                         and `chickadee form` ends a wait for it"
+                    )
+                } else {
+                    format!("no member is called {member:?}")
+                });
             };
             let node = found.identity.node;
             match found.state {
@@ -113,7 +131,7 @@ impl Actions for NodeSource {
                 )),
                 MemberState::Dead if self.0.members.forget(node).await => {
                     self.0.cluster_state.note_forgotten();
-                    Ok(())
+                    Ok(self.describe_forget(node, &tally))
                 }
                 // The member came back in the meantime.
                 MemberState::Dead => Err(format!("{member} is not dead any more")),
@@ -199,6 +217,21 @@ impl Actions for NodeSource {
 }
 
 impl NodeSource {
+    /// Describes the effect of forgetting a node, given the count of the voters before that.
+    fn describe_forget(&self, forgotten: NodeId, tally: &Tally) -> GivenUp {
+        let table = self.0.members.table();
+        let remains = |node: &NodeId| {
+            *node != forgotten && table.get(*node).is_none_or(|it| it.state != MemberState::Left)
+        };
+        let remaining = || tally.voters.iter().copied().filter(remains);
+        let suffices = is_quorum(remaining(), |node| !tally.silent.contains(&node));
+        let absent = remaining().filter(|node| !suffices && tally.silent.contains(node));
+        let mut still_absent: Vec<_> = absent.map(|node| self.name(node)).collect();
+        still_absent.sort_unstable();
+        let given_up = vec![self.name(forgotten)];
+        GivenUp { given_up, may_split: tally.is_lost && suffices, still_absent }
+    }
+
     async fn change_keys(&self, change: KeyChange) -> Result<KeyChanged, String> {
         let named = |nodes: Vec<NodeId>| -> Vec<String> {
             nodes.into_iter().map(|node| self.name(node)).collect()

@@ -76,7 +76,7 @@ impl NodeSource {
 
     pub(crate) fn name(&self, node: NodeId) -> String {
         let view = self.0.cluster_state.view();
-        view.table.get(node).map_or_else(|| node.to_string(), MemberInfo::name)
+        view.table.get(node).map_or_else(|| view.name_of(node), MemberInfo::name)
     }
 
     /// Describes the problem of a member. `cli/copies` matches on the wording of some of these
@@ -125,7 +125,7 @@ impl AdminSource for NodeSource {
         let slots = node.cluster_state.slot_counts();
         let totals = node.cluster_state.store().totals(node.clock.wall());
         let ready = node.reasons().is_empty();
-        let (verdict, secret) = node.verdict();
+        let (verdict, secret, quorum) = node.verdict();
         Status {
             node: NodeStatus {
                 id: node.me.to_string(),
@@ -138,6 +138,7 @@ impl AdminSource for NodeSource {
             cluster: view.table.facts.name.to_string(),
             verdict,
             secret,
+            quorum,
             level: Some(ClusterLevel::of(&view.table.level)),
             ready,
             phase: view.phase,

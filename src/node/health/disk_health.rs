@@ -5,7 +5,7 @@
 //! space is therefore measured periodically, in addition to counting failed writes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use chickadee_base::log;
@@ -31,6 +31,8 @@ pub(crate) struct DiskHealth {
     failed_snapshots: AtomicU64,
     /// The wall time of the last snapshot in milliseconds; 0 if none was written or kept.
     snapshot_written_at: AtomicU64,
+    /// Whether a file of provisional writes is set aside.
+    has_unused_writes: AtomicBool,
 }
 
 /// The problems of a disk. All fields are zero if it is healthy.
@@ -39,6 +41,8 @@ pub(crate) struct DiskFaults {
     pub(crate) failed_snapshots: u64,
     /// Writes of the node file that failed since the last one that succeeded.
     pub(crate) failed_node_files: u64,
+    /// 1 if the roster cannot be stored.
+    pub(crate) roster_file_failing: u64,
     /// Bytes that the disk lacks for a restart.
     pub(crate) shortfall: u64,
 }
@@ -61,12 +65,21 @@ impl DiskHealth {
             available: measure(storage).into(),
             failed_snapshots: AtomicU64::new(0),
             snapshot_written_at: AtomicU64::new(0),
+            has_unused_writes: AtomicBool::new(false),
         }
     }
 
     pub(crate) fn note_snapshot_written(&self, now: WallMillis) {
         self.snapshot_written_at.store(now.0, Ordering::Relaxed);
         self.failed_snapshots.store(0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_unused_writes(&self) -> bool {
+        self.has_unused_writes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_has_unused_writes(&self, exists: bool) {
+        self.has_unused_writes.store(exists, Ordering::Relaxed);
     }
 
     pub(crate) fn note_snapshot_failed(&self) {
@@ -124,12 +137,14 @@ impl NodeState {
         let faults = DiskFaults {
             failed_snapshots: failed_snapshots.load(Ordering::Relaxed),
             failed_node_files: self.node_file.failures(),
+            roster_file_failing: u64::from(!self.cluster_state.roster_store().is_working()),
             shortfall: needed.saturating_sub(available.load(Ordering::Relaxed)),
         };
         let metrics = &self.metrics.cluster;
         for (gauge, value) in [
             (&metrics.snapshots_failing, faults.failed_snapshots),
             (&metrics.node_file_failing, faults.failed_node_files),
+            (&metrics.roster_file_failing, faults.roster_file_failing),
             (&metrics.disk_shortfall, faults.shortfall),
         ] {
             gauge.set(level(usize::try_from(value).unwrap_or(usize::MAX)));

@@ -1,5 +1,5 @@
-//! Records whether this node sees only a minority of the members. If it does, the setting
-//! `cluster.minority` decides whether the node refuses commands.
+//! Records whether this node lacks a quorum. If it does, the setting `cluster.minority` decides
+//! whether the node refuses commands.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,13 +37,13 @@ impl MinorityGuard {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// Returns the minority that the node is in, or `None` if it sees a majority.
+    /// Returns the minority that the node is in, or `None` if it has a quorum.
     pub(crate) fn minority(&self) -> Option<Minority> {
         lock(&self.state).minority.clone()
     }
 
-    /// Records the result of a new count (`None` for a majority), and logs the loss or the return
-    /// of the majority.
+    /// Records the result of a new count (`None` for a quorum), and logs the loss or the return of
+    /// the quorum.
     pub(crate) fn record(&self, minority: Option<Minority>) {
         let mut state = lock(&self.state);
         match (&state.minority, &minority) {
@@ -52,13 +52,17 @@ impl MinorityGuard {
                 voters = now.voters(),
                 silent = now.silent.join(" "),
                 refusing = state.policy == MinorityPolicy::Refuse,
-                "majority lost"
+                "quorum lost"
             ),
-            (Some(_), None) => log::info!("majority regained"),
+            (Some(_), None) => log::info!("quorum regained"),
             (None, None) | (Some(_), Some(_)) => {}
         }
         state.minority = minority;
         self.decide(&mut state);
+    }
+
+    pub(crate) fn policy(&self) -> MinorityPolicy {
+        lock(&self.state).policy
     }
 
     /// Changes the policy, with immediate effect.

@@ -3,7 +3,7 @@
 //! - `overview`: observes the cluster every second.
 //! - `load`, `symptoms`, `disk_health`: measure the load, the harm to clients, and the disk.
 //! - `liveness`, `vitals`: detect parts and threads that hang.
-//! - `minority`: the policy of a node that sees no majority.
+//! - `minority`: the policy of a node that has no quorum.
 //! - `progress`: the progress of long work.
 //! - `admin_source`, `actions`: the status and the admin actions.
 //! - `usage`, `slow_commands`: the usage by prefix, hot keys and slow commands of the cluster.

@@ -1,14 +1,14 @@
 //! Observes the cluster every second, and collects this node's stats. Each observation is
-//! recorded in the overview's history and journal of events, and updates whether this node sees a
-//! majority. The overview itself is built only if someone reads it.
+//! recorded in the overview's history and journal of events, and updates whether this node has a
+//! quorum. The overview itself is built only if someone reads it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::types::{Instant, NodeStats, Span, StatId};
-use chickadee_overview::{HealthInput, Observer, SecretStatus, SnapshotState, Verdict};
-use chickadee_system::config::compared;
+use chickadee_overview::{HealthInput, Observer, Quorum, SecretStatus, SnapshotState, Verdict};
+use chickadee_system::config::{MinorityPolicy, compared};
 use chickadee_system::metrics::LogMessages;
 use chickadee_system::runtime::beat;
 use chickadee_system::runtime::tasks::{Executor, lock};
@@ -175,7 +175,9 @@ impl NodeState {
     /// subscriber.
     fn observe_cluster(&self) {
         let mut observer = lock(&self.overview.observer);
-        self.minority.record(self.cluster_state.minority());
+        let mut minority = self.cluster_state.minority();
+        minority.iter_mut().for_each(|it| self.name_former_members(&mut it.silent));
+        self.minority.record(minority);
         let input = self.health_input();
         self.metrics.view.in_one_zone.set(input.exposed_zones.iter().map(|it| it.1).sum::<u32>());
         self.update_secret_gauge(&input);
@@ -195,7 +197,6 @@ impl NodeState {
     /// snapshot files, and whether this node was in a minority at the last observation.
     pub(crate) fn health_input(&self) -> HealthInput {
         let snapshots = SnapshotState {
-            awaited_members: self.cluster_state.restart_wait().map_or(0, |wait| wait.missing.len()),
             unused: self.snapshots.disk.unused(),
             is_blocked: self.snapshots.disk.is_blocked(),
         };
@@ -205,19 +206,25 @@ impl NodeState {
         if let Some(stats) = own.and_then(|member| member.figures.as_mut()) {
             stats.set(StatId::UPTIME_SECONDS, self.uptime().as_secs());
         }
-        // The member table lacks those that were unknown to the node that has formed the cluster.
-        for awaited in &mut input.awaited {
-            let stored = self.node_file.former_members();
-            if let Some(meta) = stored.iter().find(|meta| meta.node.to_string() == *awaited) {
-                *awaited = meta.name.to_string();
-            }
-        }
+        self.name_former_members(&mut input.awaited);
         HealthInput {
             snapshots,
+            serves_minority: self.minority.policy() == MinorityPolicy::Serve,
             minority: self.minority.minority(),
             not_ready: self.reasons(),
             room_shortage: lock(&self.room_shortage).clone(),
             ..input
+        }
+    }
+
+    /// Replaces ids by the stored names. The member table lacks the members that were unknown to
+    /// the node that has formed the cluster.
+    fn name_former_members(&self, nodes: &mut [String]) {
+        for node in nodes {
+            let stored = self.node_file.former_members();
+            if let Some(meta) = stored.iter().find(|meta| meta.node.to_string() == *node) {
+                *node = meta.name.to_string();
+            }
         }
     }
 
@@ -263,6 +270,8 @@ impl NodeState {
             (StatId::UNUSED_SNAPSHOTS, self.snapshots.disk.unused() as u64),
             (StatId::FAILED_SNAPSHOTS, faults.failed_snapshots),
             (StatId::FAILED_NODE_FILES, faults.failed_node_files),
+            (StatId::ROSTER_FILE_FAILING, faults.roster_file_failing),
+            (StatId::UNUSED_WRITES, u64::from(self.snapshots.disk.health.has_unused_writes())),
             (StatId::USERS_DIGEST, self.users_digest.current(&self.server)),
             (StatId::DISK_SHORTFALL, faults.shortfall),
             (StatId::MINORITY, u64::from(self.minority.minority().is_some())),
@@ -289,13 +298,14 @@ impl NodeState {
         .map(|(id, is_set)| (id, u64::from(is_set)))
     }
 
-    /// Returns the verdict and the secrets in the current health input, to match the rest of a
-    /// status.
-    pub(crate) fn verdict(&self) -> (Verdict, Option<SecretStatus>) {
+    /// Returns the verdict, the secrets and the voters in the current health input, to match the
+    /// rest of a status.
+    pub(crate) fn verdict(&self) -> (Verdict, Option<SecretStatus>, Option<Quorum>) {
         let mut observer = lock(&self.overview.observer);
         let input = self.health_input();
         let secret = SecretStatus::of(&input);
-        (observer.judge(input), secret)
+        let quorum = Quorum::of(&input);
+        (observer.judge(input), secret, quorum)
     }
 
     /// Subscribes to the overview. Builds a new one first if the last is at least

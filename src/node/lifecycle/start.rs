@@ -303,6 +303,7 @@ fn run(
     tasks.spawn_on(control, "library file", Arc::clone(inner).maintain_library_file());
     tasks.spawn_on(control, "user file", Arc::clone(inner).maintain_user_file());
     tasks.spawn_on(control, "flush file", Arc::clone(inner).maintain_flush_file());
+    tasks.spawn_on(control, "provisional file", Arc::clone(inner).report_provisional_file());
     inner.snapshots.begin(tasks, control);
     inner.watch_disk(control);
     inner.watch_certificate(control);

@@ -24,3 +24,4 @@ pub use node_file::{NodeFile, NodeFileError, Seed};
 pub use snapshot_file::{SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter};
 pub use storage::{DirectoryStorage, MemoryStorage, NewFile, Storage, StorageError, available_in};
 pub(crate) use storage::{StorageGuard, read_in};
+pub use writers::provisional_file;

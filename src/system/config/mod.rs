@@ -302,9 +302,9 @@ pub struct ClusterConfig {
 pub enum Acks {
     /// The primary alone.
     One,
-    /// More than half of the configured copies.
+    /// Every copy that is in sync. Half of the configured copies, or fewer, are a shortfall.
     Quorum,
-    /// Every configured copy.
+    /// Every copy that is in sync. Fewer than the configured copies are a shortfall.
     All,
 }
 
@@ -328,12 +328,12 @@ pub enum AcksShortfall {
     Error,
 }
 
-/// The policy of a node that sees no majority of its cluster.
+/// The policy of a node that has no quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MinorityPolicy {
-    /// Serve commands from the copies that can be reached.
+    /// Give up the absent nodes once they are dead, as `chickadee form` does.
     Serve,
-    /// Answer `CLUSTERDOWN` until a majority is back.
+    /// Answer `CLUSTERDOWN` until a quorum is back.
     Refuse,
 }
 

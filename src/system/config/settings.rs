@@ -222,9 +222,10 @@ pub const SETTINGS: &[Setting] = &[
         default: "quorum",
         compared_as: Some(0),
         doc: "How many copies must have applied a write before it is acknowledged.",
-        more: "`quorum` is more than half of `cluster.replicas`: with two copies, both. If that \
-               many nodes are no majority of the cluster, a write also waits for the other copies \
-               while they answer.",
+        more: "With `quorum` and `all`, a write waits for every copy that is in sync. They differ \
+               only in the number of copies below which `cluster.acks_shortfall` applies: more than \
+               half of `cluster.replicas`, or all of them. With `one` it waits for no replica, so a \
+               failover can undo it.",
         put: |c, v| c.cluster.acks = chosen(&ACKS, v),
         get: |c| word(&ACKS, c.cluster.acks),
         ..BLANK
@@ -287,10 +288,9 @@ pub const SETTINGS: &[Setting] = &[
         default: "1h",
         change: Change::Forming,
         doc: "How long a deletion is remembered for a replica that is away.",
-        more: "An older snapshot still shortens a sync, but slots start from it only if the \
-               cluster has not served long after it. Must be longer than \
-               `cluster.ring_grace`. The oldest deletions are forgotten earlier while they take \
-               more than 2 % of `memory.limit`; a returning node then syncs their slots in full.",
+        more: "An older snapshot still shortens a sync. Must be longer than `cluster.ring_grace`. \
+               The oldest deletions are forgotten earlier while they take more than 2 % of \
+               `memory.limit`; a returning node then syncs their slots in full.",
         put: |c, v| c.cluster.tombstone_grace = v.span(),
         get: |c| Value::Span(c.cluster.tombstone_grace),
         ..BLANK
@@ -312,11 +312,11 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Span { min: secs(1), max: secs(DAY), zero: None },
         default: "10m",
         doc: "How long absent members keep their places if going on without them would cost keys.",
-        more: "A restarted cluster waits for members that may have a snapshot, until `chickadee \
-               form`. Afterwards the slots without a copy start empty. A member that is loading \
-               is awaited in any case. A running cluster waits for a member whose copies do not \
-               fit into the other nodes, until `chickadee forget`. Afterwards they evict keys. \
-               The shortest value among the nodes applies.",
+        more: "A restarted cluster waits for members that may have the only current copy of a \
+               slot, until `chickadee form`. The time counts once a quorum is present. Afterwards \
+               those slots start empty, unless snapshots are kept. A member that is loading is \
+               awaited in any case. A running cluster waits for a member whose copies do not fit \
+               into the other nodes, until `chickadee forget`. Afterwards they evict keys.",
         put: |c, v| c.cluster.restart_wait = v.span(),
         get: |c| Value::Span(c.cluster.restart_wait),
         ..BLANK
@@ -1029,9 +1029,9 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Switch,
         default: "true",
         doc: "Whether a stopping node saves its data to a file for its next start.",
-        more: "The data is compared with the other copies before it is used. A slot starts from \
-               the file only if no node has a newer copy. A file that cannot be loaded completely \
-               is renamed and kept in `node.data_dir`.",
+        more: "A slot resumes from the file if that has all its acknowledged writes. Otherwise the \
+               file only shortens a sync, unless snapshots are kept or `chickadee form` is run. A \
+               file that cannot be loaded completely is renamed and kept in `node.data_dir`.",
         put: |c, v| c.snapshot.enabled = v.switch(),
         get: |c| Value::Switch(c.snapshot.enabled),
         ..BLANK

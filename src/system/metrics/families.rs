@@ -202,7 +202,7 @@ family! {
             slots_lost;
         }
         Gauge "chickadee_slots_rolled_back" {
-            "Slots of the cluster that went back to a snapshot or a stale copy; 0 after ten minutes without another."
+            "Slots of the cluster that went back to a snapshot, or may have missed writes; 0 after ten minutes without another."
             slots_rolled_back;
         }
         Gauge "chickadee_symptom" {
@@ -215,7 +215,7 @@ family! {
             stalls [kind = "stalls"] "The process lacks CPU time.";
         }
         Gauge "chickadee_minority" {
-            "1 while the node sees no majority of its cluster."
+            "1 while the node has no quorum."
             minority;
         }
         Gauge "chickadee_config_last_reload_successful" {
@@ -548,6 +548,10 @@ family! {
         Gauge "chickadee_node_file_consecutive_failures" {
             "Writes of the node file that failed or stalled since the last success."
             node_file_failing;
+        }
+        Gauge "chickadee_roster_file_failing" {
+            "1 while the node cannot store the roster, and so casts no vote."
+            roster_file_failing;
         }
         Gauge "chickadee_disk_shortfall_bytes" {
             "Additional free disk space needed to write the snapshot and the node file for a \

@@ -74,7 +74,7 @@ async fn cancel_leave(State(node): Node) -> Response {
 }
 
 async fn form(State(node): Node) -> Response {
-    action_response(node.source.form().await.map(|()| json!({})))
+    action_response(node.source.form().await)
 }
 
 async fn reload(State(node): Node) -> Response {
@@ -83,7 +83,7 @@ async fn reload(State(node): Node) -> Response {
 
 async fn forget(State(node): Node, RawQuery(query): RawQuery) -> Response {
     match Query::of(query).text("member") {
-        Ok(member) => action_response(node.source.forget(member).await.map(|()| json!({}))),
+        Ok(member) => action_response(node.source.forget(member).await),
         Err(why) => bad_request(why),
     }
 }

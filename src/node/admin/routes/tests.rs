@@ -16,8 +16,9 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::admin::status::{
-    Addresses, ClusterLevel, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located,
-    Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status, StoreStatus,
+    Addresses, ClusterLevel, Explained, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, Left,
+    Located, Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status,
+    StoreStatus,
 };
 use crate::admin::usage::PrefixMetrics;
 use crate::admin::{Actions, OverviewSnapshot};
@@ -55,6 +56,7 @@ impl AdminSource for FakeNode {
         Status {
             stalled_intent: None,
             secret: None,
+            quorum: None,
             node: NodeStatus {
                 id: "01".into(),
                 name: "n1".into(),
@@ -206,13 +208,15 @@ impl Actions for FakeNode {
         Box::pin(async move { Ok(Left { slots_remaining }) })
     }
 
-    fn form(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn form(&self) -> BoxFuture<'_, Result<GivenUp, String>> {
         Box::pin(async { Err("already a member".to_owned()) })
     }
 
-    fn forget(&self, member: String) -> BoxFuture<'_, Result<(), String>> {
+    fn forget(&self, member: String) -> BoxFuture<'_, Result<GivenUp, String>> {
         let known = member == "n 2";
-        Box::pin(async move { if known { Ok(()) } else { Err("no such member".to_owned()) } })
+        Box::pin(
+            async move { known.then(GivenUp::default).ok_or_else(|| "no such member".to_owned()) },
+        )
     }
 
     fn upgrade(&self) -> BoxFuture<'_, Result<ClusterLevel, String>> {

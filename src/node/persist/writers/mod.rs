@@ -7,6 +7,7 @@
 //! - `disk`: the snapshot files that exist.
 //! - `key_file`, `library_file`, `user_file`: gossip keys, function libraries and users.
 //! - `roster_file`, `export_times`: the roster with this node's votes, and the times of the last exports.
+//! - `provisional_file`: sets aside the provisional writes of an earlier release.
 //! - `checked_file`: the layout of the small files.
 
 mod checked_file;
@@ -16,6 +17,7 @@ pub(crate) mod flush_file;
 pub(crate) mod key_file;
 pub(crate) mod library_file;
 pub(crate) mod node_file_writer;
+pub mod provisional_file;
 pub(crate) mod roster_file;
 mod set_aside;
 pub(crate) mod snapshots;
