@@ -10,6 +10,7 @@ imagePullSecrets: []
 fullnameOverride: ""
 
 # The number of nodes. The number of copies of each key is settings.cluster.replicas.
+# With 2, a crash of the senior node stops the other until it is back.
 replicaCount: 3
 
 # memory.limit is derived from the memory limit, with room for buffers: 582 MiB of 1Gi.

@@ -45,10 +45,10 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} sees no majority of {{ $labels.cluster }}"
+          summary: "{{ $labels.instance }} has no quorum in {{ $labels.cluster }}"
           runbook: >-
-            The node is cut off, or most nodes are down.
-            See runbooks.md#most-nodes-are-gone in the manual.
+            It serves no key, because it is cut off or too many voters are down.
+            See runbooks.md#the-quorum-is-lost in the manual.
 
       - alert: ChickadeeNotReady
         expr: chickadee_ready == 0
@@ -127,9 +127,9 @@ groups:
         expr: max by (cluster, namespace) (chickadee_slots_rolled_back) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} slots of {{ $labels.cluster }} went back to a snapshot"
+          summary: "{{ $value }} slots of {{ $labels.cluster }} may have missed writes"
           runbook: >-
-            The nodes that served them last had crashed or were absent, so later writes may be missing.
+            They continue from a snapshot, or without nodes that were given up.
             See runbooks.md#data-was-lost in the manual.
 
       - alert: ChickadeeCommandQuarantined
@@ -140,23 +140,6 @@ groups:
           runbook: >-
             Other commands still run.
             See runbooks.md#commands-are-slow-or-fail in the manual.
-
-      - alert: ChickadeeWritesDropped
-        # A split can hide the node from Prometheus for longer than the window, so the counter is
-        # also compared with its last value before that.
-        expr: >-
-          increase(chickadee_provisional_writes_dropped_total[15m]) > 0
-          or (chickadee_provisional_writes_dropped_total > 0
-          and on (cluster, namespace, instance) time() - process_start_time_seconds <= 15 * 60)
-          or (chickadee_provisional_writes_dropped_total > 0
-          unless chickadee_provisional_writes_dropped_total
-          == last_over_time(chickadee_provisional_writes_dropped_total[1d] offset 15m))
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} dropped acknowledged writes after a network split"
-          runbook: >-
-            The node served without a majority, whose data has won.
-            See runbooks.md#data-was-lost in the manual.
 
       - alert: ChickadeeCommandsFailing
         expr: chickadee_symptom{kind="failing_commands"} == 1
@@ -273,13 +256,15 @@ groups:
             See runbooks.md#a-disk-is-full-or-failing in the manual.
 
       - alert: ChickadeeDiskWritesFailing
-        expr: chickadee_snapshot_consecutive_failures + chickadee_node_file_consecutive_failures > 0
+        expr: >-
+          chickadee_snapshot_consecutive_failures + chickadee_node_file_consecutive_failures > 0
+          or chickadee_roster_file_failing == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot write its snapshot or its node file"
           runbook: >-
-            A restart may fail or lose keys.
+            A restart may fail or lose keys, and the node may cast no vote.
             See runbooks.md#a-disk-is-full-or-failing in the manual.
 
       - alert: ChickadeeTransactionStalled

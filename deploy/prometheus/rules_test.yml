@@ -12,7 +12,6 @@ tests:
       - {series: 'chickadee_slots_lost{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_slots_rolled_back{cluster="c",instance="a"}', values: '0x80'}
       - {series: 'chickadee_quarantined_commands{cluster="c",instance="a"}', values: '0x80'}
-      - {series: 'chickadee_provisional_writes_dropped_total{cluster="c",instance="a"}', values: '4x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="failing_commands"}', values: '0x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="dropped_messages"}', values: '0x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="slow_writes"}', values: '0x80'}
@@ -74,7 +73,6 @@ tests:
       - {series: 'chickadee_slots_lost{cluster="c",instance="a"}', values: '5461x80'}
       - {series: 'chickadee_slots_rolled_back{cluster="c",instance="a"}', values: '5461x80'}
       - {series: 'chickadee_quarantined_commands{cluster="c",instance="a"}', values: '1x80'}
-      - {series: 'chickadee_provisional_writes_dropped_total{cluster="c",instance="a"}', values: '0x70 9x9'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="failing_commands"}', values: '1x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="dropped_messages"}', values: '1x80'}
       - {series: 'chickadee_symptom{cluster="c",instance="a",kind="slow_writes"}', values: '1x80'}
@@ -132,7 +130,6 @@ tests:
           - {labels: '{alertname="ChickadeeKeysLost"}', value: 1}
           - {labels: '{alertname="ChickadeeRolledBack"}', value: 1}
           - {labels: '{alertname="ChickadeeCommandQuarantined"}', value: 1}
-          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
           - {labels: '{alertname="ChickadeeCommandsFailing"}', value: 1}
           - {labels: '{alertname="ChickadeeMessagesDropped"}', value: 1}
           - {labels: '{alertname="ChickadeeReplicaSlow"}', value: 1}
@@ -181,7 +178,6 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="chickadee"}', values: '1x60'}
-      - {series: 'chickadee_provisional_writes_dropped_total{instance="a"}', values: '_x30 50x30'}
       - {series: 'chickadee_swim_refutations_total{instance="a"}', values: '_x30 50x30'}
       - {series: 'chickadee_writes_refused_total{instance="a"}', values: '_x30 50x30'}
       - {series: 'chickadee_client_rejections_total{reason="limit",instance="a"}', values: '_x30 50x30'}
@@ -190,7 +186,6 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 33m
         exp_samples:
-          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
           - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
           - {labels: '{alertname="ChickadeeWritesRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
@@ -202,7 +197,6 @@ tests:
     input_series:
       - {series: 'up{job="chickadee"}', values: '1x60'}
       - {series: 'process_start_time_seconds{instance="a"}', values: '0x29 1790x30'}
-      - {series: 'chickadee_provisional_writes_dropped_total{instance="a"}', values: '50x60'}
       - {series: 'chickadee_swim_refutations_total{instance="a"}', values: '50x60'}
       - {series: 'chickadee_writes_refused_total{instance="a"}', values: '50x60'}
       - {series: 'chickadee_client_rejections_total{reason="limit",instance="a"}', values: '50x60'}
@@ -211,26 +205,33 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 33m
         exp_samples:
-          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
           - {labels: '{alertname="ChickadeeMemberFlapping"}', value: 1}
           - {labels: '{alertname="ChickadeeWritesRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeClientsRefused"}', value: 1}
           - {labels: '{alertname="ChickadeeLogBlocked"}', value: 1}
       - {expr: ALERTS, eval_time: 47m, exp_samples: []}
 
-  - name: after a long gap in the scrapes only dropped writes still matter
+  - name: what was counted during a long gap in the scrapes raises no alert
     interval: 1m
     input_series:
       - {series: 'up{job="chickadee"}', values: '1x60'}
       - {series: 'process_start_time_seconds{instance="a"}', values: '0x4 _x25 0x30'}
-      - {series: 'chickadee_provisional_writes_dropped_total{instance="a"}', values: '0x4 _x25 50x30'}
       - {series: 'chickadee_swim_refutations_total{instance="a"}', values: '0x4 _x25 50x30'}
       - {series: 'chickadee_writes_refused_total{instance="a"}', values: '0x4 _x25 50x30'}
       - {series: 'chickadee_client_rejections_total{reason="limit",instance="a"}', values: '0x4 _x25 50x30'}
       - {series: 'chickadee_log_lines_dropped_total{instance="a"}', values: '0x4 _x25 50x30'}
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
-        eval_time: 33m
-        exp_samples:
-          - {labels: '{alertname="ChickadeeWritesDropped"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 33m, exp_samples: []}
       - {expr: ALERTS, eval_time: 47m, exp_samples: []}
+
+  - name: a voter that stores no vote raises the alert on its disk
+    interval: 1m
+    input_series:
+      - {series: 'up{job="chickadee"}', values: '1x10'}
+      - {series: 'chickadee_roster_file_failing{instance="a"}', values: '1x10'}
+      - {series: 'chickadee_roster_file_failing{instance="b"}', values: '0x10'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="ChickadeeDiskWritesFailing"}', value: 1}

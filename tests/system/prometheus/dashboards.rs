@@ -140,11 +140,11 @@ fn the_dashboards_are_sound() {
 }
 
 #[test]
-fn the_dashboards_show_losses_symptoms_and_the_quarantine() {
+fn the_dashboards_show_losses_the_quorum_symptoms_and_the_quarantine() {
     for name in NAMES {
         let all = queries(&read(name)).concat();
         for metric in
-            ["slots_lost", "slots_rolled_back", "writes_dropped", "symptom", "quarantined"]
+            ["slots_lost", "slots_rolled_back", "minority", "symptom", "quarantined"]
         {
             assert!(all.contains(metric), "{name}: {metric}");
         }
