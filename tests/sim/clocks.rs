@@ -5,8 +5,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::restarts::small_cache;
-use super::splits::{check, defaults};
+use super::scenario::{check, defaults, small_cache};
 use super::stage::Stage;
 use super::world::EPOCH;
 

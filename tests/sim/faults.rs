@@ -119,9 +119,6 @@ pub(crate) struct Script {
     pub(crate) copies: u8,
     /// Whether writes that reach too few copies are refused.
     pub(crate) strict: bool,
-    /// Whether a minority refuses commands.
-    #[serde(default)]
-    pub(crate) refuses: bool,
     /// Whether a majority of the copies is enough to acknowledge a write. With two copies, a
     /// majority is both.
     #[serde(default)]
@@ -183,7 +180,6 @@ impl Script {
         let troubles = troubles.to_vec();
         let mut script = Self {
             nodes: INITIAL_NODES,
-            refuses: false,
             copies,
             strict,
             short_grace: rng.random_bool(0.5),
@@ -204,17 +200,17 @@ impl Script {
         script.many_deletions = rng.random_bool(0.2);
         script.readers = rng.random_bool(0.4);
         if strict && !stays_strict && rng.random_bool(0.75) {
-            script.relying_on_majority(rng)
+            script.relying_on_roster(rng)
         } else {
             script
         }
     }
 
-    /// Makes the nodes accept writes with too few copies, so that only the rules of the majority
-    /// protect these. Either a minority refuses commands, or no outage lasts until a death.
-    fn relying_on_majority(mut self, rng: &mut StdRng) -> Self {
+    /// Makes the nodes accept writes with too few copies, so that only the roster protects these.
+    /// The outages become longer, or so short that no node is declared dead.
+    fn relying_on_roster(mut self, rng: &mut StdRng) -> Self {
         self.strict = false;
-        self.refuses = rng.random_bool(0.6);
+        let has_long_outages = rng.random_bool(0.6);
         if self.faults().all(|fault| fault.kind != Kind::Join) && rng.random_bool(0.7) {
             self.nodes = SPLIT_NODES;
         }
@@ -224,7 +220,7 @@ impl Script {
             .flat_map(|episode| &mut episode.faults)
             .filter(|fault| !fault.kind.stays_connected())
         {
-            fault.lasts = if self.refuses { fault.lasts * 3 / 2 } else { fault.lasts / 3 };
+            fault.lasts = if has_long_outages { fault.lasts * 3 / 2 } else { fault.lasts / 3 };
             if self.nodes == SPLIT_NODES && rng.random_bool(0.6) {
                 fault.kind = Kind::Split;
                 // A slot with all its copies in the minority is lost once that is off the ring.

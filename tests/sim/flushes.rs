@@ -5,7 +5,7 @@ use std::time::Duration;
 use chickadee_system::config::Config;
 
 use super::disk::Trigger;
-use super::splits::holds;
+use super::scenario::holds;
 use super::stage::Stage;
 
 const fn short_grace(config: &mut Config) {

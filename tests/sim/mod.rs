@@ -59,8 +59,6 @@
 
 mod ballast;
 mod bank;
-mod blackouts;
-mod boots;
 mod client;
 mod clocks;
 mod databases;
@@ -69,27 +67,20 @@ mod disk;
 mod entropy;
 mod expiry;
 mod faults;
-mod fleet;
 mod flushes;
 mod history;
-mod inventory;
 #[path = "../support/key_history.rs"]
 mod key_history;
 mod log;
 mod members;
-mod outages;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
 mod pollers;
 mod reads;
-mod restarts;
-mod returns;
 mod room;
 mod scale;
-mod sequels;
-mod sides;
+mod scenario;
 mod sleepers;
-mod splits;
 mod stage;
 mod stops;
 mod stories;
@@ -241,9 +232,7 @@ fn a_broken_rule_is_found() {
                 Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())
                 }
-                Rule::PausedIsAwaited | Rule::Custody => {
-                    spec.with_script(stops::script_for_rule(*rule))
-                }
+                Rule::Custody => spec.with_script(stops::scale_down()),
                 _ => spec,
             }
         };

@@ -6,7 +6,7 @@ use chickadee_base::types::ByteSize;
 use chickadee_system::config::{Config, StopPolicy};
 
 use super::ballast;
-use super::splits::holds;
+use super::scenario::holds;
 use super::stage::Stage;
 
 const RING_GRACE: Duration = Duration::from_secs(2);

@@ -65,8 +65,8 @@ impl Operator {
     async fn serve(&self, index: usize, node: &Node) {
         let request = self.request.borrow_mut().take_if(|(target, _)| *target == index);
         let result = match request {
-            Some((_, Verb::Form)) => node.actions().form().await,
-            Some((_, Verb::Forget(other))) => node.actions().forget(name(other)).await,
+            Some((_, Verb::Form)) => node.actions().form().await.map(drop),
+            Some((_, Verb::Forget(other))) => node.actions().forget(name(other)).await.map(drop),
             None => return,
         };
         self.result.replace(Some(result));

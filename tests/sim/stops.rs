@@ -36,7 +36,6 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         lopsided: false,
         saving: false,
         slow_disks: false,
-        refuses: false,
         readers: false,
         only_pairs: false,
         one_coordinator: false,
@@ -62,15 +61,14 @@ fn draw(seed: u64) -> Script {
     Script { copies, short_grace, ..world(nodes, faults) }
 }
 
-/// Returns the world in which breaking a rule about stops loses data.
-pub(crate) fn script_for_rule(rule: Rule) -> Script {
-    if rule == Rule::Custody {
-        // Two nodes stop, as in a scale-down, and stay away until they are removed from the ring.
-        let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
-        return Script { short_grace: true, ..world(3, faults) };
-    }
-    // The first node crashes, and returns without copies before the second is declared dead. With
-    // a snapshot, it would wait for any silent member, paused or not.
+/// Stops two nodes, which stay away until they are removed from the ring.
+pub(crate) fn scale_down() -> Script {
+    let faults = vec![stop(1, 0, 14_000), stop(2, 1_000, 13_000)];
+    Script { short_grace: true, ..world(3, faults) }
+}
+
+/// Crashes a node, which returns without copies before a stopped one is declared dead.
+fn crash_and_stop() -> Script {
     let crash = Fault { kind: Kind::Crash, node: 0, after: 0, lasts: 8_000 };
     world(3, vec![crash, stop(2, 6_000, 8_000)])
 }
@@ -94,8 +92,8 @@ fn overlapping_stops_lose_nothing() {
 fn the_last_copy_outlives_its_node_and_an_older_one_waits_for_it() {
     // The first node returns with its older copies before the second is declared dead.
     let older_copy = world(3, vec![stop(0, 0, 2_600), stop(2, 2_000, 5_000)]);
-    let no_copy = script_for_rule(Rule::PausedIsAwaited);
-    run(&[(0, script_for_rule(Rule::Custody)), (1, older_copy.clone()), (2, no_copy.clone())]);
+    let no_copy = crash_and_stop();
+    run(&[(0, scale_down()), (1, older_copy.clone()), (2, no_copy.clone())]);
     // Without a custodian, the newest copy is only in the snapshot of a paused node.
     for script in [older_copy, no_copy] {
         let spec = WorldSpec::from_seed(1).with_script(script);

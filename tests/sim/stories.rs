@@ -29,7 +29,6 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         lopsided: false,
         saving: false,
         slow_disks: false,
-        refuses: false,
         readers: false,
         only_pairs: false,
         one_coordinator: false,

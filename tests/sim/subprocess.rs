@@ -77,11 +77,7 @@ pub(crate) fn name_of(rule: Rule) -> String {
 }
 
 pub(crate) fn rule_named(name: &str) -> Rule {
-    let mut rules = Rule::ALL
-        .into_iter()
-        .chain(Rule::OF_RECEIPTS)
-        .chain(Rule::OF_SPLITS)
-        .chain(Rule::OF_RESTARTS);
+    let mut rules = Rule::ALL.into_iter().chain(Rule::OF_RECEIPTS).chain(Rule::OF_ROSTER);
     rules.find(|rule| format!("{rule:?}") == name).expect("a rule that can be broken")
 }
 

@@ -10,8 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::client::Client;
-use super::restarts::{BOOT_GAP, WAIT, small_cache};
-use super::splits::check;
+use super::scenario::{BOOT_GAP, WAIT, check, small_cache};
 use super::stage::Stage;
 
 const STEP: Duration = Duration::from_millis(400);

@@ -9,7 +9,7 @@ use chickadee_cluster::ClusterState;
 use chickadee_overview::Verdict;
 
 use super::faults::Script;
-use super::splits::{check, defaults, short_grace};
+use super::scenario::{check, defaults, short_grace};
 use super::stage::Stage;
 
 /// Returns whether a verdict is true of a world that has settled, whose nodes have these clock
@@ -24,7 +24,6 @@ pub(crate) fn is_true(verdict: &Verdict, script: &Script, offsets: &[u64]) -> bo
                 && script.lopsided
                 && (!differ_by(300) || verdict.said.contains(super::clocks::VERDICT))
             || sentence.starts_with("Messages were dropped") && script.faults().next().is_some()
-            || sentence.contains("dropped after a network split") && !script.stays_connected()
             || sentence.contains(" set aside ") && script.forgetful
     })
 }

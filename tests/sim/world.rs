@@ -16,7 +16,7 @@ use chickadee_node::persist::MemoryStorage;
 use chickadee_node::{Node, Seams};
 use chickadee_overview::Verdict;
 use chickadee_peer::wire::hello::Protocols;
-use chickadee_system::config::{Acks, AcksShortfall, Config, MinorityPolicy};
+use chickadee_system::config::{Acks, AcksShortfall, Config};
 use chickadee_system::runtime::clock::SimulatedClock;
 use chickadee_system::runtime::net::Net;
 use rand::rngs::StdRng;
@@ -863,9 +863,6 @@ fn config(node: usize, script: &Script) -> Config {
     config.client.databases = chickadee_base::types::Db::MAX_COUNT;
     config.cluster.acks_shortfall =
         if script.strict { AcksShortfall::Error } else { AcksShortfall::Accept };
-    if script.refuses {
-        config.cluster.minority = MinorityPolicy::Refuse;
-    }
     if script.short_grace {
         config.cluster.ring_grace = Duration::from_secs(2);
     }
