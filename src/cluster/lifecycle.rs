@@ -45,9 +45,9 @@ impl ClusterState {
         self.roles.gate.set_load(if is_stalled { Load::Stalled } else { Load::Running });
     }
 
-    /// Ends the load. `file` is the snapshot that was loaded whole, if any.
-    pub fn finish_load(&self, file: Option<SnapshotId>) {
-        self.roles.finish_load(file);
+    /// Ends the load of `file`, if any, which was loaded whole or in part.
+    pub fn finish_load(&self, file: Option<SnapshotId>, is_whole: bool) {
+        self.roles.finish_load(file, is_whole);
     }
 
     /// Returns whether the snapshot is being loaded.
@@ -90,6 +90,12 @@ impl ClusterState {
     /// Returns the last count of the voters, and for how long this node has had or lacked a quorum.
     pub fn tally(&self) -> (Tally, Duration) {
         self.roles.tally()
+    }
+
+    /// Treats the roster as confirmed, so that a fuzzed node without rounds answers writes.
+    #[cfg(fuzzing)]
+    pub fn confirm_roster(&self) {
+        self.roles.gate.confirm();
     }
 
     /// Returns the wait of a restarted cluster.

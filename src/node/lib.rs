@@ -364,7 +364,8 @@ impl NodeState {
     fn reasons(&self) -> Vec<String> {
         let mut reasons = self.reasons_not_serving();
         let progress = self.cluster_state.progress();
-        let is_syncing = progress.in_sync < progress.assigned || progress.assigned == 0;
+        let is_syncing = progress.in_sync < progress.assigned
+            || progress.assigned == 0 && self.config.node.weight.get() > 0;
         if is_syncing && self.cluster_state.view().table.formed {
             let missing = progress.assigned - progress.in_sync;
             reasons.push(format!("{missing} of {} slots are not in sync", progress.assigned));

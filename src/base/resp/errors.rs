@@ -65,8 +65,6 @@ pub const LOADING: &str = "LOADING this node is not part of a cluster yet";
 /// The node has no quorum, and `cluster.minority` is `refuse`. Nothing was executed.
 pub const MINORITY: &str = "CLUSTERDOWN this node has no quorum: start or reconnect the nodes that \
     `chickadee status` names; only if they are lost, run `chickadee form`";
-/// The node has no quorum for a write to all slots. Nothing was executed.
-pub const NEEDS_MAJORITY: &str = MINORITY;
 /// Options that contradict each other, or are unknown.
 pub const SYNTAX: &str = "ERR syntax error";
 /// An argument is not an integer.

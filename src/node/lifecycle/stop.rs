@@ -562,7 +562,9 @@ impl NodeState {
         }
         let view = self.cluster_state.view();
         let others = view.others().filter(|member| {
-            member.state == MemberState::Alive && member.identity.phase == Phase::Active
+            member.state == MemberState::Alive
+                && member.identity.phase == Phase::Active
+                && member.identity.weight.get() > 0
         });
         let names = self.server.host_names();
         let targets = others.filter_map(|member| {

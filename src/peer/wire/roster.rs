@@ -194,7 +194,9 @@ impl Roster {
 
     /// Returns whether the copies that `node` has under the roster `own` continue under this one.
     pub fn continues(&self, own: RosterId, node: NodeId) -> bool {
-        let is_child = self.origin.ancestors.first().is_some_and(|it| it.history == own.history);
+        // A founder whose roster has gone on since the fork has returned to the parent.
+        let is_parent = |it: &RosterId| it.history == own.history && it.number >= own.number;
+        let is_child = self.origin.ancestors.first().is_some_and(is_parent);
         self.id.follows(own)
             || self.id.is_rival_of(own) && is_child && self.origin.founders.contains(&node)
     }

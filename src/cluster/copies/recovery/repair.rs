@@ -152,6 +152,7 @@ impl CopyTransfer {
         let mut divergent = Some(0);
         for node in view.peers() {
             let Some(link) = self.links.link(node) else { continue };
+            link.review_missed();
             if view.liveness(node) != Liveness::Alive || (!full && link.dirty_slots().is_empty()) {
                 continue;
             }

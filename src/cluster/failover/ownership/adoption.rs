@@ -46,13 +46,14 @@ impl Ownership {
     /// `continues` says whether the copies of this node belong to the roster's history.
     fn apply_roster(&self, roster: Arc<Roster>, continues: bool) {
         let last = self.context.view();
+        let last_links = self.links.by_node.load_full();
         let links = self.update_links(&last.table, &roster);
         let view = Arc::new(View::build(Arc::clone(&last.table), roster, &links, Some(&last)));
         self.context.view.store(Arc::clone(&view));
         let roster = &view.roster;
         let held = if continues { roster.slots_of(view.me) } else { &SlotSet::new() };
         self.retain_copies(&last.roster, held, continues);
-        for (node, link) in links.iter() {
+        for (node, link) in last_links.iter() {
             let mut struck = last.roster.slots_of(*node).clone();
             struck.subtract(roster.slots_of(*node));
             if !struck.is_empty() {
@@ -104,5 +105,14 @@ impl Ownership {
             roles.old_copies.add(rank, &demoted, roles.gate.stage().is_sealed);
             roles.reports().changed();
         }
+    }
+}
+
+#[cfg(test)]
+impl Ownership {
+    /// Adopts the next roster, as if a quorum had decided it.
+    pub(crate) fn amend(&self, change: &[chickadee_peer::wire::roster::Amendment]) {
+        let next = self.context.view().roster.amended(change);
+        self.handle_roster_request(RosterRequest::Install(Arc::new(next)));
     }
 }

@@ -23,9 +23,9 @@ use chickadee_peer::membership::service::MemberInfo;
 use chickadee_peer::wire::roster::{Amendment, Change, Load, Rank, RosterRequest};
 use chickadee_system::config::Acks;
 use chickadee_system::runtime::clock::within;
-use chickadee_system::runtime::tasks;
 
 use super::Reconciler;
+use super::progress::Progress;
 use crate::failover::roles::old_copies::slots_in;
 use crate::failover::roles::standing::{FormRefusal, Formed, RestartWait, Tally};
 use crate::failover::roster::attendance::{Attendance, Attendee};
@@ -116,6 +116,8 @@ impl Reconciler {
         let proposer = Some(attendance.proposer());
         let awaited = attendance.awaited_slots(&overdue);
         let is_held = self.is_restart_held(&attendance, &awaited);
+        let mut accounted = awaited.clone();
+        attendance.present.values().for_each(|it| accounted.union_with(&it.report.primary));
         self.roles.set_blocked(if is_held { SlotSet::full() } else { awaited });
         let is_loading = attendance.own().status.load != Load::Done;
         if is_held || is_loading || !self.roles.unseal(CHANGE_WAIT).await {
@@ -125,7 +127,8 @@ impl Reconciler {
         }
         let mut is_idle = !self.strike_absent(silence).await;
         let withheld = self.reset_orphans(silence, &overdue).await;
-        is_idle &= withheld.is_empty();
+        // Another node is about to claim or reset the remaining slots.
+        is_idle &= withheld.is_empty() && accounted == SlotSet::full();
         let change = self.routine_change(&self.attendance(&self.context.view(), silence), &overdue);
         Mandate { is_confirmed: true, is_idle, withheld, proposer, change }
     }
@@ -311,6 +314,7 @@ impl Reconciler {
         silence: &Silence,
         overdue: &BTreeSet<NodeId>,
     ) -> SlotSet {
+        self.ownership.start_reset_slots();
         let view = self.context.view();
         let attendance = self.attendance(&view, silence);
         let mut resets = attendance.resets(overdue);
@@ -330,17 +334,9 @@ impl Reconciler {
         };
         let change = resets.iter().map(amend).collect();
         withheld = slots_in(&resets);
-        if let Ok(turn) = Arc::clone(&self.ownership.resetting).try_acquire_owned() {
-            let (reconciler, base) = (Arc::clone(self), Arc::clone(&view.roster));
-            let proposer = attendance.proposer();
-            // The task outlasts the round, because only the requester may start its copies.
-            tasks::spawn("reset", async move {
-                reconciler.request_change(proposer, &base, change).await;
-                reconciler.ownership.start_slots(&base, &resets);
-                drop(turn);
-            });
-        }
-        within(CHANGE_WAIT, async { self.ownership.resetting.acquire().await.is_ok() }).await;
+        self.ownership.expect_resets(&view.roster, resets);
+        self.change_soon(&attendance, change).await;
+        self.ownership.start_reset_slots();
         withheld.subtract(&self.roles.own_report().in_sync);
         withheld
     }
@@ -348,7 +344,9 @@ impl Reconciler {
     /// Returns the changes of the voters, and the dismissals.
     fn routine_change(&self, attendance: &Attendance<'_>, overdue: &BTreeSet<NodeId>) -> Change {
         let view = attendance.view;
-        let progress = self.ownership.progress();
+        let assigned = view.target.slots_of(view.me);
+        let in_sync = assigned.intersection(&attendance.own().report.in_sync).len();
+        let progress = Progress { assigned: assigned.len(), in_sync, under_replicated: 0 };
         let has_synced = view.phase == Phase::Joining && progress.is_ready_for_ring(view);
         let mut change: Change = attendance.admission(has_synced).into_iter().collect();
         change.extend(attendance.dismissal(view.me));

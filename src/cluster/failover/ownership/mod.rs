@@ -97,8 +97,7 @@ pub(crate) struct Ownership {
     /// Whether slots were lost here since this node last raised an alarm.
     has_new_loss: AtomicBool,
     proposals: proposer::Proposals,
-    /// Held while a request for a reset is in flight.
-    resetting: Arc<Semaphore>,
+    requested_resets: Mutex<resets::RequestedResets>,
     /// Held while a request is in flight that no round waits for.
     amending: Arc<Semaphore>,
     /// The slots that have started from an old copy, and are not claimed yet.
@@ -132,8 +131,8 @@ impl Ownership {
             claims: ClaimCounter::default(),
             has_new_loss: AtomicBool::new(false),
             proposals: proposer::Proposals::default(),
-            resetting: Arc::new(Semaphore::new(1)),
             amending: Arc::new(Semaphore::new(1)),
+            requested_resets: Mutex::default(),
             salvaged: Mutex::default(),
             progress: Mutex::default(),
             pacing: Mutex::default(),

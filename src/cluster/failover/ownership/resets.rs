@@ -1,5 +1,6 @@
 //! Starts the slots whose reset this node has requested, and reports the loss.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chickadee_base::log;
@@ -10,10 +11,41 @@ use chickadee_system::runtime::tasks::lock;
 use super::Ownership;
 use crate::fault_injection::Rule;
 
+/// The resets that this process has requested of the roster `base`. Only it may start their slots:
+/// an earlier process may have served them already.
+#[derive(Debug, Default)]
+pub(super) struct RequestedResets {
+    base: Arc<Roster>,
+    copies: RankedCopies,
+}
+
 impl Ownership {
-    /// Declares this node's copies in sync, as far as the roster after `base` has decided the
-    /// `requested` resets. A claim can then take the slots.
-    pub(super) fn start_slots(&self, base: &Roster, requested: &RankedCopies) {
+    /// Records a request for resets. An earlier one for the same roster may still be decided.
+    pub(super) fn expect_resets(&self, base: &Arc<Roster>, copies: RankedCopies) {
+        let requested = &mut *lock(&self.requested_resets);
+        if requested.base.id != base.id {
+            *requested = RequestedResets { base: Arc::clone(base), copies: Vec::new() };
+        }
+        for (rank, slots) in copies {
+            match requested.copies.iter_mut().find(|it| it.0 == rank) {
+                Some((_, earlier)) => earlier.union_with(&slots),
+                None => requested.copies.push((rank, slots)),
+            }
+        }
+    }
+
+    /// Declares this node's copies in sync, as far as its requested resets were decided. A claim can
+    /// then take the slots.
+    pub(super) fn start_reset_slots(&self) {
+        let mut requested = lock(&self.requested_resets);
+        if !requested.copies.is_empty() && requested.base.id != self.context.view().roster.id {
+            let RequestedResets { base, copies } = std::mem::take(&mut *requested);
+            drop(requested);
+            self.start_slots(&base, &copies);
+        }
+    }
+
+    fn start_slots(&self, base: &Roster, requested: &RankedCopies) {
         let _roster_stays = self.roles.lock_view();
         let view = self.context.view();
         let mut started = SlotSet::new();

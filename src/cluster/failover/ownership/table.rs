@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chickadee_base::log;
-use chickadee_base::types::{NodeId, Slot, SlotSet};
+use chickadee_base::types::{NodeId, Slot};
 use chickadee_peer::membership::service::MemberTable;
 use chickadee_peer::wire::roster::Roster;
 
@@ -72,7 +72,6 @@ impl Ownership {
         }
         for link in known.values().filter(|link| !links.contains_key(&link.node)) {
             link.set_liveness(Liveness::Gone);
-            link.release(&SlotSet::full());
         }
         let links = Arc::new(links);
         self.links.replace_links(Arc::clone(&links));

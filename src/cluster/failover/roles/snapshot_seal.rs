@@ -126,14 +126,17 @@ impl Roles {
         !self.gate.stage().is_sealed
     }
 
-    /// Ends the load. `file` is the snapshot that was loaded whole, if any.
-    pub(crate) fn finish_load(&self, file: Option<SnapshotId>) {
+    /// Ends the load of `file`, if any.
+    ///
+    /// Unless it `is_whole`, its copies rank below all others, and only those without another holder
+    /// are current. They are reported, because they may lack keys.
+    pub(crate) fn finish_load(&self, file: Option<SnapshotId>, is_whole: bool) {
         let _roster_stays = self.lock_view();
         let view = self.context.view();
         let store = &self.context.store;
         let loaded = store.slots_where(|header| header.copy.is_old());
         let mark = self.roster_store.read(|stored| stored.snapshot.clone());
-        let (copies, mut current) = match (file, mark) {
+        let (mut copies, mut current) = match (file, mark) {
             (None, _) => (Vec::new(), SlotSet::new()),
             (Some(file), Some(mark)) if mark.file == file => (mark.copies, mark.sealed),
             // The file predates the roster, or a crash has preceded its mark.
@@ -149,6 +152,12 @@ impl Roles {
         };
         if !Rule::StruckIsOld.is_broken() {
             current.intersect_with(view.roster.slots_of(view.me));
+        }
+        if !is_whole {
+            let others = view.roster.holders.iter().filter(|(node, _)| **node != view.me);
+            others.for_each(|(_, slots)| current.subtract(slots));
+            self.count_rolled_back(current.len());
+            copies.iter_mut().for_each(|(rank, _)| rank.clock = rank.clock.min(1));
         }
         for (rank, slots) in &copies {
             for slot in slots.iter() {

@@ -35,7 +35,8 @@ impl Attendance<'_> {
         }
         let mut claimable = self.own().report.in_sync.clone();
         claimable.subtract(&served);
-        if !self.is_complete() || self.own().status.is_stopping {
+        let is_cluster_stopping = !self.any(|status| !status.is_stopping);
+        if !self.is_complete() || !self.own().status.accepts_writes || is_cluster_stopping {
             claimable = SlotSet::new();
         }
         let is_needed = |(node, slots): &(&NodeId, &SlotSet)| {

@@ -154,6 +154,7 @@ impl Queues {
     pub(super) fn push(
         &self,
         outgoing: OutgoingWriteBatch<'_>,
+        is_behind: bool,
     ) -> Result<Option<usize>, QueueFull> {
         let OutgoingWriteBatch { slot, write_batch, acks } = outgoing;
         let thread = thread_number();
@@ -162,7 +163,7 @@ impl Queues {
             return Err(QueueFull(index));
         }
         self.cells[index].bytes.fetch_add(write_batch.bytes(), Relaxed);
-        let was_idle = queue.push(thread, write_batch, acks);
+        let was_idle = queue.push(thread, write_batch, acks, is_behind);
         if was_idle {
             self.cells[index].is_busy.store(true, Relaxed);
             self.threads.own().opened.store(index, Relaxed);
@@ -212,7 +213,7 @@ mod tests {
             term: Term { counter, node: 0 },
             op: ReplicationOp::Primary,
         });
-        queues.push(OutgoingWriteBatch::unawaited(slot, &write_batch)).ok().unwrap()
+        queues.push(OutgoingWriteBatch::unawaited(slot, &write_batch), false).ok().unwrap()
     }
 
     #[test]

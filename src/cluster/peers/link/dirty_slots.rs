@@ -32,6 +32,8 @@ pub(crate) struct DirtySlots {
     repairing: SlotSet,
     /// The dirty or repairing slots whose missing data, as far as is known, is all in flight.
     in_flight: SlotSet,
+    /// The slots in which a write was dropped. It may also have slots that are clean by now.
+    missed: SlotSet,
     changes: Arc<AtomicU64>,
 }
 
@@ -43,6 +45,23 @@ impl DirtySlots {
             self.in_flight.remove(slot);
             self.changes.fetch_add(1, SeqCst);
         }
+    }
+
+    /// Marks a slot as dirty because a write was dropped.
+    pub(super) fn set_missed(&mut self, slot: Slot) {
+        self.set(slot);
+        self.missed.insert(slot);
+    }
+
+    /// Returns whether a write to a slot was dropped, and is not repaired yet.
+    pub(super) fn has_missed(&self, slot: Slot) -> bool {
+        self.missed.contains(slot) && self.contains(slot)
+    }
+
+    /// Forgets the dropped writes that are repaired. Returns whether any is left.
+    pub(super) fn retain_missed(&mut self) -> bool {
+        self.missed = self.all().intersection(&self.missed);
+        !self.missed.is_empty()
     }
 
     /// Marks a slot as dirty because the peer lacked the version of a value to which a replicated

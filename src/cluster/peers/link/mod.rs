@@ -21,7 +21,7 @@ pub(crate) mod waits;
 pub(crate) mod write_batch;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
@@ -51,6 +51,8 @@ pub(crate) struct Link {
     dirty_slots: Mutex<DirtySlots>,
     /// [`DirtySlots::changes`], readable without the lock.
     dirty_changes: Arc<AtomicU64>,
+    /// Whether a dropped write may be unrepaired. It changes under the lock of `dirty_slots`.
+    has_missed: AtomicBool,
     /// Whether the peer is alive, and answers.
     pub(crate) health: PeerHealth,
     pub(crate) waits: waits::ReplicaWaits,
@@ -116,6 +118,7 @@ impl Link {
             queues: Queues::new(shards),
             dirty_changes: dirty_slots.change_counter(),
             dirty_slots: Mutex::new(dirty_slots),
+            has_missed: AtomicBool::new(false),
             health: PeerHealth::default(),
             waits: waits::ReplicaWaits::default(),
             origins: references::Origins::default(),
@@ -186,6 +189,20 @@ impl Link {
         self.dirty_slots().set(slot);
     }
 
+    fn set_missed(&self, slots: impl IntoIterator<Item = Slot>) {
+        let mut dirty = self.dirty_slots();
+        slots.into_iter().for_each(|slot| dirty.set_missed(slot));
+        self.has_missed.store(true, Ordering::SeqCst);
+    }
+
+    /// Lets writes skip the check for dropped ones, if those are all repaired.
+    pub(crate) fn review_missed(&self) {
+        if self.has_missed.load(Ordering::SeqCst) {
+            let mut dirty = self.dirty_slots();
+            self.has_missed.store(dirty.retain_missed(), Ordering::SeqCst);
+        }
+    }
+
     /// Records the peer's liveness. The queues of a peer that is gone are dropped.
     pub(crate) fn set_liveness(&self, liveness: Liveness) {
         self.health.set_liveness(liveness);
@@ -207,12 +224,16 @@ impl Link {
         let OutgoingWriteBatch { slot, acks, .. } = outgoing;
         let mut full = None;
         if !self.health.is_gone() {
-            match self.queues.push(outgoing) {
+            let is_behind = acks.is_some_and(|acks| {
+                acks.awaits_repair() && self.is_dirty(slot)
+                    || self.has_missed.load(Ordering::SeqCst) && self.dirty_slots().has_missed(slot)
+            });
+            match self.queues.push(outgoing, is_behind) {
                 Ok(idle) => return idle,
                 Err(QueueFull(index)) => full = Some(index),
             }
         }
-        self.set_dirty(slot);
+        self.set_missed([slot]);
         self.drops.fetch_add(1, Ordering::SeqCst);
         if let Some(acks) = acks {
             self.note_undelivered(Arc::clone(acks));
@@ -346,12 +367,7 @@ impl Link {
 
     fn mark_dirty(&self, batch: &[u8]) {
         self.drops.fetch_add(1, Ordering::SeqCst);
-        {
-            let mut missed = self.dirty_slots();
-            for item in replication::items(batch).flatten() {
-                missed.set(item.slot);
-            }
-        }
+        self.set_missed(replication::items(batch).flatten().map(|item| item.slot));
         self.drained.notify_waiters();
     }
 
@@ -385,7 +401,7 @@ impl Link {
         let is_awaited = queue.is_awaited();
         let mut items = 0;
         let mut lacking = Vec::new();
-        queue.end_batch(|QueuedWriteBatch { count, acks, .. }| {
+        queue.end_batch(|QueuedWriteBatch { count, acks, is_behind, .. }| {
             items += count;
             let outcome = outcomes.map(|all| outcome(all.get(items - count..items)));
             match (outcome, acks) {
@@ -400,15 +416,16 @@ impl Link {
                 (None | Some(ApplyOutcome::Refused | ApplyOutcome::Gap), Some(acks)) => {
                     self.undelivered.add(acks, fences)
                 }
-                (Some(ApplyOutcome::InSync), Some(acks))
-                    if acks.slot_to_repair().is_some_and(|slot| self.is_dirty(slot)) =>
-                {
+                (Some(ApplyOutcome::InSync), Some(acks)) if is_behind => {
                     self.undelivered.add(acks, fences)
                 }
                 (Some(outcome), Some(acks)) => acks.record_answer(outcome),
                 (_, None) => {}
             }
         });
+        if outcomes.is_none_or(|all| all.contains(&ApplyOutcome::Refused)) {
+            queue.set_behind();
+        }
         drop(queue);
         if is_awaited {
             self.drained.notify_waiters();

@@ -60,6 +60,8 @@ pub(super) struct QueuedWriteBatch {
     pub(super) count: usize,
     /// The counter of acknowledgements for its write, if a reply waits for them.
     pub(super) acks: Option<Arc<AckCounter>>,
+    /// Whether the peer may lack an earlier write of its slot, so that it must wait for a repair.
+    pub(super) is_behind: bool,
 }
 
 impl Queue {
@@ -91,6 +93,7 @@ impl Queue {
         thread: usize,
         write_batch: &WriteBatch,
         acks: Option<&Arc<AckCounter>>,
+        is_behind: bool,
     ) -> bool {
         let was_idle = self.phase == Phase::Idle;
         if write_batch.alone.is_some() {
@@ -107,6 +110,7 @@ impl Queue {
             references: write_batch.references.clone(),
             count: write_batch.count,
             acks: acks.cloned(),
+            is_behind,
         });
         was_idle
     }
@@ -268,6 +272,11 @@ impl Queue {
             |acks: &mut Arc<AckCounter>| acks.slot().is_some_and(|it| slots.contains(it));
         let struck = self.write_batches.iter_mut().filter_map(|it| it.acks.take_if(is_struck));
         struck.for_each(|acks| acks.give_up_one());
+    }
+
+    /// Records that all write batches follow a dropped message.
+    pub(super) fn set_behind(&mut self) {
+        self.write_batches.iter_mut().for_each(|it| it.is_behind = true);
     }
 
     pub(super) fn has_counters(&self) -> bool {

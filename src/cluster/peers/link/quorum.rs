@@ -245,9 +245,8 @@ impl AckCounter {
         self.needs_repair.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the slot, after [`Self::await_repair`].
-    pub(super) fn slot_to_repair(&self) -> Option<Slot> {
-        self.slot.filter(|_| self.needs_repair.load(Ordering::Relaxed))
+    pub(super) fn awaits_repair(&self) -> bool {
+        self.needs_repair.load(Ordering::Relaxed)
     }
 
     /// Creates a counter that needs the answer of one copy, in sync or not.
@@ -379,15 +378,18 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_is_given_as_soon_as_there_are_enough() {
-        assert_eq!(verdict(1, 2, &[]), None);
-        assert_eq!(verdict(1, 2, &[Some(ApplyOutcome::InSync)]), Some(Verdict::Enough));
-        assert_eq!(verdict(0, 2, &[]), Some(Verdict::Enough));
+    fn the_verdict_waits_until_every_holder_has_answered_or_is_given_up() {
+        let applied = Some(ApplyOutcome::InSync);
+        assert_eq!([verdict(0, 2, &[]), verdict(1, 2, &[applied])], [None; 2]);
+        for last in [applied, Some(ApplyOutcome::OutOfSync), None] {
+            assert_eq!(verdict(1, 2, &[applied, last]), Some(Verdict::Enough));
+        }
+        assert_eq!(verdict(0, 0, &[]), Some(Verdict::Enough));
     }
 
     #[tokio::test(start_paused = true)]
     async fn many_writes_are_waited_for_at_once() {
-        let tallies = [1, 2, 1].map(|needed| AckCounter::new(needed, 2));
+        let tallies = [1, 2, 1].map(|holders| AckCounter::new(holders, holders));
         let all = tallies.clone().map(|counter| PendingWrite::new(counter, Duration::from_secs(2)));
         let answers = async {
             for counter in [2, 0, 1, 1].map(|number: usize| &tallies[number]) {

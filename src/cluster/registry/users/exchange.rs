@@ -41,7 +41,7 @@ use crate::registry::turns::{TURN_LOST, Turn};
 use crate::view::View;
 
 const NO_MAJORITY: &str =
-    "CLUSTERDOWN adding or changing a user needs a majority, and too few nodes answer this one";
+    "CLUSTERDOWN adding or changing a user needs a quorum, and too few nodes answer this one";
 const NOT_CURRENT: &str = "TRYAGAIN this node has not confirmed its stored users yet";
 const NOT_DURABLE: &str = "the change is in effect here, but no majority has written it to disk";
 

@@ -35,7 +35,7 @@ impl KeyspaceCommands {
     /// the snapshots cannot bring the keys back.
     pub(crate) async fn flush(&self, db: Option<Db>, port: Port) -> Result<(), String> {
         if self.roles.lacks_quorum() {
-            return Err(errors::NEEDS_MAJORITY.to_owned());
+            return Err(errors::MINORITY.to_owned());
         }
         let slots = match port {
             Port::Client => SlotSet::full(),

@@ -76,16 +76,17 @@ impl NodeState {
     /// so it first waits until this node's clock was compared with those of the peers.
     async fn restore_snapshot(&self) {
         self.cluster_state.clock_is_set().await;
-        let loading = async { self.load_snapshot(self.open_snapshot().await?).await };
+        let loading = async { Some(self.load_snapshot(self.open_snapshot().await?).await) };
         let (file, is_given_up) = tokio::select! {
         biased;
         file = loading => (file, false),
         () = self.await_needless_stall() => (None, true),
         };
-        if file.is_none() {
+        let is_whole = file.is_some_and(|(_, is_whole)| is_whole);
+        if !is_whole {
             self.cluster_state.set_crashed(true);
         }
-        self.cluster_state.finish_load(file);
+        self.cluster_state.finish_load(file.map(|(id, _)| id), is_whole);
         if is_given_up {
             let _one_at_a_time = self.snapshots.disk.snapshot_lock.acquire().await;
             self.snapshots.disk.set_aside_late("reading it has stalled").await;
@@ -143,8 +144,8 @@ impl NodeState {
         None
     }
 
-    /// Loads the intact parts of the file. Returns its id if that was all.
-    async fn load_snapshot(&self, reader: SnapshotReader) -> Option<SnapshotId> {
+    /// Loads the intact parts of the file. Returns its id, and whether that was all.
+    async fn load_snapshot(&self, reader: SnapshotReader) -> (SnapshotId, bool) {
         let (head, began) = (reader.head, self.clock.now());
         let LoadResult { records, fault, is_out_of_memory } = self.load_pieces(reader).await;
         let (Loaded { keys, expired, unknown }, now) = (records, self.clock.now());
@@ -166,8 +167,7 @@ impl NodeState {
         }
         self.cluster_state.flush_log().note_snapshot(head.clock);
         self.snapshots.has_loaded_file.store(fault.is_none(), Ordering::SeqCst);
-        // A partial snapshot still shortens a sync, but must not be trusted as a complete copy.
-        fault.is_none().then_some(SnapshotId { taken_at: head.taken_at, clock: head.clock })
+        (SnapshotId { taken_at: head.taken_at, clock: head.clock }, fault.is_none())
     }
 
     /// Returns whether the slots have further copies, and all other nodes on the ring are active.
