@@ -30,6 +30,7 @@ VARYING = [
     r"(?<=^keys )[01](?= on this node)",
     r"[\d.]+([KMGT]i)?B\b",
     r"(?<=^seconds )[\d.]+",
+    r"(?:(?<=^voters node)|(?<=, node))\d",
     r"(?<=^gossip, peers )[\d.:]+",
 ]
 

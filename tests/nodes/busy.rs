@@ -61,7 +61,7 @@ fn deep_pipelines_of_many_clients_all_succeed() {
 #[test]
 fn writes_that_return_with_their_answers_keep_their_order_on_several_threads() {
     const ROUNDS: i64 = 50;
-    let mut cluster = Cluster::started(2, &["node.threads=2"]);
+    let mut cluster = Cluster::with_senior_second(&["node.threads=2"]);
     std::thread::scope(|scope| {
         for mut client in (0..8).map(|number| cluster.client(number % 2)) {
             scope.spawn(move || {

@@ -11,8 +11,7 @@ fn key(number: usize) -> String {
 /// None of these commands may send the whole value to the replica.
 #[test]
 fn only_the_change_to_a_large_value_is_replicated() {
-    let mut cluster = Cluster::started(2, &[]);
-    cluster.wait_settled(2);
+    let mut cluster = Cluster::with_senior_second(&[]);
     let mut client = cluster.client(0);
     // A node updates its traffic metric periodically, so the current value may lack recent traffic.
     // This waits for the next update.
@@ -58,6 +57,7 @@ fn only_the_change_to_a_large_value_is_replicated() {
 #[test]
 fn a_replica_without_the_base_value_gets_the_full_value() {
     let mut cluster = Cluster::started(2, &["peer.sync_rate=2MiB"]);
+    cluster.add_voter();
     let mut client = cluster.client(0);
     let keys: Vec<String> = (0..60).map(key).collect();
     let mut items = Vec::new();

@@ -16,8 +16,8 @@ use chickadee::config::Config;
 use chickadee::types::{Db, MemberState, Phase};
 use chickadee_base::types::WallMillis;
 use chickadee_node::admin::status::{
-    Copy, Explained, Facts, KeyChanged, KeyRow, LargestValue, Left, Located, Peer, Replica, Ring,
-    RingNode, Role, SlotFilter, SlotRow,
+    Copy, Explained, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, Left, Located, Peer,
+    Replica, Ring, RingNode, Role, SlotFilter, SlotRow,
 };
 use chickadee_node::admin::{
     Actions, AdminListeners, AdminSource, AllowedHosts, OverviewSnapshot, ServeOptions,
@@ -422,13 +422,13 @@ impl Actions for FakeNode {
         })
     }
 
-    fn form(&self) -> BoxFuture<'_, Result<(), String>> {
+    fn form(&self) -> BoxFuture<'_, Result<GivenUp, String>> {
         Box::pin(async { Err("already a member".to_owned()) })
     }
 
-    fn forget(&self, member: String) -> BoxFuture<'_, Result<(), String>> {
-        let known = member == "n 2";
-        Box::pin(async move { if known { Ok(()) } else { Err("no such member".to_owned()) } })
+    fn forget(&self, member: String) -> BoxFuture<'_, Result<GivenUp, String>> {
+        let known = (member == "n 2").then(GivenUp::default);
+        Box::pin(async { known.ok_or_else(|| "no such member".to_owned()) })
     }
 
     fn upgrade(&self) -> BoxFuture<'_, Result<ClusterLevel, String>> {

@@ -76,7 +76,7 @@ fn write_at_replica(cluster: &Cluster, forms: &[&str]) -> Vec<String> {
 
 #[test]
 fn no_form_of_write_returns_its_values_and_the_replica_has_them() {
-    let mut cluster = Cluster::started(2, &["node.threads=2", "client.reads=primary"]);
+    let mut cluster = Cluster::with_senior_second(&["node.threads=2", "client.reads=primary"]);
     let keys = write_at_replica(&cluster, &FORMS);
     let dump = |cluster: &Cluster, node| -> Vec<Reply> {
         let mut client = cluster.client(node);

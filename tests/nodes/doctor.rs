@@ -104,6 +104,7 @@ fn a_running_node_and_its_cluster_are_checked() {
         ("ports", "1 held by n0"),
         ("secret", "has the secret in use"),
         ("members", "2 alive"),
+        ("quorum", "A crash of n0, the senior voter, would stop the cluster."),
         ("clock", "of n1"),
         ("memory by weight", "2 members answered"),
         ("versions", env!("CARGO_PKG_VERSION")),

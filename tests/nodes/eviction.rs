@@ -45,7 +45,7 @@ fn wait_verdict(node: &Node, part: &str, words: &str) {
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn values_of_all_types_grow_in_a_full_cache_and_reach_their_replicas() {
-    let mut cluster = Cluster::started(2, &["memory.limit=32MiB"]);
+    let mut cluster = Cluster::with_senior_second(&["memory.limit=32MiB"]);
     let mut client = cluster.client(0);
     assert_eq!(fill(&mut client, "cold:", 0..8_000, None), 8_000);
     let lengths = |client: &mut Client| {
@@ -119,20 +119,20 @@ fn evict_volatile_keeps_keys_without_an_expiry_through_a_restart() {
     assert_eq!(count(&mut cluster.client(0), "job:", 0..4_000), jobs);
 }
 
-/// The second node has half the memory, so it decides how many keys stay.
+/// The first node has half the memory, so it decides how many keys stay.
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn protected_keys_stay_at_a_replica_that_is_too_small() {
     let mut cluster = Cluster::new(&["memory.protect=session:,bull:"]);
-    cluster.add(&["memory.limit=32MiB"]);
     cluster.add(&["memory.limit=16MiB"]);
+    cluster.add(&["memory.limit=32MiB"]);
     cluster.wait_settled(2);
-    let mut client = cluster.client(0);
+    let mut client = cluster.client(1);
     assert_eq!(fill(&mut client, "session:", 0..500, Some(3_600)), 500);
     assert_eq!(fill(&mut client, "bull:", 0..500, None), 500);
     assert_eq!(fill(&mut client, "page:", 0..12_000, None), 12_000);
-    cluster.nodes[0].kill();
-    let mut client = cluster.client(1);
+    cluster.nodes[1].kill();
+    let mut client = cluster.client(0);
     wait_for("the small node has all protected keys", || {
         let kept = count(&mut client, "session:", 0..500) + count(&mut client, "bull:", 0..500);
         (kept == 1_000).then_some(())
@@ -335,6 +335,7 @@ fn jobs_and_locks_outlast_older_pages_after_a_restart_and_a_failover() {
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_settled(2);
     check(&mut cluster.client(0), "restarted");
+    // The node that has stopped last is the senior voter.
     cluster.nodes[0].kill();
     let mut client = cluster.client(1);
     wait_for("the other node serves all slots", || {

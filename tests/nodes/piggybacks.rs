@@ -9,7 +9,7 @@ const LIBRARY: &str = "#!lua name=counters\n\
 
 #[test]
 fn scripts_and_transactions_return_with_their_records() {
-    let mut cluster = Cluster::started(2, &[]);
+    let mut cluster = Cluster::with_senior_second(&[]);
     let primary = &cluster.nodes[0];
     let mut keys = (0..u32::MAX).map(|it| format!("key{it}"));
     let [key, other] = &[(); 2].map(|()| {

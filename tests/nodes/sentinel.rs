@@ -163,7 +163,7 @@ fn listeners_hear_when_their_master_dies_or_stops() {
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
 fn a_node_that_refuses_commands_names_no_master_and_sends_its_clients_away() {
     const QUESTION: &str = "SENTINEL get-master-addr-by-name chickadee";
-    let cluster = Cluster::started(3, &["cluster.minority=refuse", "cluster.ring_grace=10m"]);
+    let cluster = Cluster::started(3, &["cluster.ring_grace=10m"]);
     let answer = |line: &str| {
         let reply = cluster.client(0).try_run(&line.split(' ').collect::<Vec<_>>());
         reply.ok().as_ref().map(words)

@@ -275,11 +275,12 @@ fn three_stopped_nodes_are_recorded() {
     }
 }
 
+/// Only the levels 4 to 7 have them.
 #[test]
 #[ignore = "writes fixtures: tests/releases/record"]
 fn provisional_writes_are_recorded() {
     let mut cluster = stopped::filled_cluster(&released_program());
-    if cluster_level(&cluster.nodes[0]) < 4 {
+    if !(4..=7).contains(&cluster_level(&cluster.nodes[0])) {
         return;
     }
     cluster.nodes[1..].iter_mut().for_each(Node::kill);

@@ -12,9 +12,10 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::release::{
-    LONG_TIMEOUTS, OLDEST_LEVEL, cluster_level, cluster_of, fixture, fixtures, recorded_releases,
+    LONG_TIMEOUTS, OLDEST_LEVEL, ask, cluster_level, cluster_of, fixture, fixtures,
+    recorded_releases,
 };
-use crate::stored::{identity, import_snapshots, install, read};
+use crate::stored::{assert_nothing_reported, identity, import_snapshots, install, read};
 use crate::support::resp::Client;
 use crate::support::{Cluster, Node, PROGRAM, free_port, wait_for};
 
@@ -178,6 +179,7 @@ fn assert_every_release_restarts(seeding: Seeding) {
         let recorded = recorded(&name);
         let cluster = restarted(Path::new(PROGRAM), &name, seeding);
         assert_whole(&cluster, recorded.level.max(OLDEST_LEVEL), &name);
+        cluster.nodes.iter().for_each(|node| assert_nothing_reported(node, &name));
         let identities: Vec<_> = cluster.nodes.iter().map(identity).collect();
         assert_eq!(identities, recorded.identities, "{name}");
         if recorded.level >= 4 {
@@ -225,14 +227,22 @@ fn the_folders_of_levels_6_and_7_keep_their_provisional_writes() {
     }
 }
 
+/// The node lacks its two former members, so it serves only after `form`.
 fn assert_provisional_writes_are_kept(name: &str) {
-    let mut cluster = started(Path::new(PROGRAM), name, Seeding::All);
-    let node = &mut cluster.nodes[0];
-    // The snapshot is outdated, so the node does not serve it without its former members.
+    let cluster = started(Path::new(PROGRAM), name, Seeding::All);
+    let node = &cluster.nodes[0];
     node.wait_logged("formed the cluster");
-    assert_eq!(node.terminate(), Some(0));
     assert_eq!(cluster_id(node).unwrap(), recorded(name).id.unwrap());
-    // The start would have set aside a list that it cannot decode.
-    let list = fs::read(node.data().join(PROVISIONAL_FILE)).unwrap();
-    assert!(String::from_utf8_lossy(&list).contains(PROVISIONAL_KEY));
+    node.wait_logged("provisional writes are set aside");
+    assert!(!node.data().join(PROVISIONAL_FILE).exists(), "{name}");
+    ask(Path::new(PROGRAM), node, "form");
+    cluster.wait_settled(1);
+    let client = &mut cluster.client(0);
+    assert_eq!(read(client, &format!("GETDEL {PROVISIONAL_KEY}")), "kept", "{name}");
+
+    let file = node.data().join(format!("{PROVISIONAL_FILE}-unused-1"));
+    let doctor = String::from_utf8(node.cli(&["doctor"]).stdout).unwrap();
+    assert!(doctor.contains(file.to_str().unwrap()), "{name}: {doctor}");
+    ask(Path::new(PROGRAM), node, &format!("import {}", file.display()));
+    assert_eq!(read(client, &format!("GET {PROVISIONAL_KEY}")), "kept", "{name}");
 }

@@ -108,12 +108,24 @@ pub(crate) fn assert_reads(client: &mut Client, release: &str, contents: &Conten
     }
 }
 
+/// Asserts that a node has reported no loss, and set no file aside.
+pub(crate) fn assert_nothing_reported(node: &Node, context: &str) {
+    let log = node.log();
+    for report in ["begin empty", "went back", "may have missed", "set aside", "given up"] {
+        assert!(!log.contains(report), "{context}: {log}");
+    }
+    for metric in ["chickadee_slots_lost", "chickadee_slots_rolled_back"] {
+        assert!(node.metric(metric, "") < 0.5, "{context}: {metric}");
+    }
+}
+
 #[test]
 fn the_data_folder_of_every_release_opens_without_loss() {
     for release in recorded_releases() {
         let cluster = opened(Path::new(PROGRAM), &release);
         let contents = contents(&release);
         assert_eq!(identity(&cluster.nodes[0]), contents.identity, "{release}");
+        assert_nothing_reported(&cluster.nodes[0], &release);
         assert_reads(&mut cluster.client(0), &release, &contents);
     }
 }

@@ -11,6 +11,8 @@ use crate::support::PROGRAM;
 /// The words of the names that may be missing. The changelog lists them.
 const REMOVED: &[&str] = &[
     "sentinel_unordered_queries_total",
+    "provisional_writes_carried_total",
+    "provisional_writes_dropped_total",
     "deputy_takeovers_total",
     "handovers_total_released",
     "slots_acting",

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::release::{LONG_TIMEOUTS, OLDEST_LEVEL, cluster_level, released_program};
 use crate::sessions;
 use crate::stopped::files;
+use crate::stored::assert_nothing_reported;
 use crate::support::resp::Client;
 use crate::support::{Cluster, Node, PROGRAM, WAIT_TIMEOUT, free_port, wait_for};
 use crate::workload::{USERS, Writer};
@@ -98,6 +99,7 @@ fn a_cluster_keeps_every_write_through_one_stop_and_then_refuses_the_old_release
             writer.verify(&mut connect(node.address("client")));
         }
         sessions::check(node);
+        assert_nothing_reported(node, "after the stop");
     }
 
     // The values that the old release has written go on changing.

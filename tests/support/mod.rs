@@ -167,6 +167,17 @@ impl Cluster {
         cluster
     }
 
+    /// Starts two nodes, of which the second is the senior voter. So it outlives a crash of the
+    /// first.
+    pub(crate) fn with_senior_second(settings: &[&str]) -> Self {
+        let mut cluster = Self::new(settings);
+        let founder = free_port();
+        cluster.add_at(free_port(), &[founder], &[]);
+        cluster.add_at(founder, &[], &[]);
+        cluster.wait_settled(2);
+        cluster
+    }
+
     /// Returns the path of the cluster's secret file.
     pub(crate) fn secret(&self) -> PathBuf {
         self.folder.path().join("secret")
@@ -176,6 +187,15 @@ impl Cluster {
     pub(crate) fn add(&mut self, settings: &[&str]) -> usize {
         let seeds: Vec<u16> = self.nodes.iter().take(3).map(|node| node.peer_port).collect();
         self.add_at(free_port(), &seeds, settings)
+    }
+
+    /// Adds a node that holds no slot, and waits until it votes. Returns its number.
+    pub(crate) fn add_voter(&mut self) -> usize {
+        let number = self.add(&["node.weight=0"]);
+        wait_for("the voter is ready", || {
+            (self.nodes[number].status()?["ready"] == true).then_some(())
+        });
+        number
     }
 
     /// Starts a node whose peer port is `seeds[own]`, with all the ports in `seeds` as its seeds.
