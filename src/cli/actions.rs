@@ -200,7 +200,9 @@ pub(super) async fn forget(
     let result: GivenUp = admin_client.post(&path, SLACK).await?;
     let mut json = serde_json::json!(result);
     json["forgotten"] = member.into();
-    output.page(&Page { json, head: &[], rows: vec![vec![format!("forgot {member}")]] })?;
+    let mut rows = vec![vec![format!("forgot {member}")]];
+    rows.extend(result.given_up.iter().skip(1).map(|name| vec![format!("gave up {name}")]));
+    output.page(&Page { json, head: &[], rows })?;
     note_consequence(&result);
     Ok(())
 }

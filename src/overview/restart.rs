@@ -92,9 +92,8 @@ pub(super) fn awaits_load(input: &HealthInput) -> Option<Verdict> {
 pub(super) fn with_readiness(input: &HealthInput, mut verdict: Verdict) -> Verdict {
     let own = input.members.iter().find(|member| member.is_self);
     // The verdict on a node without a cluster or a quorum consists of that reason.
-    let minority = input.minority.as_ref().map(ToString::to_string);
     let mut reasons = input.not_ready.clone();
-    reasons.retain(|reason| Some(reason) != minority.as_ref());
+    reasons.retain(|reason| input.minority.is_none() || reason == USERS_UNCONFIRMED);
     let Some(own) = own.filter(|_| !reasons.is_empty() && input.waiting_for.is_none()) else {
         return verdict;
     };

@@ -344,7 +344,7 @@ fn has_stale_primaries(observations: Observations) -> Option<Verdict> {
     let (at, _) = observations.stale?;
     let slots = super::slot_count(observations.stale).into();
     let share = part(slots).to_lowercase();
-    let said = format!("Any recent writes to {share} of the keys were lost at {}.", time(at));
+    let said = format!("Recent writes to {share} of the keys may have been lost at {}.", time(at));
     let cost = format!("{} slots continue with a copy that may have missed writes.", count(slots));
     Some(verdict(Level::Care, said, cost, "Delete the keys whose old values would do harm."))
 }

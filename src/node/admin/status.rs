@@ -634,7 +634,7 @@ pub struct LeaveForecast {
 #[serde(default)]
 #[non_exhaustive]
 pub struct GivenUp {
-    /// The names of the nodes that were given up.
+    /// The names of the nodes that were given up, a forgotten one first.
     pub given_up: Vec<String>,
     /// Whether this node goes on without a quorum. If the absent nodes still run, the cluster is
     /// split.

@@ -225,10 +225,13 @@ impl NodeSource {
         };
         let remaining = || tally.voters.iter().copied().filter(remains);
         let suffices = is_quorum(remaining(), |node| !tally.silent.contains(&node));
-        let absent = remaining().filter(|node| !suffices && tally.silent.contains(node));
+        let absent = remaining().filter(|node| tally.is_lost && tally.silent.contains(node));
         let mut still_absent: Vec<_> = absent.map(|node| self.name(node)).collect();
         still_absent.sort_unstable();
-        let given_up = vec![self.name(forgotten)];
+        let mut given_up = vec![self.name(forgotten)];
+        if suffices {
+            given_up.append(&mut still_absent);
+        }
         GivenUp { given_up, may_split: tally.is_lost && suffices, still_absent }
     }
 
