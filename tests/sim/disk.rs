@@ -1,4 +1,4 @@
-//! A host's data folder in memory, which a test can inspect, slow down and stall.
+//! A host's data folder in memory, which a test can inspect, slow down, stall and break.
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
@@ -29,6 +29,8 @@ struct DiskState {
     armed: Option<(Trigger, Duration)>,
     /// The simulated time at which the last stall ends.
     stalled_until: Duration,
+    /// Whether every change of a file fails.
+    has_failed: bool,
 }
 
 /// Clones share the files, so that a node finds them after a crash.
@@ -51,20 +53,16 @@ impl SimulatedDisk {
         lock(&self.0).armed = Some((trigger, span));
     }
 
-    /// Ends the delays. A stall that has begun runs to its end.
+    pub(crate) fn set_failed(&self, has_failed: bool) {
+        lock(&self.0).has_failed = has_failed;
+    }
+
+    /// Ends the delays and the failure. A stall that has begun runs to its end.
     pub(crate) fn repair(&self) {
         let mut state = lock(&self.0);
         state.delay = Duration::ZERO;
         state.armed = None;
-    }
-
-    pub(crate) fn is_slow(&self) -> bool {
-        !lock(&self.0).delay.is_zero()
-    }
-
-    /// Returns whether an access takes no time.
-    pub(crate) fn is_instant(&self) -> bool {
-        !self.is_slow() && lock(&self.0).latency.is_zero()
+        state.has_failed = false;
     }
 
     pub(crate) fn is_stalled(&self, now: Duration) -> bool {
@@ -74,6 +72,14 @@ impl SimulatedDisk {
     /// Returns the files by name. A file keeps its allocation until it is written again.
     pub(crate) fn files(&self) -> BTreeMap<String, Arc<[u8]>> {
         lock(&self.0).files.clone()
+    }
+
+    fn check_writable(&self, name: &str) -> Result<(), StorageError> {
+        if !lock(&self.0).has_failed {
+            return Ok(());
+        }
+        let source = std::io::ErrorKind::ReadOnlyFilesystem.into();
+        Err(StorageError::Io { what: "cannot write", path: self.describe(name), source })
     }
 
     fn fire(&self, trigger: Trigger) {
@@ -94,11 +100,13 @@ impl Storage for SimulatedDisk {
     }
 
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
+        self.check_writable(name)?;
         lock(&self.0).files.insert(name.to_owned(), contents.into());
         Ok(())
     }
 
     fn create(&self, name: &str) -> Result<Box<dyn NewFile>, StorageError> {
+        self.check_writable(name)?;
         if name == snapshot_file::NAME {
             self.fire(Trigger::Save);
         }
@@ -114,6 +122,7 @@ impl Storage for SimulatedDisk {
     }
 
     fn remove(&self, name: &str) -> Result<(), StorageError> {
+        self.check_writable(name)?;
         lock(&self.0).files.remove(name);
         Ok(())
     }
@@ -123,6 +132,7 @@ impl Storage for SimulatedDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        self.check_writable(from)?;
         let files = &mut lock(&self.0).files;
         let contents = files.remove(from).ok_or_else(|| StorageError::Io {
             what: "cannot rename",

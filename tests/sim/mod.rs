@@ -39,14 +39,13 @@
 //! - while all running nodes are connected, no slot has two primaries.
 //!
 //! With `acks_shortfall = "error"`, every acknowledgement stands for two copies. With `accept`, one
-//! copy is enough while a majority has excluded the replica. Such worlds have long partitions only
-//! if a minority refuses commands. `splits` covers a minority that serves, step by step (`stage`).
-//! `sides` covers ties and merges, `boots` restarts of most nodes, and `fleet` a random mix.
-//! `restarts` enumerates the restarts of three nodes, and `returns` covers replaced hosts.
-//! `outages` draws stories of several outages in a row, on disks that can stall (`disk`).
-//! `blackouts` covers crashes just after a restart, and those of a majority during a split.
-//! `sequels` has fixed ones, and breaks each rule of the decision on a snapshot.
-//! `room` covers absent nodes in a full cluster, and `flushes` power cuts after a flush.
+//! copy is enough once a quorum has struck the other.
+//!
+//! The remaining tests direct a cluster step by step (`stage`), on disks that can fail (`disk`).
+//! `outages` checks the roster's promise in random stories and in the ordinary cases. Each
+//! `scenario` guards one thing: `splits` covers what the stories cannot express about cuts,
+//! `clusters` hosts of different clusters, `room` a full cache, and `flushes` power cuts after a
+//! flush.
 //!
 //! A failing run prints its seed, which is enough to reproduce it:
 //! ```text
@@ -61,6 +60,7 @@ mod ballast;
 mod bank;
 mod client;
 mod clocks;
+mod clusters;
 mod databases;
 mod deletions;
 mod disk;
@@ -73,6 +73,7 @@ mod history;
 mod key_history;
 mod log;
 mod members;
+mod outages;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
 mod pollers;
@@ -81,6 +82,7 @@ mod room;
 mod scale;
 mod scenario;
 mod sleepers;
+mod splits;
 mod stage;
 mod stops;
 mod stories;
@@ -212,7 +214,7 @@ fn no_acknowledged_write_is_lost_and_copies_become_equal() {
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
     // The rules of transactions have scenarios of their own, in `cluster::transaction::tests`.
-    // `splits` has those of the other rules.
+    // `splits` has that of `HighestTerm`, and `outages::rules` those of the roster.
     let mut rules = [&Rule::ALL[..], &[Rule::Receipts]].concat();
     rules.retain(|rule| *rule != Rule::HighestTerm);
     let results = in_parallel(&rules, |rule| {

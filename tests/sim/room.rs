@@ -6,7 +6,7 @@ use chickadee_base::types::ByteSize;
 use chickadee_system::config::{Config, StopPolicy};
 
 use super::ballast;
-use super::scenario::holds;
+use super::scenario::{BOOT_GAP, holds, small_cache};
 use super::stage::Stage;
 
 const RING_GRACE: Duration = Duration::from_secs(2);
@@ -201,5 +201,31 @@ fn a_leave_does_not_wait_for_a_pod_that_has_only_kept_its_place() {
         stage.run_within(SLOW_GRACE / 2, "two pods remain", |stage| {
             stage.node(0).view().placement.members().len() == 2 && stage.serves_all(&[0, 1])
         });
+    });
+}
+
+#[test]
+fn a_nearly_full_cluster_restarts_slowly_without_evictions() {
+    run(|seed| {
+        let mut cluster = FilledCluster::start(seed, 3, 80, small_cache);
+        cluster.stage.stop_together(&[0, 1, 2]);
+        for node in 0..3 {
+            cluster.stage.restart(node);
+            cluster.stage.run_for(BOOT_GAP);
+        }
+        cluster.stage.settle();
+        assert_eq!(cluster.count_missing(0), 0);
+        cluster.stage.expect_verdict("All well");
+    });
+}
+
+#[test]
+fn an_empty_node_replaces_a_member_of_a_nearly_full_cluster_without_evictions() {
+    run(|seed| {
+        let mut cluster = FilledCluster::start(seed, 3, 80, small_cache);
+        cluster.stage.wipe(2);
+        cluster.stage.restart(2);
+        cluster.stage.settle();
+        assert_eq!(cluster.count_missing(2), 0);
     });
 }

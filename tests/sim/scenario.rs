@@ -53,6 +53,15 @@ impl Stage {
         );
     }
 
+    /// Checks that all hosts take writes to the same keys, and flushes them.
+    #[track_caller]
+    pub(crate) fn expect_one_writable_cluster(&mut self) {
+        for (before, node) in self.hosts().into_iter().enumerate() {
+            self.expect(node, "INCR probe#", &(before + 1).to_string());
+        }
+        assert_eq!(self.run(self.hosts()[0], vec!["FLUSHALL".into()]), ["OK"]);
+    }
+
     #[track_caller]
     pub(crate) fn expect_verdict(&self, part: &str) {
         let verdicts = self.verdicts();

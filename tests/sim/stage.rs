@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chickadee_base::resp::Reply;
 use chickadee_base::rng::Randomness;
-use chickadee_base::types::{SLOTS, Slot};
+use chickadee_base::types::SLOTS;
 use chickadee_cluster::ClusterState;
 use chickadee_node::admin::Actions;
 use chickadee_node::admin::status::Status;
@@ -21,7 +21,8 @@ use chickadee_system::config::Config;
 use chickadee_system::runtime::clock::SimulatedClock;
 use chickadee_system::runtime::net::Net;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use turmoil::Sim;
 
 use super::client::{Client, request};
@@ -44,12 +45,19 @@ type Configure = Rc<dyn Fn(&mut Config)>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Stopped,
-    /// It has stopped, and has reported that its snapshot failed.
-    Unsaved,
     Left,
 }
 
-enum Verb {
+/// The state of the link between two hosts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Link {
+    Working,
+    Cut,
+    /// Its messages are delivered once it works again.
+    Held,
+}
+
+pub(crate) enum Verb {
     Form,
     Forget(usize),
 }
@@ -81,8 +89,8 @@ struct Processes {
     stopping: RefCell<BTreeSet<usize>>,
     /// The nodes that are to leave the cluster.
     leaving: RefCell<BTreeSet<usize>>,
-    /// The nodes that are to cancel their leave, and then whether they have done so.
-    cancellations: RefCell<BTreeMap<usize, Option<bool>>>,
+    /// The nodes that are to cancel their leave.
+    cancellations: RefCell<BTreeSet<usize>>,
     /// The nodes that have ended, on hosts that are still switched on.
     exits: RefCell<BTreeMap<usize, Exit>>,
     clocks: RefCell<BTreeMap<usize, Arc<SimulatedClock>>>,
@@ -105,9 +113,8 @@ impl Processes {
                 if self.leaving.borrow_mut().remove(&index) && leave.is_none() {
                     leave = Some(actions.leave(None, false));
                 }
-                if self.cancellations.borrow().get(&index) == Some(&None) {
-                    let stays = actions.cancel_leave().await.is_ok();
-                    self.cancellations.borrow_mut().insert(index, Some(stays));
+                if self.cancellations.borrow_mut().remove(&index) {
+                    let _may_be_too_late = actions.cancel_leave().await;
                 }
                 match leave.as_mut().and_then(FutureExt::now_or_never) {
                     Some(Ok(_)) => {
@@ -120,9 +127,7 @@ impl Processes {
                 }
             }
         }
-        if node.stop().await.is_err() {
-            exit = Exit::Unsaved;
-        }
+        node.shutdown().await;
         if matches!(leave.and_then(FutureExt::now_or_never), Some(Ok(_))) {
             exit = Exit::Left;
         }
@@ -142,7 +147,10 @@ pub(crate) struct Stage {
     seed: u64,
     configure: Rc<RefCell<Configure>>,
     nodes: usize,
-    clients: usize,
+    /// The links that [`Self::set_links`] has changed.
+    links: BTreeMap<(usize, usize), Link>,
+    /// The work of the clients. They share a host, because each host costs time in every step.
+    jobs: UnboundedSender<LocalBoxFuture<'static, ()>>,
 }
 
 impl Stage {
@@ -160,7 +168,7 @@ impl Stage {
         tick: Duration,
         configure: impl Fn(&mut Config) + 'static,
     ) -> Self {
-        let sim = turmoil::Builder::new()
+        let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .tick_duration(tick)
             .min_message_latency(Duration::from_micros(100))
@@ -169,6 +177,13 @@ impl Stage {
             .udp_capacity(4096)
             .tcp_capacity(4096)
             .build();
+        let (jobs, mut queue) = unbounded_channel();
+        sim.client("clients", async move {
+            while let Some(job) = queue.recv().await {
+                tokio::task::spawn_local(job);
+            }
+            Ok(())
+        });
         Self {
             sim,
             processes: Rc::default(),
@@ -178,7 +193,8 @@ impl Stage {
             seed,
             configure: Rc::new(RefCell::new(Rc::new(configure))),
             nodes: 0,
-            clients: 0,
+            links: BTreeMap::new(),
+            jobs,
         }
     }
 
@@ -232,35 +248,42 @@ impl Stage {
 
     /// Runs `chickadee form` at a node.
     pub(crate) fn form(&mut self, node: usize) {
-        self.operate(node, Verb::Form).expect("`form` succeeds");
+        self.begin_verb(node, Verb::Form);
+        self.run_until("`form` returns", Self::has_verb_ended);
+        self.end_verb().expect("`form` succeeds");
     }
 
     /// Runs `chickadee forget` at a node.
     pub(crate) fn forget(&mut self, node: usize, dead: usize) {
-        self.operate(node, Verb::Forget(dead)).expect("`forget` succeeds");
+        self.begin_verb(node, Verb::Forget(dead));
+        self.run_until("`forget` returns", Self::has_verb_ended);
+        self.end_verb().expect("`forget` succeeds");
     }
 
-    fn operate(&mut self, node: usize, verb: Verb) -> Result<(), String> {
+    pub(crate) fn begin_verb(&self, node: usize, verb: Verb) {
         self.processes.operator.request.replace(Some((node, verb)));
-        self.run_until("the verb returns", |stage| {
-            stage.processes.operator.result.borrow().is_some()
-        });
-        self.processes.operator.result.take().expect("the verb has returned")
+    }
+
+    pub(crate) fn has_verb_ended(&self) -> bool {
+        self.processes.operator.result.borrow().is_some()
+    }
+
+    /// Returns the result of the verb, or withdraws one that its node has not answered.
+    pub(crate) fn end_verb(&self) -> Result<(), String> {
+        self.processes.operator.request.take();
+        self.processes.operator.result.take().unwrap_or_else(|| Err("no answer".to_owned()))
+    }
+
+    pub(crate) const fn host_count(&self) -> usize {
+        self.nodes
+    }
+
+    pub(crate) fn has_primary(&self) -> bool {
+        self.processes.running.borrow().values().any(|(node, _)| !node.primary_slots().is_empty())
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
         self.sim.elapsed()
-    }
-
-    pub(crate) fn evictions(&self) -> u64 {
-        self.processes.running.borrow().values().map(|(node, _)| node.counts().evicted).sum()
-    }
-
-    /// Returns for each slot whether it has a primary.
-    pub(crate) fn served_slots(&self) -> Vec<bool> {
-        let sets: Vec<_> =
-            self.processes.running.borrow().values().map(|it| it.0.primary_slots()).collect();
-        Slot::all().map(|slot| sets.iter().any(|set| set.contains(slot))).collect()
     }
 
     /// Checks that a node's unused snapshots have these keys, and that its verdict mentions them.
@@ -313,6 +336,21 @@ impl Stage {
         self.sim.partition(name(node), name(other));
     }
 
+    /// Sets the state of the link between each two hosts.
+    pub(crate) fn set_links(&mut self, state_of: impl Fn(usize, usize) -> Link) {
+        for link in (0..self.nodes).flat_map(|one| (0..one).map(move |other| (one, other))) {
+            let (one, other) = (name(link.0), name(link.1));
+            let state = state_of(link.0, link.1);
+            match (self.links.insert(link, state).unwrap_or(Link::Working), state) {
+                (before, _) if before == state => {}
+                (_, Link::Cut) => self.sim.partition(one, other),
+                (_, Link::Held) => self.sim.hold(one, other),
+                (Link::Held, Link::Working) => self.sim.release(one, other),
+                (_, Link::Working) => self.sim.repair(one, other),
+            }
+        }
+    }
+
     /// Sets the one-way latency of a node's links to the other nodes.
     pub(crate) fn delay(&self, node: usize, latency: Duration) {
         for other in (0..self.nodes).filter(|other| *other != node) {
@@ -328,6 +366,11 @@ impl Stage {
     /// Advances the monotonic clocks of all nodes, which each of them takes for a stall.
     pub(crate) fn skip(&self, span: Duration) {
         self.processes.clocks.borrow().values().for_each(|clock| clock.skip(span));
+    }
+
+    /// Advances the monotonic clock of one node.
+    pub(crate) fn skip_at(&self, node: usize, span: Duration) {
+        self.processes.clocks.borrow().get(&node).inspect(|clock| clock.skip(span));
     }
 
     pub(crate) fn heal(&self) {
@@ -357,12 +400,7 @@ impl Stage {
 
     /// Begins `chickadee leave --cancel` at a node.
     pub(crate) fn begin_cancellation(&self, node: usize) {
-        self.processes.cancellations.borrow_mut().insert(node, None);
-    }
-
-    /// Returns whether that has succeeded, or `None` while it runs.
-    pub(crate) fn cancellation(&self, node: usize) -> Option<bool> {
-        self.processes.cancellations.borrow().get(&node).copied().unwrap_or(Some(false))
+        self.processes.cancellations.borrow_mut().insert(node);
     }
 
     /// Stops a node in order.
@@ -378,21 +416,6 @@ impl Stage {
         for node in nodes {
             self.crash(*node);
         }
-    }
-
-    /// Begins the orderly stop of a node whose disk takes `stall` for each access.
-    pub(crate) fn stop_slowly(&self, node: usize, stall: Duration) {
-        self.disks.borrow()[&node].set_stall(stall);
-        self.begin_stop(node);
-    }
-
-    /// Waits for the end of [`Self::stop_slowly`].
-    pub(crate) fn await_stop(&mut self, node: usize) {
-        self.run_within(TIMEOUT * 3, "the node stops", |stage| {
-            !stage.processes.running.borrow().contains_key(&node)
-        });
-        self.disks.borrow()[&node].set_stall(Duration::ZERO);
-        self.crash(node);
     }
 
     /// Crashes a node, and empties its disk.
@@ -417,24 +440,6 @@ impl Stage {
         let running = self.processes.running.borrow();
         let slots = side.iter().map(|node| running.get(node).map(|it| it.0.primary_slots().len()));
         slots.sum::<Option<usize>>() == Some(usize::from(SLOTS))
-    }
-
-    pub(crate) fn cut_one_way(&self, from: usize, to: usize) {
-        self.sim.partition_oneway(name(from), name(to));
-    }
-
-    /// Holds the traffic between `nodes` and all nodes for `span`, and then delivers it.
-    pub(crate) fn hold(&mut self, nodes: &[usize], span: Duration) {
-        let pairs = (0..self.nodes).flat_map(|one| (0..one).map(move |other| (one, other)));
-        let links: Vec<_> =
-            pairs.filter(|(one, other)| nodes.contains(one) || nodes.contains(other)).collect();
-        for (one, other) in &links {
-            self.sim.hold(name(*one), name(*other));
-        }
-        self.run_for(span);
-        for (one, other) in links {
-            self.sim.release(name(one), name(other));
-        }
     }
 
     pub(crate) fn restart(&mut self, node: usize) {
@@ -498,14 +503,23 @@ impl Stage {
         self.run_for(Duration::from_secs(6));
     }
 
+    /// Returns the address of a node's client port.
+    pub(crate) fn address(&self, node: usize) -> SocketAddr {
+        SocketAddr::new(self.sim.lookup(name(node)), CLIENT_PORT)
+    }
+
+    /// Runs a task on the host of the clients, which no cut affects.
+    pub(crate) fn spawn(&self, job: impl Future<Output = ()> + 'static) {
+        assert!(self.jobs.send(job.boxed_local()).is_ok(), "the host of the clients runs");
+    }
+
     /// Runs commands at a node concurrently, and returns their replies as text. Commands that are
     /// joined by ` && ` share a connection, and give the last reply or the first error.
     pub(crate) fn run(&mut self, node: usize, commands: Vec<String>) -> Vec<String> {
         let replies = Rc::new(RefCell::new(None));
         let result = Rc::clone(&replies);
-        let address = SocketAddr::new(self.sim.lookup(name(node)), CLIENT_PORT);
-        self.clients += 1;
-        self.sim.client(format!("c{}", self.clients), async move {
+        let address = self.address(node);
+        self.spawn(async move {
             let run = async |command: &String| match run_chain(address, command).await {
                 Reply::Bulk(value) => String::from_utf8_lossy(&value).into_owned(),
                 Reply::Integer(number) => number.to_string(),
@@ -514,25 +528,22 @@ impl Stage {
                 other => format!("-{}", other.as_error().expect("a simple reply")),
             };
             result.replace(Some(join_all(commands.iter().map(run)).await));
-            Ok(())
         });
         self.run_until("all replies arrive", |_| replies.borrow().is_some());
         replies.take().expect("the replies have arrived")
     }
 
     /// Sends commands to a node in one pipeline, without waiting for the replies.
-    pub(crate) fn send(&mut self, node: usize, commands: &[String]) -> PendingReplies {
+    pub(crate) fn send(&self, node: usize, commands: &[String]) -> PendingReplies {
         let replies = PendingReplies::default();
         let result = Rc::clone(&replies);
-        let address = SocketAddr::new(self.sim.lookup(name(node)), CLIENT_PORT);
+        let address = self.address(node);
         let requests: String =
             commands.iter().map(|it| request(&it.split(' ').collect::<Vec<_>>())).collect();
         let count = commands.len();
-        self.clients += 1;
-        self.sim.client(format!("c{}", self.clients), async move {
+        self.spawn(async move {
             let mut client = Client::new(vec![address]);
             result.replace(Some(client.pipeline(requests.as_bytes(), count).await));
-            Ok(())
         });
         replies
     }
