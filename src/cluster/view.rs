@@ -356,6 +356,13 @@ impl View {
         self.holders(slot).map(|(_, link)| link)
     }
 
+    /// Returns the number of members on the ring, including those of weight 0.
+    pub fn ring_size(&self) -> usize {
+        let only_votes =
+            |it: &&MemberInfo| self.table.formed && it.is_placed() && it.identity.weight.get() == 0;
+        self.placement.members().len() + self.table.members.iter().filter(only_votes).count()
+    }
+
     /// Returns whether another node holds a slot whose replica set it is not in.
     pub(super) const fn has_surplus_holders(&self) -> bool {
         !self.surplus.is_empty()

@@ -32,7 +32,7 @@ impl StatusReporter {
         gauges.replica.set(level(counts.replica));
         gauges.out_of_sync.set(level(counts.out_of_sync));
         gauges.sharing_zone.set(level(view.placement.sharing_zone()));
-        gauges.ring_nodes.set(level(view.placement.members().len()));
+        gauges.ring_nodes.set(level(view.ring_size()));
         *shown = Some((revision, view));
     }
 

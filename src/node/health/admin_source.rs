@@ -150,7 +150,7 @@ impl AdminSource for NodeSource {
             members,
             ring: RingStatus {
                 placement_id: view.placement.id().to_string(),
-                nodes: count(view.placement.members().len()),
+                nodes: count(view.ring_size()),
                 slots_preferred: count(slots.preferred),
                 slots_replica: count(slots.replica),
                 slots_primary: count(slots.primary),

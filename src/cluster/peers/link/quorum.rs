@@ -279,7 +279,7 @@ impl AckCounter {
     pub(crate) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
         let mut state = lock(&self.state);
         let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
-        let observer = Self::new(0, 1);
+        let observer = Self::new(0, 0);
         observer.hold_until(hold.end, false);
         hold.observers.push(Arc::clone(&observer));
         Some(observer)
