@@ -413,10 +413,15 @@ impl Link {
                         acks,
                     });
                 }
-                (None | Some(ApplyOutcome::Refused | ApplyOutcome::Gap), Some(acks)) => {
+                (None | Some(ApplyOutcome::Refused), Some(acks)) => {
                     self.undelivered.add(acks, fences)
                 }
-                (Some(ApplyOutcome::InSync), Some(acks)) if is_behind => {
+                // A counter without a slot belongs to the repair itself.
+                (Some(outcome), Some(acks))
+                    if acks.slot().is_some()
+                        && (outcome == ApplyOutcome::Gap
+                            || outcome == ApplyOutcome::InSync && is_behind) =>
+                {
                     self.undelivered.add(acks, fences)
                 }
                 (Some(outcome), Some(acks)) => acks.record_answer(outcome),
