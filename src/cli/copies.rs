@@ -40,7 +40,11 @@ pub(super) struct WriteSafety {
 
 impl RingMembers {
     pub(super) async fn fetch(admin_client: &AdminClient) -> Result<Self, Failure> {
-        let ring = admin_client.get("/v1/ring").await?;
+        let mut ring: Value = admin_client.get("/v1/ring").await?;
+        if let Some(nodes) = ring.get_mut("nodes").and_then(Value::as_array_mut) {
+            // A node of weight 0 has no copy to lose.
+            nodes.retain(|node| node["weight"] != 0);
+        }
         Ok(Self { members: admin_client.get("/v1/members").await?, ring, writes: None })
     }
 

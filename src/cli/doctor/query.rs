@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chickadee_base::types::{ClusterFacts, MemberState, WallMillis};
 use chickadee_node::admin::stats::samples;
-use chickadee_node::admin::status::{Facts, Member, Status};
+use chickadee_node::admin::status::{Facts, Member, Ring, Status};
 use chickadee_system::config::Config;
 use chickadee_system::metrics::rendered::SETTING_DIFFERS;
 use chickadee_system::runtime::clock::within;
@@ -74,6 +74,9 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
     };
     let status = admin_client.get("/v1/status").await?;
     let metrics = admin_client.text("/metrics").await?;
+    let mut ring: Ring = admin_client.get("/v1/ring").await?;
+    // The checks of the ring concern the copies.
+    ring.nodes.retain(|node| node.weight > 0);
     Ok(NodeFacts {
         endpoint: admin_client.to_string(),
         is_here: is_here(admin_client),
@@ -81,7 +84,7 @@ async fn facts(admin_client: &AdminClient) -> Result<NodeFacts, Failure> {
         status,
         reasons: admin_client.reasons().await?,
         peers: admin_client.get("/v1/peers").await?,
-        ring: admin_client.get("/v1/ring").await?,
+        ring,
         cluster: cluster_facts(&admin_client.get("/v1/cluster").await?),
         largest,
         stats: stats(&metrics),

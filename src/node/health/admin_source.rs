@@ -278,20 +278,20 @@ impl AdminSource for NodeSource {
                 }
             }
         }
-        let nodes = view
-            .placement
-            .members()
-            .iter()
-            .map(|member| {
+        let in_placement = view.placement.members().iter().map(|it| (it.node, it.weight));
+        let placed = view.table.members.iter().filter(|it| view.table.formed && it.is_placed());
+        let voting = placed.map(|member| (member.identity.node, member.identity.weight));
+        let nodes = in_placement
+            .chain(voting.filter(|(_, weight)| weight.get() == 0))
+            .map(|(node, weight)| {
                 let (preferred, replica) =
-                    slot_counts_by_node.get(&member.node).copied().unwrap_or_default();
-                let known = view.table.get(member.node);
-                let zone = known.and_then(|known| known.meta.as_ref()?.zone.clone());
+                    slot_counts_by_node.get(&node).copied().unwrap_or_default();
+                let zone = view.table.get(node).and_then(|known| known.meta.as_ref()?.zone.clone());
                 RingNode {
-                    id: member.node.to_string(),
-                    name: self.name(member.node),
+                    id: node.to_string(),
+                    name: self.name(node),
                     zone: zone.map(|zone| zone.to_string()),
-                    weight: member.weight.get(),
+                    weight: weight.get(),
                     slots_preferred: preferred,
                     slots_replica: replica,
                 }
