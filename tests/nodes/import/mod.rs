@@ -7,6 +7,7 @@ mod faults;
 mod forms;
 mod load;
 mod manual;
+mod provisional;
 pub(crate) mod real_server;
 mod snapshots;
 pub(crate) mod workload;
