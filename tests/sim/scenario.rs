@@ -79,9 +79,14 @@ pub(crate) fn holds(scenario: fn(u64), seed: u64, broken: Option<Rule>) -> bool 
     thread.expect("a thread starts").join().is_ok()
 }
 
+/// Returns one in [`EVERY`] of the selected seeds.
+pub(crate) fn some_seeds() -> Vec<u64> {
+    seeds().into_iter().step_by(EVERY).collect()
+}
+
 pub(crate) fn check(scenario: fn(u64)) {
     log::start();
-    let failed: Vec<u64> =
-        seeds().into_iter().step_by(EVERY).filter(|seed| !holds(scenario, *seed, None)).collect();
+    let mut failed = some_seeds();
+    failed.retain(|seed| !holds(scenario, *seed, None));
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }

@@ -85,8 +85,14 @@ impl Hosts {
         self.0[host].node.as_ref().is_some_and(|node| node.is_quorum(reaches))
     }
 
-    /// Returns whether `status --wait replicated` would return, with no absent node on the ring.
-    pub(super) fn is_replicated(&self) -> bool {
+    pub(super) fn have_all_primaries(&self) -> bool {
+        let counts = self.nodes().map(|(_, node)| node.status.ring.slots_primary);
+        counts.sum::<u32>() == u32::from(SLOTS)
+    }
+
+    /// Returns whether all nodes are ready, no absent one is on the ring, and each slot has as many
+    /// of its `copies` as the ring can hold.
+    pub(super) fn is_replicated(&self, copies: u8) -> bool {
         let count = self.with(Host::is_on).len();
         let statuses: Vec<_> = self.nodes().map(|(_, node)| &node.status).collect();
         let is_done = |status: &&Rc<Status>| {
@@ -95,9 +101,9 @@ impl Hosts {
                 && status.phase == Phase::Active
                 && ring.placement_id == statuses[0].ring.placement_id
                 && ring.nodes as usize <= count
-                && ring.slots_out_of_sync + ring.slots_under_replicated == 0
+                && ring.slots_out_of_sync == 0
+                && (ring.slots_under_replicated == 0 || ring.nodes < u32::from(copies))
         };
-        let primaries: u32 = statuses.iter().map(|status| status.ring.slots_primary).sum();
-        statuses.len() == count && primaries == u32::from(SLOTS) && statuses.iter().all(is_done)
+        statuses.len() == count && self.have_all_primaries() && statuses.iter().all(is_done)
     }
 }

@@ -1,7 +1,7 @@
 //! The ordinary cases, each with the result that the roster promises. `story` explains the steps.
 
 use super::check_seeds;
-use crate::seeds_or;
+use crate::scenario::some_seeds;
 
 /// Defines a test for each case, which plays all its stories.
 macro_rules! cases {
@@ -9,7 +9,7 @@ macro_rules! cases {
         $(#[$doc])*
         #[test]
         fn $name() {
-            $(check_seeds(&seeds_or(1), |_| $story.to_owned());)+
+            $(check_seeds(&some_seeds(), |_| $story.to_owned());)+
         }
     )+};
 }

@@ -82,7 +82,9 @@ pub(super) fn run(story: &str, seed: u64, is_traced: bool) {
 impl Runner {
     fn begin(&mut self) {
         (0..self.settings.nodes).for_each(|host| self.boot(host));
-        self.require(PROMPTLY * 2, "a new cluster serves", |it| it.hosts.is_replicated());
+        self.require(PROMPTLY * 2, "a new cluster serves", |it| {
+            it.hosts.is_replicated(it.settings.copies)
+        });
         let first = self.hosts.0[0].node.as_ref().expect("it runs");
         assert_eq!(first.voters.first(), Some(&first.id), "the first seed is the senior voter");
         if self.settings.has_slow_syncs {
@@ -292,10 +294,10 @@ impl Runner {
             }
             Expectation::Lacks => {
                 self.pause(NOTICE);
-                for round in [self.read(host), self.write(host)] {
-                    let count = round.iter().filter(|it| it.has_succeeded()).count();
-                    assert!((1..round.len()).contains(&count), "n{host} executes {count} commands");
-                }
+                let writes = self.write(host);
+                let count = writes.iter().filter(|it| it.has_succeeded()).count();
+                assert!((1..writes.len()).contains(&count), "n{host} acknowledges {count} writes");
+                assert!(!self.hosts.have_all_primaries(), "the slots were taken over");
             }
             Expectation::Finds(share) => {
                 let values = self.await_values(host, self.longest_wait());
@@ -401,7 +403,9 @@ impl Runner {
         };
         let mut deadline = self.stage.elapsed() + self.longest_wait();
         let mut has_formed = false;
-        while !self.lasts(NOTICE, |it| it.hosts.is_replicated() || it.has_two_clusters()) {
+        while !self
+            .lasts(NOTICE, |it| it.hosts.is_replicated(it.settings.copies) || it.has_two_clusters())
+        {
             if !has_formed && self.lasts(PROMPTLY, lacks_quorum) {
                 let newest = self.hosts.nodes().max_by_key(|(_, node)| node.roster);
                 let (host, _) = newest.expect("a node runs");

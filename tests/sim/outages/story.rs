@@ -179,7 +179,7 @@ pub(super) enum Expectation {
     Resumes,
     /// `refuses 0`: it executes no read and no write.
     Refuses,
-    /// `lacks 0`: it executes only a part of a `read`, and of a `write`.
+    /// `lacks 0`: some slots have no primary, so it acknowledges only a part of a `write`.
     Lacks,
     /// `finds 0 all`: once the waits have passed, these keys have their last values.
     Finds(Share),
