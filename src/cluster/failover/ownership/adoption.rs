@@ -74,7 +74,7 @@ impl Ownership {
         let store = &self.context.store;
         let is_struck = |slot: Slot| !held.contains(slot) && !Rule::StruckIsOld.is_broken();
         if roles.own_report().primary.iter().any(is_struck) {
-            if !continues {
+            if !continues && roles.has_held_keys() {
                 roles.count_stale(roles.own_report().primary.len());
             }
             roles.fence_off(FenceReason::Suspected);
