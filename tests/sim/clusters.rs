@@ -87,8 +87,6 @@ fn two_clusters_of_several_nodes_with_keys_stay_apart_and_say_so() {
         stage.cut_off(&[0, 3]);
         stage.restart(0);
         stage.restart(3);
-        stage.run_for(BOOT_GAP);
-        stage.form(0);
         stage.await_roles(&[0, 3]);
         stage.expect(0, "SET restored{#} other", "OK");
         stage.heal();

@@ -121,7 +121,10 @@ fn slots_without_a_copy_do_not_wait_for_room() {
     run(|seed| {
         let mut cluster = FilledCluster::start(seed, 5, 80, chart);
         (3..5).for_each(|node| cluster.stage.crash(node));
-        cluster.expect_no_wait(&[0, 1, 2]);
+        let stage = &mut cluster.stage;
+        stage.run_within(RESTART_WAIT / 2, "all slots are served", |it| it.serves_all(&[0, 1, 2]));
+        stage.run_for(Duration::from_secs(2));
+        stage.expect(0, "SET key# new", "OK");
     });
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chickadee_base::types::Db;
+use chickadee_base::ring::slot_of;
 use chickadee_cluster::fault_injection::Rule;
 
 use super::scenario::{KEYS, check, defaults, holds, short_grace};
@@ -109,35 +109,52 @@ fn a_majority_drops_a_dead_member_a_day_later_without_a_further_change() {
     });
 }
 
-/// With three copies, the replica that takes over may lack a write that the other one has
-/// acknowledged.
-fn failover_to_a_lagging_replica(seed: u64) {
-    let mut stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
-    let primary = stage.node(0);
-    let slots = primary.primary_slots();
-    let slot_of = |key: &String| primary.store().place(Db::default(), key.as_bytes()).slot();
-    let keys = (0..KEYS).map(|key| format!("key{key}")).filter(|key| slots.contains(slot_of(key)));
-    let increments: Vec<String> = keys.map(|key| format!("INCR {key}")).collect();
+/// Starts three nodes with three copies, and cuts the link between n0 and n1. Returns an `INCR` for
+/// each key of which n0 is the primary.
+fn with_lagging_replica(seed: u64) -> (Stage, Vec<String>) {
+    let stage = Stage::start(seed, 3, |config| config.cluster.replicas = 3);
+    let slots = stage.node(0).primary_slots();
+    let keys = (0..KEYS).map(|key| format!("key{key}"));
+    let keys = keys.filter(|key| slots.contains(slot_of(key.as_bytes())));
+    let commands = keys.map(|key| format!("INCR {key}")).collect();
     stage.cut_link(0, 1);
-    assert!(stage.run(0, increments.clone()).iter().all(|reply| reply == "1"));
+    (stage, commands)
+}
+
+#[test]
+fn a_replica_behind_a_broken_link_takes_over_with_every_acknowledged_write() {
+    check(|seed| {
+        let (mut stage, increments) = with_lagging_replica(seed);
+        assert!(stage.run(0, increments.clone()).iter().all(|reply| reply == "1"));
+        stage.crash(0);
+        let replies = stage.run(1, increments);
+        // A replica that has to catch up cannot tell whether a write in flight has run.
+        assert!(
+            replies.iter().all(|it| it == "2" || it.contains("outcome unknown")),
+            "{replies:?}"
+        );
+        assert!(replies.iter().any(|it| it == "2"), "{replies:?}");
+    });
+}
+
+/// The primary crashes while its writes have reached only n2, where a client could read them.
+fn failover_with_writes_in_flight(seed: u64) {
+    let (mut stage, increments) = with_lagging_replica(seed);
+    stage.send(0, &increments);
+    stage.run_for(Duration::from_millis(40));
     stage.crash(0);
-    let replies = stage.run(1, increments);
-    // A replica that has to catch up cannot tell whether a write in flight has run.
-    assert!(replies.iter().all(|it| it == "2" || it.contains("outcome unknown")), "{replies:?}");
-    assert!(replies.iter().any(|it| it == "2"), "{replies:?}");
+    stage.run_until("the others take over", |stage| stage.serves_all(&[1, 2]));
+    let values = stage.run(1, increments.iter().map(|it| it.replace("INCR", "GET")).collect());
+    assert!(values.iter().all(|value| value == "1"), "{values:?}");
 }
 
 #[test]
 fn a_new_primary_has_the_writes_that_only_another_replica_got() {
-    check(failover_to_a_lagging_replica);
+    check(failover_with_writes_in_flight);
 }
 
 #[test]
 #[ignore = "slow: the release gate runs it"]
 fn a_broken_rule_is_found() {
-    assert!(!(0..4).all(|seed| holds(
-        failover_to_a_lagging_replica,
-        seed,
-        Some(Rule::HighestTerm)
-    )));
+    assert!(!holds(failover_with_writes_in_flight, 0, Some(Rule::HighestTerm)));
 }

@@ -106,7 +106,7 @@ fn a_return_to_periodic_snapshots_is_reported() {
 }
 
 #[test]
-fn a_return_to_the_snapshot_of_a_stop_is_reported_if_the_other_copy_went_on() {
+fn the_snapshot_of_a_stop_stays_out_if_the_other_copy_went_on() {
     check(|seed| {
         for crashes in [true, false] {
             let mut stage = Stage::start(seed, 2, defaults);
@@ -120,8 +120,8 @@ fn a_return_to_the_snapshot_of_a_stop_is_reported_if_the_other_copy_went_on() {
             }
             (0..2).for_each(|node| stage.restart(node));
             stage.settle();
-            stage.expect(0, "GET key#", if crashes { "old" } else { "new" });
-            stage.expect_verdict(if crashes { "went back to a snapshot" } else { "All well" });
+            stage.expect(0, "GET key#", if crashes { "nil" } else { "new" });
+            stage.expect_verdict(if crashes { "keys were lost" } else { "All well" });
         }
     });
 }

@@ -32,7 +32,7 @@ fn story_of(rule: Rule) -> Option<&'static str> {
         Rule::SetAside => {
             "nodes=3 ring_grace=30; stop 1; exit; write 0; crash 2; boot 12; keeps 1; end"
         }
-        Rule::LoserSetsAside => "nodes=3; cut 2; refuses 2; form 2; serves 2; heal; keeps 0; end",
+        Rule::LoserSetsAside => "nodes=2; cut 1; serves 0; form 1; serves 1; heal; keeps 0; end",
         _ => panic!("{rule:?} has no story"),
     })
 }

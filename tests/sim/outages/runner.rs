@@ -172,9 +172,7 @@ impl Runner {
                 self.note(Event::Leaving(host));
             }
             HostAction::Stay => self.stage.begin_cancellation(host),
-            HostAction::Form => {
-                let _may_be_refused = self.form(host);
-            }
+            HostAction::Form => self.form(host),
             HostAction::Save => {
                 self.note(Event::Saved);
                 let reply = self.stage.send(host, &["SAVE".to_owned()]);
@@ -261,12 +259,10 @@ impl Runner {
         (0..HOSTS_MAX).for_each(|host| self.stage.set_skew(host, self.skew_millis));
     }
 
-    fn form(&mut self, host: usize) -> Result<(), String> {
-        let result = self.operate(host, Verb::Form);
-        if result != Err(FormRefusal::NothingAwaited.to_string()) {
+    fn form(&mut self, host: usize) {
+        if self.operate(host, Verb::Form) != Err(FormRefusal::NothingAwaited.to_string()) {
             self.note(Event::Formed);
         }
-        result
     }
 
     fn operate(&mut self, host: usize, verb: Verb) -> Result<(), String> {
@@ -365,7 +361,7 @@ impl Runner {
 
     fn end_episode(&mut self, ending: Ending) {
         self.end_faults();
-        let needed_form = self.recover();
+        self.recover();
         self.load = Load::Off;
         if self.has_two_clusters() {
             return;
@@ -377,7 +373,7 @@ impl Runner {
             assert_eq!(values, theirs, "rule 5: n{} and n{host} differ", hosts[0]);
         }
         self.run_until(PROMPTLY, |runner| !runner.oracle.awaits_report(ending));
-        self.oracle.judge(ending, &self.replica_sets(hosts[0]), needed_form);
+        self.oracle.judge(ending, &self.replica_sets(hosts[0]));
         let keys = (0..KEYS).filter(|key| self.oracle.needs_rewrite(*key, values[*key]));
         self.begin_episode(hosts[0], keys.collect());
     }
@@ -395,8 +391,8 @@ impl Runner {
         }
     }
 
-    /// Waits until the cluster is replicated. Returns whether that has needed `form`.
-    fn recover(&mut self) -> bool {
+    /// Waits until the cluster is replicated, and runs `form` if it has no quorum.
+    fn recover(&mut self) {
         let lacks_quorum = |runner: &Self| {
             let forms = |node: &NodeStatus| runner.settings.serves_minority && node.roster > 0;
             !runner.hosts.nodes().any(|(host, it)| runner.hosts.has_quorum(host) || forms(it))
@@ -410,14 +406,14 @@ impl Runner {
                 let newest = self.hosts.nodes().max_by_key(|(_, node)| node.roster);
                 let (host, _) = newest.expect("a node runs");
                 self.await_verdict(host, "chickadee form");
-                self.form(host).expect("rule 5: `form` succeeds");
+                self.operate(host, Verb::Form).expect("rule 5: `form` succeeds");
+                self.note(Event::FormNeeded);
                 has_formed = true;
                 deadline = self.stage.elapsed() + self.longest_wait();
             }
             assert!(self.stage.elapsed() < deadline, "rule 5: no end{}", self.describe_nodes());
             self.pause(INTERVAL);
         }
-        has_formed
     }
 
     /// Returns whether a second cluster stays apart from the first, which only an operator can end.

@@ -57,7 +57,7 @@ impl Limits {
     pub(super) fn note(&mut self, event: Event) {
         let breach = match event {
             Event::Saved => return self.keeps_snapshots = true,
-            Event::Formed => Some(Breach::NewHistory),
+            Event::Formed | Event::FormNeeded => Some(Breach::NewHistory),
             Event::Booted(host) => self.missed.remove(&host),
             Event::Wiped(host) => {
                 self.missed.remove(&host);

@@ -47,6 +47,8 @@ pub(super) enum Event {
     Saved,
     /// `form` or `forget` has given up nodes, or may have.
     Formed,
+    /// The episode cannot end without `form`.
+    FormNeeded,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,6 +80,7 @@ struct Episode {
     old: BTreeMap<usize, String>,
     missing: BTreeMap<usize, String>,
     report: Option<String>,
+    has_needed_form: bool,
 }
 
 pub(super) struct Oracle {
@@ -114,6 +117,7 @@ impl Oracle {
             Event::Booted(host) => episode.has_ring_changed |= !episode.severity.began_with(host),
             Event::Leaving(_) => episode.has_ring_changed = true,
             Event::Separated(_) => episode.cuts.push(now),
+            Event::FormNeeded => episode.has_needed_form = true,
             _ => {}
         }
         episode.severity.note(event, now);
@@ -180,7 +184,7 @@ impl Oracle {
     }
 
     /// Ends the episode, with these replica sets. Panics if it has broken one of the rules 1 to 4.
-    pub(super) fn judge(&self, ending: Ending, replicas: &[Vec<usize>], needed_form: bool) {
+    pub(super) fn judge(&self, ending: Ending, replicas: &[Vec<usize>]) {
         let episode = &self.episode;
         let loss = episode.old.values().chain(episode.missing.values()).next();
         let is_exempt = self.limits.is_exempt();
@@ -190,7 +194,7 @@ impl Oracle {
         if ending == Ending::Whole || episode.severity.is_mild(self.settings) {
             assert!(loss.is_none(), "rule 2: a mild episode has lost keys; {loss:?}");
             assert!(episode.report.is_none(), "rule 2: a mild episode says {:?}", episode.report);
-            assert!(!needed_form, "rule 2: a mild episode has needed `form`");
+            assert!(!episode.has_needed_form, "rule 2: a mild episode has needed `form`");
         }
         let may_move = episode.has_ring_changed || self.limits.may_have_split();
         for (key, read) in episode.missing.iter().filter(|_| !may_move) {

@@ -64,7 +64,7 @@ impl Severity {
                 self.separated_for = now.saturating_sub(self.separated_at.unwrap_or(now))
             }
             Event::DiskFault | Event::Formed => self.has_other_faults = true,
-            Event::Saved => {}
+            Event::Saved | Event::FormNeeded => {}
         }
     }
 
