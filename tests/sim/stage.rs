@@ -22,7 +22,7 @@ use chickadee_system::runtime::clock::SimulatedClock;
 use chickadee_system::runtime::net::Net;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{Sender, channel};
 use turmoil::Sim;
 
 use super::client::{Client, request};
@@ -32,6 +32,8 @@ use super::world::{CLIENT_PORT, EPOCH, PEER_PORT, TICK, default_config, name, un
 
 /// The longest wait for a condition.
 const TIMEOUT: Duration = Duration::from_mins(1);
+/// The most tasks that the clients can be given between two steps of the simulator.
+const JOBS_MAX: usize = 1_024;
 
 /// A node's cluster layer, and its status of the last second.
 pub(crate) type RunningNode = (Arc<ClusterState>, Rc<Status>);
@@ -150,7 +152,7 @@ pub(crate) struct Stage {
     /// The links that [`Self::set_links`] has changed.
     links: BTreeMap<(usize, usize), Link>,
     /// The work of the clients. They share a host, because each host costs time in every step.
-    jobs: UnboundedSender<LocalBoxFuture<'static, ()>>,
+    jobs: Sender<LocalBoxFuture<'static, ()>>,
 }
 
 impl Stage {
@@ -177,7 +179,7 @@ impl Stage {
             .udp_capacity(4096)
             .tcp_capacity(4096)
             .build();
-        let (jobs, mut queue) = unbounded_channel();
+        let (jobs, mut queue) = channel(JOBS_MAX);
         sim.client("clients", async move {
             while let Some(job) = queue.recv().await {
                 tokio::task::spawn_local(job);
@@ -510,7 +512,7 @@ impl Stage {
 
     /// Runs a task on the host of the clients, which no cut affects.
     pub(crate) fn spawn(&self, job: impl Future<Output = ()> + 'static) {
-        assert!(self.jobs.send(job.boxed_local()).is_ok(), "the host of the clients runs");
+        assert!(self.jobs.try_send(job.boxed_local()).is_ok(), "the host of the clients takes it");
     }
 
     /// Runs commands at a node concurrently, and returns their replies as text. Commands that are

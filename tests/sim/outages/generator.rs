@@ -1,8 +1,8 @@
 //! Draws the story of a seed.
 //!
 //! An episode is a random sequence of faults, each of which can begin in any phase of the recovery
-//! from the last. It uses only some kinds of faults, but those often (*swarm testing*), so that rare
-//! events meet. An episode with one kind is often mild.
+//! from the last. It uses only some kinds of faults, but those often (*swarm testing*), so that
+//! rare events meet. An episode with one kind is often mild.
 //!
 //! Any change to the draws gives the seeds other stories.
 
@@ -245,7 +245,7 @@ impl Generator {
         for (index, host) in hosts.into_iter().enumerate() {
             match index {
                 0 => {}
-                // Nodes that start at the same instant have their timers in phase, which hides races.
+                // Nodes that start at one instant have their timers in phase, which hides races.
                 _ if are_together => self.pause(10..700),
                 _ => self.gap(),
             }

@@ -1,4 +1,4 @@
-//! The state of the hosts: what the steps have done to them, and what their nodes say of themselves.
+//! The state of the hosts: the effects of the steps, and the statuses of the nodes.
 
 use std::rc::Rc;
 use std::time::Duration;

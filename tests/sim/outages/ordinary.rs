@@ -49,8 +49,10 @@ cases! {
         "nodes=3 ring_grace=30; stop 1; exit; crash 2; refuses 0; boot 1; serves 0; end whole",
     ]
     a_crash_loses_nothing_after_a_stopped_node_was_taken_off_the_ring: [
-        "nodes=3; stop 1; exit; write 0; end whole; crash 2; refuses 0; boot 1; serves 0; end whole",
-        "nodes=3; stop 0; exit; write 1; end whole; crash 1; refuses 2; boot 1; serves 2; end whole",
+        "nodes=3; stop 1; exit; write 0; end whole; \
+         crash 2; refuses 0; boot 1; serves 0; end whole",
+        "nodes=3; stop 0; exit; write 1; end whole; \
+         crash 1; refuses 2; boot 1; serves 2; end whole",
     ]
     a_stop_and_a_crash_of_four_are_refused_unless_the_senior_runs: [
         "nodes=4 copies=3 ring_grace=30; stop 1; exit; crash 2; serves 0; boot 12; end whole",

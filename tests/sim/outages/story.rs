@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A digit is a host, and n0 is the senior voter at the start. Pauses are in milliseconds, and
-//! settings in seconds. A step skips the hosts to which it does not apply, such as one that has left.
+//! settings in seconds. A step skips a host to which it does not apply.
 
 use std::fmt::Debug;
 use std::str::FromStr;

@@ -3,15 +3,16 @@
 //! Each `end` closes an *episode*. A report or an exemption covers only its own.
 //!
 //! 1. **Never old.** A read returns the last acknowledged value, a later one of unknown outcome, or
-//!    nothing. The `limits` of the promise are exempt, and so are the reads in the first two seconds
-//!    of a cut.
+//!    nothing. The `limits` of the promise are exempt, and so are the reads in the first two
+//!    seconds of a cut.
 //! 2. **Mild episodes lose nothing**, report no loss, and need no `form`. `severity` defines them.
-//! 3. **Losses are bounded.** If the ring stays, a slot keeps its keys while one of its replicas has
-//!    run in a quorum throughout.
+//! 3. **Losses are bounded.** If the ring stays, a slot keeps its keys while one of its replicas
+//!    has run in a quorum throughout.
 //! 4. **No silent loss.** If a key is missing or old, a loss was reported, unless the cluster is a
 //!    new one.
-//! 5. **It ends.** With a quorum, the cluster serves within the wait. Otherwise it names `form`, and
-//!    serves after it. All nodes then return the same values. The runner checks this while it waits.
+//! 5. **It ends.** With a quorum, the cluster serves within the wait. Otherwise it names `form`,
+//!    and serves after it. All nodes then return the same values. The runner checks this while it
+//!    waits.
 //!
 //! Otherwise waiting, or starting empty with a report, is always legal.
 
