@@ -22,18 +22,22 @@ use chickadee_peer::wire::envelope::{decode_reply, put_part};
 use chickadee_peer::wire::message::{Request, Response, SlotOperation};
 use chickadee_peer::wire::operation::{NO_CONTEXT, OperationContext};
 use chickadee_peer::wire::raw::{Args, Raw};
-use chickadee_peer::wire::split::Severity;
+use chickadee_peer::wire::roster::{
+    Amendment, Ballot, Origin, Rank, Reset, Roster, RosterId, RosterRequest,
+};
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::SlotCopy;
 use tokio::sync::mpsc;
 
 use crate::execution::program::base::{blocks_of, copy_cell};
+use crate::failover::roles::roster_store::{SnapshotId, SnapshotMark, StoredRoster};
+use crate::failover::roster::agreement::Votes;
 use crate::peers::link::ToDrive;
 use crate::peers::serve::PeerService;
 use crate::routing::call::hazard::hash_of;
 use crate::routing::call::operation::Operation;
 use crate::state::{ClusterHandle, ClusterState};
-use crate::tests::{FixedMembers, handle_beside, node, table_of};
+use crate::tests::{FixedMembers, handle_beside, node, table_of, voter};
 
 const PRIMARY: NodeId = NodeId(0);
 const REPLICA: NodeId = NodeId(1);
@@ -527,19 +531,12 @@ async fn the_numbers_of_level_four_stay() {
         StatId::SLOW_PEER,
         StatId::SLOW_PEER_MILLIS,
         StatId::QUARANTINED_COMMANDS,
-        StatId::SNAPSHOT_BEHIND,
         StatId::ROLLED_BACK_SLOTS,
         StatId::RECENT_ROLLED_BACK_SLOTS,
         StatId::ROLLED_BACK_AT,
-        StatId::SNAPSHOT_OUTLIVED,
-        StatId::RECOVERED_SLOTS,
-        StatId::DROPPED_WRITES,
         StatId::STARTED_AT,
         StatId::RECENT_LOST_SLOTS,
         StatId::SLOTS_LOST_AT,
-        StatId::RECENT_DROPPED_WRITES,
-        StatId::WRITES_DROPPED_AT,
-        StatId::HAS_SNAPSHOT,
         StatId::FOREIGN_CLUSTER,
         StatId::CLIENT_CERTIFICATE_EXPIRED,
         StatId::PEER_CERTIFICATE_EXPIRED,
@@ -547,10 +544,6 @@ async fn the_numbers_of_level_four_stay() {
         StatId::LOG_BLOCKED,
     ];
     golden.check_postcard("figures", &stats);
-    golden.check_enum(
-        "Severity",
-        &[Severity::Bypassed, Severity::Outvoted, Severity::Removed, Severity::Forgotten],
-    );
     let state = only_node();
     let facts = ClusterFacts { revision: 300, origin: 301, ..state.view().table.facts.clone() };
     golden.check_postcard("cluster-id", &ClusterId::derive(&facts));
@@ -562,5 +555,46 @@ async fn the_numbers_of_level_four_stay() {
         let spec = parse::resolve(&args).unwrap();
         golden.check(&format!("fingerprint.{}", spec.name), &hash_of(spec, &args).to_be_bytes());
     }
+    golden.finish();
+}
+
+/// The tests of the node's `roster_file` pin the file around it.
+#[test]
+fn the_stored_roster_keeps_its_bytes() {
+    let mut golden = Golden::open("stored_roster");
+    let slots = |first: u16| (first..first + 3).filter_map(Slot::new).collect::<SlotSet>();
+    let id = RosterId { history: u64::MAX - 1, number: 301 };
+    let origin = Origin {
+        ancestors: vec![RosterId { history: 302, number: 303 }],
+        founders: [NodeId(304)].into(),
+        operator_forms: 305,
+    };
+    let source = Rank { number: 306, clock: 307 };
+    let node = NodeId(308);
+    let mut votes = Votes::new(Arc::new(Roster {
+        id,
+        origin,
+        voters: vec![voter(NodeId(309))],
+        holders: [(node, slots(310))].into(),
+        resets: vec![Reset { number: 311, source, slots: slots(320) }],
+        salvage: slots(330),
+        unstarted: slots(340),
+    }));
+    let change = vec![
+        Amendment::Admit(voter(node)),
+        Amendment::Remove([node].into()),
+        Amendment::Demote(node),
+        Amendment::List { node, slots: slots(350) },
+        Amendment::Strike { nodes: [node].into(), slots: slots(360) },
+        Amendment::Reset { node, source, slots: slots(370) },
+        Amendment::Salvage(slots(380)),
+    ];
+    let ballot = |round| Ballot { round, node };
+    votes.handle(node, RosterRequest::Accept { base: id, ballot: ballot(312), change });
+    votes.handle(node, RosterRequest::Prepare { base: id, ballot: ballot(313) });
+    let file = SnapshotId { taken_at: WallMillis(314), clock: 315 };
+    let mark = SnapshotMark { file, copies: vec![(source, slots(390))], sealed: slots(400) };
+    golden.check_postcard("full", &StoredRoster { votes, snapshot: Some(mark) });
+    golden.check_postcard("empty", &StoredRoster::default());
     golden.finish();
 }

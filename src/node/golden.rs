@@ -8,12 +8,11 @@ use std::time::Duration;
 use chickadee_base::golden::Golden;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{
-    ClusterFacts, ClusterId, ClusterName, Generation, Identity, NodeId, Phase, Slot, SlotSet,
-    StatId, Trailer, WallMillis, Weight,
+    ClusterFacts, ClusterId, ClusterName, Generation, Identity, NodeId, Phase, StatId, Trailer,
+    WallMillis, Weight,
 };
 use chickadee_peer::wire::keys::{KeyBytes, KeyRingRecord};
 use chickadee_peer::wire::member::Stake;
-use chickadee_peer::wire::split::{QuorumReport, Resumption, VoterReport};
 use chickadee_system::config::Config;
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::tasks::Executor;
@@ -21,7 +20,7 @@ use chickadee_system::tls::{FileSeal, Secret};
 
 use crate::lifecycle::start;
 use crate::persist::node_file::History;
-use crate::persist::stored_ring::{SnapshotHistory, StoredOlderSlots, StoredRing, placeholder};
+use crate::persist::stored_ring::{StoredRing, placeholder};
 use crate::persist::writers::key_file::KeyFile;
 use crate::persist::{
     Files, MemoryStorage, NodeFile, Owner, Seed, SnapshotHead, SnapshotReader, SnapshotWriter,
@@ -29,7 +28,6 @@ use crate::persist::{
 };
 
 const NODE: NodeId = NodeId(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
-const RESUMPTION: Resumption = Resumption { at: 319, complete_until: 320, is_provisional: true };
 
 fn cluster() -> ClusterName {
     "flock".parse().unwrap()
@@ -100,7 +98,7 @@ fn the_node_file_and_the_numbers_of_level_five_stay() {
     pinned.write("node", &golden.stored("node-file")).unwrap();
     let (file, owner) = NodeFile::read_with_owner(&pinned).unwrap().unwrap();
     let history = owner.as_ref().unwrap().history.0.as_ref().unwrap();
-    assert_eq!((file.level, history.voters_revision), (5, 312));
+    assert_eq!((file.level, history.reserved), (5, 312));
     let written = MemoryStorage::default();
     file.write_with_owner(&written, owner.as_ref()).unwrap();
     assert_eq!(written.read("node").unwrap(), pinned.read("node").unwrap());
@@ -127,14 +125,8 @@ fn stored_ring() -> StoredRing {
         weight: Weight::DEFAULT,
         zone: 316,
     };
-    StoredRing {
-        members: vec![placeholder(&identity, None, true)],
-        has_paused_member: true,
-        has_held_keys: false,
-        stopped_earlier: Some([NodeId(317)].into()),
-        late_members: [(NodeId(318), RESUMPTION)].into(),
-        ..StoredRing::default()
-    }
+    let members = vec![placeholder(&identity, None, true)];
+    StoredRing { members, reserved: true, has_held_keys: false }
 }
 
 /// The tests of `wire::golden` pin the requests and responses of that level.
@@ -150,11 +142,16 @@ fn the_node_file_the_trailers_and_the_numbers_of_level_six_stay() {
         level: 6,
     };
     let ring = Trailer(Some(stored_ring()));
-    let history = Trailer(Some(History { voters_revision: 312, ring, ..History::default() }));
+    let history = Trailer(Some(History { reserved: 312, ring, ..History::default() }));
     let owner = Owner { name: "ada".parse().unwrap(), cluster: Some(ClusterId(311)), history };
+    let pinned = MemoryStorage::default();
+    pinned.write("node", &golden.stored("node-file")).unwrap();
+    let stored = NodeFile::read_with_owner(&pinned).unwrap();
+    assert_eq!(stored, Some((file.clone(), Some(owner.clone()))));
+    let file = NodeFile { level: 8, ..file };
     let written = MemoryStorage::default();
     file.write_with_owner(&written, Some(&owner)).unwrap();
-    let pinned = check_file(&mut golden, "node-file", "node", &written);
+    let pinned = check_file(&mut golden, "node-file-of-level-eight", "node", &written);
     assert_eq!(NodeFile::read_with_owner(&pinned).unwrap(), Some((file, Some(owner))));
 
     // Each field is set in one sample.
@@ -165,17 +162,10 @@ fn the_node_file_the_trailers_and_the_numbers_of_level_six_stay() {
         is_answer: field == 3,
     });
     golden.check_postcard("stakes", &stakes);
-    let report = QuorumReport {
-        voters: VoterReport::default(),
-        late_members: [(NodeId(318), RESUMPTION)].into(),
-    };
-    golden.check_postcard("late-members", &report);
 
     let stats = [
         StatId::PROGRESS_STEPS,
-        StatId::SNAPSHOT_CURRENT,
         StatId::RESTART_WAIT_MILLIS,
-        StatId::NEWEST_WRITE,
         StatId::HAS_HELD_KEYS,
         StatId::UNUSED_SNAPSHOTS,
         StatId::SECRETS,
@@ -191,29 +181,19 @@ fn the_node_file_the_trailers_and_the_numbers_of_level_six_stay() {
     golden.finish();
 }
 
+/// The ring is the last trailer of the node file, so the further fields of that level are skipped.
 #[test]
-fn the_stored_ring_of_level_seven_stays() {
+fn the_stored_ring_of_level_seven_is_read() {
     let mut golden = Golden::open("level_seven");
-    let slots = |number| SlotSet::from_iter(Slot::new(number));
-    let snapshot = SnapshotHistory {
-        outlived_by: [NodeId(325)].into(),
-        resumed_at: 326,
-        newest_stamp: 327,
-        isolated_since: Some(328),
-        last_primary: Some(slots(329)),
-        unchanged_since: Some(330),
-        older: Some(StoredOlderSlots { snapshot_clock: 331, clock: 332, slots: slots(333) }),
-    };
-    let ring = StoredRing {
-        absence: Trailer(Some(Some(319..320))),
-        activated_at: Trailer(Some(321)),
-        last_loss: Trailer(Some(322)),
-        left_out: Trailer(Some([(NodeId(323), 324)].into())),
-        snapshot: Trailer(Some(snapshot)),
-        handed_over_since: Trailer(Some(334)),
-        ..stored_ring()
-    };
-    golden.check_postcard("stored-ring", &ring);
+    let ring: StoredRing = postcard::from_bytes(&golden.stored("stored-ring")).unwrap();
+    assert_eq!(ring, stored_ring());
+    golden.finish();
+}
+
+#[test]
+fn the_numbers_of_level_eight_stay() {
+    let mut golden = Golden::open("level_eight");
+    golden.check_postcard("figures", &[StatId::ROSTER_FILE_FAILING, StatId::UNUSED_WRITES]);
     golden.finish();
 }
 

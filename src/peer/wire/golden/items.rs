@@ -126,7 +126,6 @@ fn operations() -> Vec<ReplicationOp<'static>> {
         ReplicationOp::Declined,
         ReplicationOp::Primary,
         ReplicationOp::Equal,
-        ReplicationOp::Dismissed,
         ReplicationOp::Receipt(Receipt { id: WRITE, reply: b":1\r\n" }),
         ReplicationOp::Cancelled(WRITE.call),
         ReplicationOp::Renamed(chickadee_base::types::RenameRef {

@@ -9,6 +9,7 @@ use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
 use chickadee_base::types::{Generation, Key, NodeId, NodeStats, SlotSet, Span, WallMillis};
 
 use super::operations::{full_context, full_details};
+use super::roster::{RANK, ROSTER_ID, status};
 use super::transactions::{ID, lock_request};
 use super::{NODE, OTHER_NODE, TERM, VERSION, WRITE, db, slot, slots};
 use crate::wire::abridged::{Reference, ValueSource, abridge};
@@ -27,11 +28,8 @@ use crate::wire::reads::{LeaseRequest, ReadLease, ReadSample, ReportedRead};
 use crate::wire::registry::{
     EntryVersion, MasterAssignment, RegistryAnswer, RegistryEntry, Subject, TurnStep, TurnTopic,
 };
+use crate::wire::roster::{RosterAnswer, RosterRequest};
 use crate::wire::sizes::{CopySize, CopySizes};
-use crate::wire::split::{
-    CarriedFlush, CarriedKey, CarriedWrite, CarryOutcome, ExclusionNotice, QuorumReport, Rival,
-    Severity, Voter, VoterReport,
-};
 use crate::wire::summary::{SummaryEntry, SummaryFilter, SummaryUpdate, SummaryVersion};
 use crate::wire::transaction::{Round, SlotRequest, SlotResponse, TransactionId};
 use crate::wire::usage::{
@@ -191,18 +189,6 @@ fn a_compressed_payload_keeps_its_meaning() {
     assert_eq!(decompress(compressed).unwrap(), b"ababababababcdefg");
 }
 
-fn quorum_report() -> QuorumReport {
-    let ids = || (7..).map(NodeId);
-    let voters = VoterReport {
-        revision: 5,
-        digest: 6,
-        is_agreed: true,
-        absent: ids().zip([Voter::Counted, Voter::Stopped, Voter::Discounted]).collect(),
-        rivals: ids().zip([Rival::Outnumbered, Rival::GivenUp]).collect(),
-    };
-    QuorumReport { voters, late_members: BTreeMap::new() }
-}
-
 fn compare_request() -> Request<'static> {
     let ranges = vec![RangeDigest { last: 5, digest: 6 }];
     let slots = vec![SlotRanges { slot: slot(3), first: 4, ranges }];
@@ -223,23 +209,15 @@ fn compare_answer() -> Response<'static> {
 }
 
 fn requests_of_the_cluster() -> Vec<Request<'static>> {
+    let report =
+        |known, heard, notice| Request::SlotReport { known, heard, notice, roster: ROSTER_ID };
+    let stats = Box::new(NodeStats { keys: 7, ..NodeStats::default() });
     vec![
         Request::Replicate(Raw(b"items")),
-        Request::SlotReport {
-            known: Some((Generation(310), 311)),
-            heard: u64::MAX - 1,
-            notice: None,
-        },
-        Request::SlotReport { known: None, heard: 312, notice: None },
-        Request::SlotReport { known: None, heard: 312, notice: Some(RoundNotice::Alarm) },
-        Request::SlotReport {
-            known: None,
-            heard: 312,
-            notice: Some(RoundNotice::Stats(Box::new(NodeStats {
-                keys: 7,
-                ..NodeStats::default()
-            }))),
-        },
+        report(Some((Generation(310), 311)), u64::MAX - 1, None),
+        report(None, 312, None),
+        report(None, 312, Some(RoundNotice::Alarm)),
+        report(None, 312, Some(RoundNotice::Stats(stats))),
         Request::Handover { slots: slots(30), paused_at: WallMillis(420) },
         Request::Clients(ClientRequest::List(vec!["id".into(), "1".into()])),
         Request::Clients(ClientRequest::Kill(vec!["id".into(), "2".into()])),
@@ -274,8 +252,8 @@ fn requests_of_the_cluster() -> Vec<Request<'static>> {
         Request::CopySizes,
         Request::LogFlush { db: Some(db(7)), slots: SlotSet::new() },
         Request::Floors { db: Some(db(7)), slots: SlotSet::new() },
-        Request::Terms { slots: slots(50), claims: Some(vec![318, u32::MAX]) },
-        Request::Terms { slots: SlotSet::new(), claims: None },
+        Request::Terms { slots: slots(50), claims: vec![318, u32::MAX] },
+        Request::Roster(Box::new(RosterRequest::Fetch)),
     ]
 }
 
@@ -304,7 +282,6 @@ fn requests_keep_their_bytes() {
         requests_of_clients(),
         requests_of_the_cluster(),
         requests_about_masters(),
-        split_requests(),
         user_requests(),
         turn_requests(),
         vec![abridged_request()],
@@ -337,6 +314,7 @@ fn outcomes() -> Vec<ApplyOutcome> {
         ApplyOutcome::MissingBase,
         ApplyOutcome::Gap,
         ApplyOutcome::Partial,
+        ApplyOutcome::Refused,
     ]
 }
 
@@ -368,7 +346,7 @@ fn report_extras() -> ReportExtras {
         heard: vec![NODE, OTHER_NODE],
         lagging: slots(60),
         stats,
-        quorum_report: Some(Box::new(quorum_report())),
+        roster: status(),
     }
 }
 
@@ -455,8 +433,8 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         in_sync: slots(110),
         fenced: true,
         doubtful: slots(120),
-        kept: 372,
-        kept_slots: slots(130),
+        is_recovering: false,
+        old_copies: vec![(RANK, slots(130))],
         placement: 373,
     };
     let handed_over = SlotHandover {
@@ -464,14 +442,15 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         term: TERM,
         clock: 375,
         watermarks: vec![(NODE, 376)],
-        followers: vec![(OTHER_NODE, true), (NODE, false)],
+        holders: vec![(OTHER_NODE, true), (NODE, false)],
     };
-    let held = CopyDescription { term: TERM, digest: 377, writes: 378, is_stale: true };
+    let held = CopyDescription { term: TERM, digest: 377 };
     let terms = Terms {
         held: vec![Some(held), None],
         taken: slots(140),
         floors: Vec::new(),
         remembered: None,
+        roster: ROSTER_ID,
     };
     let version = chickadee_base::types::Version { term: 3, clock: 4, origin: 5 };
     vec![
@@ -479,7 +458,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::Replicated(Vec::new()),
         Response::SlotReport(report, report_extras()),
         Response::Unchanged(report_extras()),
-        Response::HandedOver(vec![handed_over], event_handover()),
+        Response::HandedOver(vec![handed_over], event_handover(), ROSTER_ID),
         Response::Digests(vec![(slot(379), u64::MAX - 2, TERM)]),
         compare_answer(),
         Response::Fetched(Raw(b"records")),
@@ -496,6 +475,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         Response::FlushLogged(FlushLogged::Written),
         Response::FlushLogged(FlushLogged::Failed("a".to_owned())),
         Response::Floors(vec![SlotFloor { slot: slot(1), db: Some(db(2)), version }]),
+        Response::Roster(RosterAnswer::Accepted),
         Response::Terms(terms.clone()),
         Response::Terms(Terms { remembered: Some(TERM), ..terms }),
     ]
@@ -510,36 +490,6 @@ fn forward_answers() -> [ForwardAnswer; 4] {
         proposal: Some((Box::new(commit), 9)),
     };
     [ForwardAnswer::Declined, drafted, ForwardAnswer::Committed(Some(10)), ForwardAnswer::Aborted]
-}
-
-fn exclusion_notice() -> ExclusionNotice {
-    ExclusionNotice {
-        age: Duration::new(3, 4),
-        duration: Duration::new(5, 6),
-        severity: Severity::Removed,
-        by: [NODE].into(),
-    }
-}
-
-fn split_requests() -> Vec<Request<'static>> {
-    let flush = CarriedFlush { slot: slot(0), db: Some(db(2)), split_clock: 5 };
-    let key = CarriedKey {
-        db: db(2),
-        name: "key".into(),
-        split_clock: 5,
-        value: Some("value".into()),
-        expires_at: Some(WallMillis(6)),
-    };
-    vec![
-        Request::Exclude([(NODE, Severity::Bypassed), (OTHER_NODE, Severity::Outvoted)].into()),
-        Request::Readmit(exclusion_notice()),
-        Request::CarryOver(vec![CarriedWrite::Key(key), CarriedWrite::Flush(flush)]),
-    ]
-}
-
-fn split_responses() -> Vec<Response<'static>> {
-    let outcomes = vec![CarryOutcome::Applied, CarryOutcome::Dropped, CarryOutcome::Retry];
-    vec![Response::Excluded(exclusion_notice()), Response::CarriedOver(outcomes)]
 }
 
 fn user_table() -> UserTable {
@@ -615,14 +565,9 @@ fn responses_keep_their_bytes() {
     let mut golden = Golden::open("responses");
     let mut names = SampleNames::new("Response");
     let mut all = Vec::new();
-    for response in [
-        responses_to_clients(),
-        responses_to_the_cluster(),
-        usage_responses(),
-        user_responses(),
-        split_responses(),
-    ]
-    .concat()
+    for response in
+        [responses_to_clients(), responses_to_the_cluster(), usage_responses(), user_responses()]
+            .concat()
     {
         let pinned = golden.check(&names.next(&response), &response.encode());
         assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));

@@ -8,6 +8,7 @@ mod items;
 mod members;
 mod messages;
 mod operations;
+mod roster;
 mod transactions;
 
 use chickadee_base::types::{CallId, Db, NodeId, Slot, SlotSet, Term, Version, WriteId};
