@@ -31,6 +31,9 @@ use chickadee_peer::wire::message::{
     KeyNameFilter, KeysRequest, Listing, Request, Response, RoundNotice, SlotOperation,
 };
 use chickadee_peer::wire::raw::{Args, Raw};
+use chickadee_peer::wire::roster::{
+    Amendment, Ballot, Rank, Roster, RosterId, RosterRequest, Voter,
+};
 use chickadee_peer::wire::summary::SummaryEntry;
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::{Moment, Policy, Store, StoreOptions};
@@ -109,7 +112,10 @@ impl Node {
         let cache = ClusterHandle::new(Arc::clone(&shared), peers);
         let service = PeerService::new(cache, Arc::new(Nobody));
         drop(context);
-        Self { runtime, shared, service, runs: 0 }
+        let node = Self { runtime, shared, service, runs: 0 };
+        node.call(&Request::Roster(Box::new(RosterRequest::Install(roster().into()))).encode());
+        node.shared.confirm_roster();
+        node
     }
 
     /// Returns the response, if there is one within a minute.
@@ -138,6 +144,8 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
         me: ME,
         generation: Generation(1),
         former: BTreeSet::new(),
+        ran_until: None,
+        restart_wait: Duration::from_mins(10),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
         reads: ReadPolicy::Nearest,
@@ -155,6 +163,7 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
         rng: Randomness::from_seed(7),
         metrics: Metrics::unregistered(),
         table: Arc::new(table()),
+        roster: None,
         scripts: Executor::Caller,
         spare_scripts: Executor::Caller,
     };
@@ -290,6 +299,7 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         names,
     };
     let term = Term { counter: 3, node: 9 };
+    let base = roster().id;
     let batch = crate::peers::replicated();
     let compressed = crate::peers::compressed_batch();
     let others = [
@@ -306,6 +316,7 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
             known: None,
             heard: u64::from(term.node),
             notice: Some(RoundNotice::Alarm),
+            roster: base,
         },
         Request::Handover { slots: slots(), paused_at: WallMillis(0) },
         Request::Keys(keys(Some(KeyNameFilter {
@@ -326,8 +337,40 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         Request::Member(MemberRequest::PushPull { fingerprint: 300 }),
         Request::Present,
         Request::Probe { node: INSIDER.node },
-        Request::Terms { slots: slots(), claims: None },
-        Request::Terms { slots: slots(), claims: Some(vec![term.node]) },
+        Request::Terms { slots: slots(), claims: vec![term.node] },
     ];
-    commands.into_iter().map(run).chain(others).map(|request| request.encode().to_vec()).collect()
+    let about_roster = roster_requests().map(|request| Request::Roster(Box::new(request)));
+    let all = commands.into_iter().map(run).chain(others).chain(about_roster);
+    all.map(|request| request.encode().to_vec()).collect()
+}
+
+/// Returns the roster in which the node and its peer vote, and hold all slots.
+fn roster() -> Roster {
+    let nodes = [ME, INSIDER.node];
+    let voter =
+        |node: NodeId| Voter { node, name: format!("n{}", node.0).parse().expect("a name") };
+    Roster {
+        id: RosterId { history: 7, number: 1 },
+        voters: nodes.map(voter).into(),
+        holders: nodes.map(|node| (node, SlotSet::full())).into(),
+        ..Roster::default()
+    }
+}
+
+fn roster_requests() -> [RosterRequest; 5] {
+    let base = roster().id;
+    let ballot = Ballot { round: 1, node: INSIDER.node };
+    let slots = || std::iter::once(slot_of(b"other")).collect();
+    let change = vec![
+        Amendment::Demote(ME),
+        Amendment::Strike { nodes: [INSIDER.node].into(), slots: slots() },
+        Amendment::Reset { node: ME, source: Rank::VOID, slots: slots() },
+    ];
+    [
+        RosterRequest::Prepare { base, ballot },
+        RosterRequest::Accept { base, ballot, change: change.clone() },
+        RosterRequest::Install(Arc::new(roster().amended(&change))),
+        RosterRequest::Decided { base, change },
+        RosterRequest::Fetch,
+    ]
 }

@@ -176,7 +176,6 @@ pub(crate) fn replicated() -> Vec<u8> {
         ReplicationOp::Declined,
         ReplicationOp::Primary,
         ReplicationOp::Equal,
-        ReplicationOp::Dismissed,
     ] {
         put_item(&mut batch, &Item { slot, term, op });
     }

@@ -15,6 +15,7 @@ const LAYERS: &[&str] = &[
     "routing/call",
     "peers/links",
     "events/observers",
+    "failover/roster",
     "failover/roles",
     "peers/peer_calls",
     "peers/remote_clients",
@@ -41,6 +42,7 @@ const LAYERS: &[&str] = &[
     "execution/maintenance",
     "state",
     "assemble",
+    "lifecycle",
     "facade",
     "peers/serve",
 ];

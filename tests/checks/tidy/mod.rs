@@ -213,7 +213,7 @@ const PURE: &[&str] = &[
     "command",
     "peer/wire",
     "membership/swim",
-    "cluster/failover/roles/quorum_state",
+    "cluster/failover/roster",
 ];
 
 /// The names that a pure module must not use.

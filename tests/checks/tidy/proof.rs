@@ -56,7 +56,7 @@ fn a_rule_without_a_file_is_found() {
 
 #[test]
 fn io_in_a_core_is_found() {
-    let nested = file("src/cluster/failover/roles/quorum_state/x.rs", "use tokio::time;\n");
+    let nested = file("src/cluster/failover/roster/x.rs", "use tokio::time;\n");
     assert_eq!(purity_faults(&nested).len(), 1);
     assert_eq!(purity_faults(&file("src/base/ring/x.rs", "use tokio::time;\n")).len(), 1);
     assert_eq!(purity_faults(&file("src/system/config/load.rs", "std::fs::read(p)\n")).len(), 1);
