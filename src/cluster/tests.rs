@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chickadee_base::resp::Proto;
+use chickadee_base::ring::Placement;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::{
-    BlocksRef, BodyRef, ByteSize, Db, Generation, Kind, NodeId, Notices, OwnBlocks, Phase,
-    RecordRef, Slot, SlotSet, Term, Version, WallMillis,
+    BlocksRef, BodyRef, ByteSize, Db, Generation, Kind, NodeId, NodeMeta, Notices, OwnBlocks,
+    Phase, RecordRef, Slot, SlotSet, Term, Version, WallMillis,
 };
 use chickadee_command::Id;
 use chickadee_command::collections::ListMut;
@@ -16,8 +17,9 @@ use chickadee_peer::membership::service::MemberTable;
 pub(crate) use chickadee_peer::membership::service::sample::table_of;
 use chickadee_peer::memory::MemoryNetwork;
 use chickadee_peer::wire::member::{MemberAnswer, MemberRequest};
-use chickadee_peer::wire::message::{Request, Response, SlotHandover, SlotReport};
+use chickadee_peer::wire::message::{ApplyOutcome, Request, Response, SlotHandover, SlotReport};
 use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::wire::roster::{Amendment, Rank, Roster, RosterId, RosterStatus, Voter};
 use chickadee_peer::{BulkStream, Caller, Serve, ServerAnswer};
 use chickadee_store::{Policy, SlotCopy, Store, StoreOptions};
 use chickadee_system::config::{Acks, AcksShortfall, ReadPolicy};
@@ -27,12 +29,12 @@ use chickadee_system::runtime::tasks::{BoxFuture, Executor};
 
 use super::*;
 use crate::copies::recovery::repair::fetch_records;
-use crate::copies::replication::followers::forget_follower;
 use crate::copies::replication::queue::queue;
 use crate::events::observers::event_handover::FinalExpiries;
 use crate::failover::ownership::handover::is_handed_over;
+use crate::failover::roster::agreement::Votes;
 use crate::peers::link::write_batch::WriteBatch;
-use crate::peers::link::{self, Link, ToDrive, quorum};
+use crate::peers::link::{self, ToDrive, quorum};
 use crate::routing::call::ReplyOptions;
 use crate::state::{ClusterHandle, ClusterState};
 
@@ -122,7 +124,8 @@ pub(super) fn node_by(clock: Arc<SimulatedClock>, table: Arc<MemberTable>) -> Ar
     node_with(clock, table, |_| {})
 }
 
-/// Returns a node whose settings `adjust` has changed.
+/// Returns a node whose settings `adjust` has changed. It has a confirmed roster, whose holders are
+/// the replica sets.
 pub(super) fn node_with(
     clock: Arc<SimulatedClock>,
     table: Arc<MemberTable>,
@@ -142,6 +145,7 @@ pub(super) fn node_with(
         rng: Randomness::from_seed(7),
         metrics: Metrics::unregistered(),
         table,
+        roster: None,
         scripts: Executor::Caller,
         spare_scripts: Executor::Caller,
     };
@@ -149,6 +153,8 @@ pub(super) fn node_with(
         me: parts.table.me,
         generation: Generation(1),
         former: BTreeSet::new(),
+        ran_until: None,
+        restart_wait: Duration::from_mins(10),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
         reads: ReadPolicy::Nearest,
@@ -161,185 +167,142 @@ pub(super) fn node_with(
         notices: Notices::default(),
     };
     adjust(&mut options);
-    ClusterState::new(options, parts)
+    let state = ClusterState::new(options, parts);
+    let view = with_settled_roster(&state.view());
+    state.roles.roster_store.update(|stored| stored.votes = Votes::new(Arc::clone(&view.roster)));
+    state.context.view.store(Arc::new(view));
+    state.roles.gate.confirm();
+    state
 }
 
-/// A joining node is synced by one primary, and the slot then moves to a node that does not know
-/// the joining node yet. The new primary's writes do not reach the joining node. Without a repair,
-/// that node would count as in sync although it lacks them.
-#[tokio::test(start_paused = true)]
-async fn a_follower_unknown_at_a_handover_is_repaired_once_it_is_known() {
-    use Phase::{Active, Joining};
-    let other = NodeId(1);
-    let joiner = NodeId(2);
-    let state = node(table(&[(0, Active), (1, Active)]));
-    state.publish(table(&[(0, Active), (1, Active)]));
-    let grown = table(&[(0, Active), (1, Active), (2, Active)]);
-    let target = View::build(Arc::clone(&grown), &BTreeMap::new(), None).placement;
-    let slot = Slot::all().find(|slot| target.holds(ME, *slot) && target.holds(joiner, *slot));
-    let slot = slot.expect("the two nodes share a slot");
-    let term = Term { counter: 3, node: 9 };
-    {
-        let mut shard = state.context.store.lock(slot);
-        let header = shard.header_mut(slot);
-        header.copy = SlotCopy::IN_SYNC.under(term);
+/// Returns the metadata of a node, whose name is `n` and its id.
+pub(crate) fn meta(node: NodeId) -> NodeMeta {
+    let address = ([127, 0, 0, 1], 1).into();
+    NodeMeta {
+        node,
+        generation: Generation(1),
+        revision: 0,
+        name: format!("n{}", node.0).parse().unwrap(),
+        zone: None,
+        version: String::new(),
+        peer: address,
+        client: address,
+        cluster: address,
+        admin: None,
+        cluster_tls: None,
     }
-    let followers = vec![(other, true), (joiner, false)];
-    let given = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
-    assert_eq!(state.ownership.accept(other, &[given], &mut state.ownership.attempt()), 1);
-
-    state.publish(table(&[(0, Active), (1, Active), (2, Joining)]));
-    state.publish(grown);
-    let link = state.links.link(joiner).expect("it is known now");
-    assert!(link.dirty_slots().all().contains(slot), "it is repaired");
-    let link = state.links.link(other).expect("it was known before");
-    assert!(!link.dirty_slots().all().contains(slot), "a known follower needs no repair");
 }
 
-/// `has_arrived` checks whether a queue was delivered up to a *checkpoint*: the queue's end at an
-/// earlier call. If it kept that checkpoint after a change of placement, a drop or a repair, a
-/// former replica could drop its copy while the repair of the new replica is still queued.
-#[test]
-fn a_queue_check_restarts_after_every_change_drop_and_repair() {
-    let link = Link::new(NodeId(1), 1);
-    let slot = Slot::new(7).unwrap();
-    let arrives = |placements| [link.has_arrived(placements), link.has_arrived(placements)];
-    assert_eq!(arrives(1), [false, true], "nothing was queued");
-    assert_eq!(arrives(2), [false, true], "the placement changed");
-    assert_eq!(arrives(1), [false, true], "a change back restarts the check too");
-    link.set_dirty(slot);
-    assert_eq!(arrives(1), [false, true], "the peer missed a write");
-    let begun = link.dirty_slots().begin_repair(&[slot]);
-    link.dirty_slots().end_repair(&begun, &SlotSet::new());
-    assert_eq!(arrives(1), [false, true], "the slot was repaired");
+pub(crate) fn voter(node: NodeId) -> Voter {
+    Voter { node, name: meta(node).name }
+}
 
+/// Returns the roster in which the members of a placement vote, and hold their slots.
+fn settled_roster(placement: &Placement) -> Roster {
+    let nodes = || placement.members().iter().map(|member| member.node);
+    Roster {
+        id: RosterId { history: 7, number: 1 },
+        voters: nodes().map(voter).collect(),
+        holders: nodes().map(|node| (node, placement.slots_of(node).clone())).collect(),
+        ..Roster::default()
+    }
+}
+
+fn with_settled_roster(view: &View) -> View {
+    let roster = Arc::new(settled_roster(&view.placement));
+    View::build(Arc::clone(&view.table), roster, &BTreeMap::new(), Some(view))
+}
+
+/// Returns a view without links, whose holders are the replica sets.
+pub(crate) fn view_of(table: Arc<MemberTable>) -> View {
+    with_settled_roster(&View::build(table, Arc::default(), &BTreeMap::new(), None))
+}
+
+/// Returns the status of a running node under `roster`.
+pub(crate) fn running_under(roster: &Roster) -> RosterStatus {
+    RosterStatus { id: roster.id, can_vote: true, accepts_writes: true, ..RosterStatus::default() }
+}
+
+/// Stores the report of a running peer.
+pub(crate) fn hear_report(state: &ClusterState, node: NodeId, report: SlotReport) {
+    let roster = Arc::clone(&state.view().roster);
+    state.roles.reports().record(node, Some(report), running_under(&roster), false, || roster);
+}
+
+pub(crate) fn listing(node: NodeId, slot: Slot) -> Amendment {
+    Amendment::List { node, slots: SlotSet::from_iter([slot]) }
+}
+
+/// Returns the strike of a node from all slots.
+pub(crate) fn strike(node: NodeId) -> Amendment {
+    Amendment::Strike { nodes: [node].into(), slots: SlotSet::full() }
+}
+
+/// A joining node is synced by one primary, and the slot then moves to a node that gossip has not
+/// told of it yet. Without a repair, the joining node would count as in sync although it lacks the
+/// new primary's writes.
+#[test]
+fn a_holder_that_is_not_in_the_member_table_is_awaited_and_repaired() {
+    let joiner = NodeId(2);
+    let members = [(0, Phase::Active), (1, Phase::Active), (2, Phase::Joining)];
+    let state = node(table(&members[..2]));
+    let slot = Slot::FIRST;
+    state.ownership.amend(&[listing(joiner, slot)]);
+    let write =
+        state.replication.queue_write(&state.view(), slot, &notice(slot), &mut ToDrive::new());
+    state.publish(table(&members));
+    let [known, late] = [NodeId(1), joiner].map(|node| state.links.link(node).unwrap());
+    known.end(&known.take(0).unwrap(), Some(&[]));
+    assert_eq!(write.as_ref().unwrap().verdict(), None);
+    assert!(late.dirty_slots().contains(slot) && !known.dirty_slots().contains(slot));
+}
+
+fn notice(slot: Slot) -> WriteBatch {
     let op = chickadee_peer::wire::replication::ReplicationOp::Primary;
-    let item = chickadee_peer::wire::replication::Item { slot, term: Term::default(), op };
-    let write_batch = WriteBatch::of(&item);
-    assert!(
-        link.push(link::OutgoingWriteBatch::unawaited(slot, &write_batch)).is_some(),
-        "sending must start"
-    );
-    assert!(link.has_arrived(1), "the write batch was queued after the checkpoint");
-    assert_eq!(arrives(2), [false, false], "it has not arrived");
-    link.set_liveness(Liveness::Gone);
-    assert!(!link.has_arrived(2), "it was dropped");
-    assert!(link.dirty_slots().contains(slot));
+    WriteBatch::of(&chickadee_peer::wire::replication::Item { slot, term: Term::default(), op })
 }
 
-/// If a former replica got no writes, a deleted key could come back, because the next primary
-/// merges the former replica's records.
+/// If a former replica got no writes, a deleted key could come back, because its copy is current.
 #[test]
-fn a_former_replica_gets_writes_until_it_reports_no_copy() {
+fn writes_go_to_the_holders_whatever_the_ring_says() {
     use Phase::Active;
     let former = NodeId(1);
     let newcomer = NodeId(2);
     let state = node(table(&[(0, Active), (1, Active)]));
-    state.publish(table(&[(0, Active), (1, Active)]));
-    let grown = table(&[(0, Active), (1, Active), (2, Active)]);
-    let next = View::build(Arc::clone(&grown), &BTreeMap::new(), None).placement;
+    state.publish(table(&[(0, Active), (1, Active), (2, Active)]));
+    let next = &state.view().placement;
     let slot = Slot::all().find(|slot| next.holds(ME, *slot) && next.holds(newcomer, *slot));
     let slot = slot.expect("the two nodes share a slot");
-    let write = || {
-        let term = Term { counter: 3, node: 9 };
-        let op = chickadee_peer::wire::replication::ReplicationOp::Primary;
-        let item = chickadee_peer::wire::replication::Item { slot, term, op };
-        let write_batch = WriteBatch::of(&item);
-        let shard = state.context.store.lock(slot);
-        queue(&state.view(), slot, &write_batch, &mut ToDrive::new());
-        [former, newcomer].map(|node| state.queued_bytes(node))
+    let receivers = || {
+        let before = [former, newcomer].map(|node| (node, state.queued_bytes(node)));
+        queue(&state.view(), slot, &notice(slot), &mut ToDrive::new());
+        before.map(|(node, bytes)| state.queued_bytes(node) > bytes)
     };
-    {
-        let mut shard = state.context.store.lock(slot);
-        let header = shard.header_mut(slot);
-        header.copy = SlotCopy::PRIMARY;
-    }
-    assert!(matches!(write(), [(1..), 0]), "the former replica is still in the set");
-    state.publish(grown);
-    assert!(state.queued_bytes(former) < write()[0], "it misses no write");
-    forget_follower(&state.context.store, former, slot);
-    let queued = state.queued_bytes(former);
-    assert_eq!(write()[0], queued, "it is not known to have a copy");
-    let report = SlotReport { in_sync: [slot].into_iter().collect(), ..SlotReport::default() };
-    state.roles.reports().record(former, Some(report), false);
-    state.replication.update_former_replicas(
-        &state.view(),
-        &state.roles.reports().peers(),
-        &mut ToDrive::new(),
-    );
-    assert!(
-        state.links.link(former).expect("it is known").dirty_slots().contains(slot),
-        "it is repaired"
-    );
-    let [to_former, to_newcomer] = write();
-    assert!(to_former > queued && to_newcomer > 0);
-    forget_follower(&state.context.store, former, slot);
-    assert_eq!(write()[0], to_former);
+    assert_eq!(receivers(), [true, false]);
+    state.ownership.amend(&[listing(newcomer, slot)]);
+    assert_eq!(receivers(), [true, true]);
+    state.ownership.amend(&[strike(former)]);
+    assert_eq!(receivers(), [false, true]);
 }
 
-/// A node outside the replica set drops its copy only when the set has all writes that were queued
-/// earlier.
+/// The claimant must not acknowledge a write of the primary that it has had struck.
 #[test]
-fn a_former_replica_is_dismissed_once_its_set_has_everything() {
-    use Phase::Active;
-    let member = NodeId(1);
-    let former = NodeId(2);
-    let members = [(0, Active), (1, Active), (2, Active)];
-    let state = node(table(&members));
-    state.publish(table(&members));
-    let view = state.view();
-    let is_theirs = |slot: &Slot| !view.placement.holds(former, *slot);
-    let slot = Slot::all().find(is_theirs).expect("two copies on three nodes leave some out");
-    state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
-    let slots: SlotSet = [slot].into_iter().collect();
-    let placement = view.placement.id().get();
-    let hear = |node, in_sync: &SlotSet, placement| {
-        let report = SlotReport { in_sync: in_sync.clone(), placement, ..SlotReport::default() };
-        state.roles.reports().record(node, Some(report), false);
-    };
-    let link = state.links.link(former).expect("it is known");
-    // Whether the primary is waiting, and whether it dismisses the former replica, that is, tells
-    // it to drop its copy.
-    let round = || {
-        let queued = link.queued_bytes();
-        let peers = state.roles.reports().peers();
-        let waits = state.replication.update_former_replicas(&view, &peers, &mut ToDrive::new());
-        (waits, link.queued_bytes() > queued)
-    };
-    hear(former, &slots, placement);
-    hear(member, &SlotSet::new(), placement);
-    assert_eq!(round(), (false, false), "a member of the set is not in sync");
-    assert!(
-        link.dirty_slots().contains(slot),
-        "the former replica is repaired, and gets every write"
-    );
-    hear(member, &slots, placement);
-    assert_eq!(round(), (true, false));
-    let begun = link.dirty_slots().begin_repair(&[slot]);
-    link.dirty_slots().end_repair(&begun, &SlotSet::new());
-    assert_eq!(round(), (true, false), "the repair's writes may be in flight");
-    hear(former, &slots, placement + 1);
-    assert_eq!(round(), (false, false), "it has another placement");
-    hear(former, &slots, placement);
-    state.links.link(member).expect("it is known").set_dirty(slot);
-    assert_eq!(round(), (true, false), "a member of the set has missed a write");
-    state.links.link(member).expect("it is known").dirty_slots().clear(slot);
-    assert_eq!([round(), round()][1], (false, true));
-
-    let dismissed = node(table_of(former, &members).into());
-    dismissed.publish(table_of(former, &members).into());
-    dismissed.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
-    let op = chickadee_peer::wire::replication::ReplicationOp::Dismissed;
-    let write_batch = WriteBatch::of(&chickadee_peer::wire::replication::Item {
-        slot,
-        term: Term::default(),
-        op,
-    });
-    assert_eq!(
-        dismissed.replication.apply_batch(ME, write_batch.items()),
-        Response::Replicated(Vec::new())
-    );
-    assert!(!dismissed.context.store.lock(slot).header(slot).copy.is_in_sync());
+fn a_node_answers_only_the_writes_of_a_holder_while_its_gate_is_open() {
+    let primary = NodeId(1);
+    let closings: [fn(&ClusterState); 3] = [
+        |state| state.ownership.amend(&[strike(NodeId(1))]),
+        |state| state.note_loading(false),
+        ClusterState::refuse_writes,
+    ];
+    for close in closings {
+        let state = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
+        let slot = Slot::FIRST;
+        state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+        let answer = || state.replication.apply_batch(primary, notice(slot).items());
+        assert_eq!(answer(), Response::Replicated(Vec::new()));
+        close(&state);
+        assert_eq!(answer(), Response::Replicated(vec![ApplyOutcome::Refused]));
+    }
 }
 
 /// Before it fenced itself, the replica may have been unreachable. Writes did not wait for it then,
@@ -354,7 +317,7 @@ fn a_replica_that_was_fenced_is_repaired() {
     let primary = slots.iter().next().expect("it has two");
     state.context.store.lock(primary).header_mut(primary).copy = SlotCopy::PRIMARY;
     let report = SlotReport { in_sync: slots.clone(), doubtful: slots, ..SlotReport::default() };
-    state.roles.reports().record(NodeId(1), Some(report), false);
+    hear_report(&state, NodeId(1), report);
     state.replication.mark_doubtful_dirty(&state.roles.reports().peers());
     let missed = state.links.link(NodeId(1)).expect("it is known").dirty_slots().all();
     assert_eq!(missed.iter().collect::<Vec<_>>(), [primary]);
@@ -399,7 +362,7 @@ fn a_fetch_of_large_values_is_answered_in_parts() {
 /// repair refuses the repair records once it knows the next term, so the handover must not report
 /// that node as up to date.
 #[tokio::test(start_paused = true)]
-async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
+async fn a_holder_under_repair_during_a_handover_is_not_up_to_date() {
     use Phase::Active;
     let repaired = NodeId(1);
     let late = NodeId(2);
@@ -415,18 +378,18 @@ async fn a_follower_under_repair_during_a_handover_is_not_up_to_date() {
     assert!(link(late).push(link::OutgoingWriteBatch::unawaited(slot, &write_batch)).is_some());
 
     for is_repaired in [false, true] {
-        let followers = vec![(ME, false), (repaired, false), (late, false)];
+        let holders = vec![(repaired, false), (late, false)];
         let mut handed_over =
-            [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers }];
-        let drain = state.ownership.drain_followers(&mut handed_over);
+            [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), holders }];
+        let drain = state.ownership.drain_holders(&mut handed_over);
         let repair = async {
             if is_repaired {
                 assert!(link(repaired).dirty_slots().begin_slot_repair(slot));
             }
         };
         tokio::join!(drain, repair);
-        let followers = [(ME, true), (repaired, !is_repaired), (late, false)];
-        assert_eq!(handed_over[0].followers, followers);
+        let holders = [(repaired, !is_repaired), (late, false)];
+        assert_eq!(handed_over[0].holders, holders);
     }
 }
 
@@ -462,11 +425,10 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     assert!(link.dirty_slots().contains(slot), "the requester is repaired");
 }
 
-/// The old primary's placement does not have the new node in the replica set, so the node misses
-/// the writes after a failover. The new primary's placement already has the new node in that set,
-/// so no change of placement triggers a repair.
+/// The new primary's roster lists a node that the old primary's did not, so that node has missed the
+/// old primary's last writes.
 #[tokio::test(start_paused = true)]
-async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired() {
+async fn a_holder_to_which_the_last_primary_did_not_send_is_repaired() {
     use Phase::Active;
     let other = NodeId(1);
     let newcomer = NodeId(2);
@@ -484,9 +446,8 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
             let header = shard.header_mut(slot);
             header.copy = SlotCopy::IN_SYNC.under(term);
         }
-        let mut followers = vec![(other, true)];
-        followers.extend(follows.then_some((newcomer, true)));
-        let handover = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), followers };
+        let holders = follows.then_some((newcomer, true)).into_iter().collect();
+        let handover = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), holders };
         assert_eq!(state.ownership.accept(other, &[handover], &mut state.ownership.attempt()), 1);
         let is_dirty =
             |node| state.links.link(node).expect("it is known").dirty_slots().contains(slot);
@@ -495,25 +456,25 @@ async fn a_member_of_the_set_to_which_the_last_primary_did_not_send_is_repaired(
 }
 
 #[test]
-fn a_stale_copy_is_reported_until_it_is_in_sync_again() {
+fn a_struck_primary_acknowledges_no_write_and_keeps_old_copies() {
     let state = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
-    let slots: SlotSet = Slot::all().take(2).collect();
-    let [mine, other] = slots.iter().collect::<Vec<_>>()[..] else { unreachable!() };
-    for slot in slots.iter() {
-        state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
+    state.publish(table(&[(0, Phase::Active), (1, Phase::Active)]));
+    let slots = SlotSet::from_iter([Slot::FIRST, Slot::LAST]);
+    for (slot, copy) in slots.iter().zip([SlotCopy::PRIMARY, SlotCopy::IN_SYNC]) {
+        state.context.store.lock(slot).header_mut(slot).copy = copy;
+        put(&state, slot, b"\0key", Version { term: 1, clock: 5, origin: 1 });
     }
-    let describe = || state.ownership.describe_copies(NodeId(1), &slots, None);
-    let stale = || describe().held.iter().flatten().filter(|copy| copy.is_stale).count();
-    assert!(stale() == 0 && describe().held[0].is_some());
-    for slot in slots.iter() {
-        state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::STALE;
-    }
-    assert_eq!(stale(), 2);
-    state.ownership.promote(&state.view(), mine, &mut state.ownership.attempt());
-    state.roles.drop_copy(&mut state.context.store.lock(other), other);
-    assert!(stale() == 0 && describe().held[0].is_some() && describe().held[1].is_none());
-    let is_stale = |slot| state.context.store.lock(slot).header(slot).copy.is_stale();
-    assert!(!is_stale(mine) && !is_stale(other));
+    let slot = Slot::FIRST;
+    let write =
+        state.replication.queue_write(&state.view(), slot, &notice(slot), &mut ToDrive::new());
+    let described = || state.ownership.describe_copies(&slots, &[]).held.iter().flatten().count();
+    assert_eq!(described(), 2);
+    state.ownership.amend(&[strike(ME)]);
+    assert_eq!(write.unwrap().verdict(), Some(quorum::Verdict::Deposed));
+    assert_eq!(described(), 0);
+    let own = state.roles.own_report();
+    assert!(own.primary.is_empty() && own.in_sync.is_empty());
+    assert_eq!(own.old_copies, [(Rank { number: 1, clock: 5 }, slots)]);
 }
 
 /// The unreadable part of a damaged batch must not count as applied.
@@ -561,7 +522,7 @@ fn a_fenced_node_acknowledges_no_write_in_flight() {
     state.roles.fence_off(FenceReason::Late);
     assert_eq!(awaited.verdict(), Some(quorum::Verdict::Deposed));
     assert!(state.context.store.lock(slot).header(slot).copy.is_doubtful());
-    acks.record_answer(chickadee_peer::wire::message::ApplyOutcome::InSync);
+    acks.record_answer(ApplyOutcome::InSync);
     assert!(link.queued_bytes() > 0, "the write is still sent");
 }
 
@@ -652,37 +613,6 @@ async fn a_slot_that_cannot_be_merged_blocks_no_other() {
     assert_eq!(state.context.store.lock(slot).header(slot).copy.term().counter, 8);
 }
 
-/// Without the repair, a node that was synced under the hollow term would keep that term for its
-/// copy until the next periodic repair.
-#[test]
-fn a_primary_that_goes_above_its_hollow_term_repairs_the_nodes_it_synced() {
-    use Phase::Active;
-    let other = NodeId(1);
-    let joiner = NodeId(2);
-    let members = [(0, Active), (1, Active), (2, Phase::Joining)];
-    let state = node(table(&members));
-    state.publish(table(&members));
-    let slot = Slot::all().next().expect("there are slots");
-    {
-        let mut shard = state.context.store.lock(slot);
-        let header = shard.header_mut(slot);
-        let term = Term { counter: Term::HOLLOW, node: ME.tag() };
-        header.copy = SlotCopy::PRIMARY.under(term);
-        header.followers.push(joiner);
-    }
-    let higher = Term { counter: 6, node: 9 };
-    state.roles.deposed(slot, higher, None);
-    let shard = state.context.store.lock(slot);
-    assert_eq!(
-        (shard.header(slot).copy.is_primary(), shard.header(slot).copy.term().counter),
-        (true, 7)
-    );
-    drop(shard);
-    for node in [other, joiner] {
-        assert!(state.links.link(node).expect("it is known").dirty_slots().contains(slot));
-    }
-}
-
 /// If the node did not learn of the flush, it would serve flushed keys, and its copy would differ
 /// permanently.
 #[tokio::test(start_paused = true)]
@@ -749,7 +679,7 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
     replica.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC.under(term);
     state.roles.hints().set(slot, ME, 1);
     let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-    state.roles.reports().record(other, Some(report), false);
+    hear_report(&state, other, report);
     let mut list = OwnBlocks::default();
     (0..300).for_each(|_| ListMut::new(&mut list).push_back(&[7; 1_000]));
     let body = BodyRef::Collection(Kind::List, BlocksRef::Kept(&list));
@@ -777,17 +707,6 @@ async fn a_write_waits_until_a_replica_in_sync_has_all_parts_of_its_value() {
         node.context.store.lock(slot).find(slot, b"\0q")?.record().to_record()
     };
     assert!(has(&replica) == has(&state), "the copies differ");
-}
-
-/// A peer can come back while a ping to it is in flight. Writes must then wait for it again.
-#[test]
-fn any_answer_makes_a_peer_reachable_again() {
-    let link = Link::new(NodeId(1), 1);
-    link.health.set_unresponsive();
-    link.health.record_answer();
-    link.set_unreachable();
-    link.health.record_answer();
-    assert!(link.health.is_waited_for());
 }
 
 #[tokio::test(start_paused = true)]

@@ -388,7 +388,7 @@ impl SlotCopy {
 
 #[cfg(test)]
 mod tests {
-    use super::CopyState::{Fenced, InSync, OutOfSync, Primary, Stale};
+    use super::CopyState::{InSync, OutOfSync, Primary};
     use super::*;
 
     const ME: NodeId = NodeId(1);
@@ -400,8 +400,8 @@ mod tests {
     }
 
     /// Applies a transition to a copy of term 5 in each state, and returns the resulting states.
-    fn states_after<T>(transition: impl Fn(&mut SlotCopy) -> T) -> [CopyState; 5] {
-        [OutOfSync, Stale, InSync, Fenced, Primary].map(|state| {
+    fn states_after<T>(transition: impl Fn(&mut SlotCopy) -> T) -> [CopyState; 3] {
+        [OutOfSync, InSync, Primary].map(|state| {
             let mut copy = SlotCopy::at(state).under(term(5));
             let _outcome = transition(&mut copy);
             copy.state
@@ -410,42 +410,21 @@ mod tests {
 
     #[test]
     fn each_transition_applies_only_in_its_source_states() {
-        let stays = [OutOfSync, Stale, InSync, Fenced, Primary];
+        let stays = [OutOfSync, InSync, Primary];
         let becomes = [
             (states_after(|copy| copy.keep_from_before(7)), stays),
-            (states_after(|copy| copy.synced(7)), [InSync, InSync, InSync, Fenced, Primary]),
-            (states_after(SlotCopy::declare_in_sync), [InSync, InSync, InSync, Fenced, Primary]),
-            (
-                states_after(|copy| copy.begin_hollow(ME, NOW)),
-                [Primary, Primary, InSync, Fenced, Primary],
-            ),
-            (
-                states_after(|copy| copy.take(ME, 0, NOW)),
-                [OutOfSync, Stale, Primary, Fenced, Primary],
-            ),
-            (
-                states_after(|copy| copy.hand_over(OTHER)),
-                [OutOfSync, Stale, InSync, Fenced, InSync],
-            ),
+            (states_after(|copy| copy.synced(7)), [InSync, InSync, Primary]),
+            (states_after(SlotCopy::declare_in_sync), [InSync, InSync, Primary]),
+            (states_after(SlotCopy::restore), [InSync, InSync, Primary]),
+            (states_after(|copy| copy.take(ME, 0, NOW)), [OutOfSync, Primary, Primary]),
+            (states_after(|copy| copy.hand_over(OTHER)), [OutOfSync, InSync, InSync]),
             (states_after(|copy| copy.give_way(NOW, |_| false)), stays),
-            (states_after(SlotCopy::fence), [OutOfSync, Stale, Fenced, Fenced, Fenced]),
-            (
-                states_after(|copy| copy.end_fence(term(6), None)),
-                [OutOfSync, Stale, InSync, InSync, Primary],
-            ),
-            (
-                states_after(|copy| copy.end_fence(term(6), Some(term(6)))),
-                [OutOfSync, Stale, InSync, Stale, Primary],
-            ),
-            (states_after(|copy| copy.follow(term(5), None, None)), stays),
-            (
-                states_after(|copy| copy.follow(term(6), None, None)),
-                [OutOfSync, Stale, InSync, Stale, Stale],
-            ),
-            (
-                states_after(SlotCopy::drop_copy),
-                [OutOfSync, OutOfSync, OutOfSync, OutOfSync, Primary],
-            ),
+            (states_after(SlotCopy::fence), [OutOfSync, InSync, InSync]),
+            (states_after(|copy| copy.follow(term(5), None)), stays),
+            (states_after(|copy| copy.follow(term(6), None)), [OutOfSync, InSync, OutOfSync]),
+            (states_after(SlotCopy::forget_terms), stays),
+            (states_after(|copy| copy.demote(7)), [OutOfSync; 3]),
+            (states_after(SlotCopy::drop_copy), [OutOfSync, OutOfSync, Primary]),
         ];
         for (number, (actual, expected)) in becomes.into_iter().enumerate() {
             assert_eq!(actual, expected, "transition {number}");
@@ -481,64 +460,59 @@ mod tests {
         copy.give_way(later, |_| false);
         assert!(!copy.hand_over(OTHER), "the handover was abandoned");
         assert!(copy.lowest_accepted() > copy.term(), "the old primary's writes are refused");
-        copy.follow(term(6), Some(OTHER), None);
+        copy.follow(term(6), Some(OTHER));
         assert_eq!(copy.lowest_accepted(), term(6));
         copy.give_way(later, |tag| tag == term(6).node);
         assert_eq!(copy.lowest_accepted(), term(6), "no promise if the primary is reachable");
         assert!(!copy.take(ME, 0, NOW) && copy.take(ME, 0, later));
         let mut empty = SlotCopy::default();
         empty.give_way(later, |_| false);
-        assert_eq!(
-            empty.lowest_accepted(),
-            Term::default(),
-            "an empty copy still accepts a sync from a primary with the hollow term"
-        );
-        assert!(!empty.begin_hollow(ME, NOW) && empty.begin_hollow(ME, later));
+        assert_eq!(empty.lowest_accepted(), Term::default(), "it knows no primary to refuse");
     }
 
     #[test]
-    fn a_fenced_copy_is_doubtful_until_the_primary_confirms_it() {
-        let fenced = || {
-            let mut copy = SlotCopy::IN_SYNC;
-            assert!(!copy.fence() && copy.is_doubtful());
-            copy
-        };
-        let mut copy = fenced();
-        assert!(copy.confirm() && !copy.confirm() && !copy.is_doubtful());
-        let mut renewed = fenced();
-        renewed.term = term(5);
-        assert!(
-            !renewed.follow(term(6), None, Some(0)) && renewed.is_fenced(),
-            "nothing is missing"
-        );
-        assert!(!renewed.follow(term(7), None, Some(1)) && renewed.is_stale());
-        let mut taken = fenced();
-        assert!(!taken.end_fence(Term::default(), None) && taken.is_doubtful());
-        assert!(taken.take(ME, 0, NOW) && taken.hand_over(OTHER) && !taken.is_doubtful());
-        let mut dropped = fenced();
-        assert!(dropped.drop_copy() && !dropped.is_doubtful());
-        dropped.synced(5);
-        assert!(!dropped.is_doubtful());
+    fn a_fenced_or_restored_copy_is_doubtful_until_the_primary_confirms_it() {
+        let mut fenced = SlotCopy::PRIMARY;
+        assert!(!fenced.is_doubtful() && fenced.fence() && !fenced.fence());
+        let mut restored = SlotCopy::default();
+        restored.restore();
+        for doubtful in [fenced, restored] {
+            assert!(doubtful.is_doubtful() && doubtful.successor().is_none());
+            let mut copy = doubtful.clone();
+            assert!(!copy.follow(term(6), None) && copy.is_doubtful());
+            assert!(copy.confirm() && !copy.confirm() && !copy.is_doubtful());
+            let mut taken = doubtful.clone();
+            assert!(taken.take(ME, 0, NOW) && taken.hand_over(OTHER) && !taken.is_doubtful());
+            let mut dropped = doubtful;
+            assert!(dropped.drop_copy() && !dropped.is_doubtful());
+            dropped.synced(5);
+            assert!(!dropped.is_doubtful());
+        }
     }
 
     #[test]
-    fn a_hollow_term_gives_way_to_every_other() {
-        let mut copy = SlotCopy::default();
-        assert!(copy.begin_hollow(ME, NOW));
-        assert!(copy.is_primary() && copy.term().is_hollow());
-        assert!(copy.follow(term(1), Some(OTHER), None) && copy.is_stale());
-        assert_eq!((copy.term(), copy.successor()), (term(1), Some(OTHER)));
-        assert!(!copy.follow(term(2), None, None), "it was not the primary any more");
-    }
-
-    #[test]
-    fn a_fenced_copy_may_be_overruled_by_a_lower_term() {
+    fn a_deposed_primary_keeps_an_old_copy() {
         let mut copy = SlotCopy::PRIMARY.under(term(5));
-        assert!(!copy.is_doubtful() && copy.fence() && copy.is_doubtful());
-        assert!(copy.is_in_sync() && copy.successor().is_none());
-        assert!(copy.end_fence(term(7), Some(term(4))));
-        assert_eq!((copy.term().counter, copy.highest_term().counter), (4, 7));
+        assert!(copy.follow(term(6), Some(OTHER)) && copy.is_old());
+        assert_eq!((copy.term(), copy.successor()), (term(6), Some(OTHER)));
+        assert!(!copy.follow(term(7), None), "it was not the primary any more");
         copy.synced(70);
+        assert!(!copy.is_old());
         assert_eq!((copy.as_of(), copy.drop_copy(), copy.as_of()), (70, true, 0));
+        assert!(!copy.is_old());
+    }
+
+    /// The term of a copy that the others have continued without would depose their primary.
+    #[test]
+    fn only_a_copy_that_is_out_of_sync_forgets_its_terms() {
+        let mut copy = SlotCopy::PRIMARY.under(term(5));
+        copy.forget_terms();
+        assert_eq!(copy.term(), term(5));
+        copy.hear_of(term(8));
+        copy.demote(70);
+        assert_eq!((copy.highest_term(), copy.as_of()), (Term::default(), 70));
+        copy.follow(term(6), None);
+        copy.forget_terms();
+        assert_eq!((copy.highest_term(), copy.as_of()), (Term::default(), 70));
     }
 }

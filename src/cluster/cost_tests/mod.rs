@@ -29,7 +29,7 @@ use chickadee_store::{BLOCK_READS, SlotCopy};
 use crate::peers::serve::PeerService;
 use crate::routing::call::CommandCall;
 use crate::state::ClusterHandle;
-use crate::tests::{FixedMembers, clock, node_with, table_of};
+use crate::tests::{FixedMembers, clock, hear_report, node_with, table_of};
 
 /// The numbers of items in the values.
 const SMALL: usize = 600;
@@ -97,7 +97,7 @@ impl Cluster {
             state.publish(table);
             for (other, _) in members {
                 let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-                state.roles.reports().record(NodeId(other), Some(report), false);
+                hear_report(&state, NodeId(other), report);
             }
             let meter = Arc::new(Meter { service: OnceLock::new(), bytes: Arc::clone(&bytes) });
             let peers = network.join(NodeId(node), Arc::clone(&meter) as _);

@@ -1,4 +1,4 @@
-//! No command gives a value a new version without changing it, while a node serves provisionally.
+//! No command gives a value a new version without changing it, while a copy of its slot is away.
 
 use std::collections::BTreeMap;
 
@@ -44,14 +44,15 @@ fn name_of(line: &str) -> &str {
 }
 
 impl Cluster {
-    async fn provisional() -> Self {
+    async fn with_returning_replica() -> Self {
         let cluster = Self::new();
         cluster.fill(SMALL).await;
         for line in lines(PREPARATION) {
             cluster.prepare(line).await;
         }
         for node in &cluster.nodes {
-            node.state.roles.provisional.open(&node.state.context.store, 0);
+            let members = [(0, Phase::Active), (1, Phase::Active), (2, Phase::Returning)];
+            node.state.publish(table_of(node.view().me, &members).into());
         }
         cluster
     }
@@ -83,7 +84,7 @@ fn the_commands_without_a_cost_example_are_covered_too() {
 async fn an_idle_command_leaves_all_entries_as_they_are() {
     let mut writing = Vec::new();
     for way in [Way::Direct, Way::TwoSlots] {
-        let cluster = Cluster::provisional().await;
+        let cluster = Cluster::with_returning_replica().await;
         for line in lines(IDLE) {
             let before = cluster.entries();
             let (reply, _) = cluster.run(line, way).await;
@@ -96,7 +97,7 @@ async fn an_idle_command_leaves_all_entries_as_they_are() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeated_command_gives_a_new_version_only_to_what_it_changes() {
-    let cluster = Cluster::provisional().await;
+    let cluster = Cluster::with_returning_replica().await;
     let mut redundant = Vec::new();
     for line in examples().flat_map(|line| [line; 2]) {
         let mut before = cluster.entries();

@@ -351,7 +351,7 @@ mod tests {
     fn the_history_follows_the_owner() {
         let abandoned = [(ClusterId(5), WallMillis(6))].into();
         let ancestry = Ancestry { abandoned, ..Ancestry::default() };
-        let history = Trailer(Some(History { voters_revision: 9, ancestry, ring: Trailer(None) }));
+        let history = Trailer(Some(History { reserved: 9, ancestry, ring: Trailer(None) }));
         let owner = Owner { name: "n".parse().unwrap(), cluster: Some(ClusterId(7)), history };
         let file = NodeFile { level: 4, ..sample() };
         let bytes = file.encode(Some(&owner));

@@ -458,7 +458,7 @@ impl NewFile for NewMemoryFile {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use super::*;
 
@@ -489,6 +489,27 @@ mod tests {
         storage.remove("c").unwrap();
         storage.remove("c").unwrap();
         assert!(storage.read("c").unwrap().is_none());
+        for contents in [&b"first"[..], b"2nd", &vec![7; OVERWRITTEN_BYTES + 1], b"last"] {
+            storage.overwrite("d", contents).unwrap();
+            assert!(storage.read("d").unwrap().unwrap().starts_with(contents));
+        }
+    }
+
+    /// A new file would need free space, which a full disk lacks.
+    #[test]
+    fn an_overwritten_file_stays_in_place_until_it_must_grow() {
+        let folder = tempfile::tempdir().unwrap();
+        let storage = DirectoryStorage::open(folder.path()).unwrap();
+        let file_after = |length| {
+            storage.overwrite("a", &vec![7; length]).unwrap();
+            let file = fs::metadata(folder.path().join("a")).unwrap();
+            assert_eq!(file.permissions().mode() & 0o777, 0o600);
+            (file.ino(), usize::try_from(file.len()).unwrap())
+        };
+        let first = file_after(10);
+        assert_eq!(first.1, OVERWRITTEN_BYTES);
+        assert_eq!([file_after(OVERWRITTEN_BYTES), file_after(1)], [first; 2]);
+        assert_eq!(file_after(OVERWRITTEN_BYTES + 1).1, 2 * OVERWRITTEN_BYTES);
     }
 
     #[test]

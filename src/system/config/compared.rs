@@ -47,7 +47,7 @@ mod tests {
             [
                 "0 cluster.acks=quorum",
                 "1 cluster.acks_shortfall=accept",
-                "2 cluster.minority=serve",
+                "2 cluster.minority=refuse",
                 "3 gossip.profile=lan",
                 "4 client.notify_keyspace_events=",
                 "5 client.max_value_size=64MiB",

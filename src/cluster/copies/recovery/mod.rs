@@ -19,6 +19,8 @@ pub(crate) mod repair;
 pub(crate) mod snapshot;
 pub(crate) mod steps;
 mod sync;
+#[cfg(test)]
+mod tests;
 mod undelivered;
 
 use std::sync::Arc;

@@ -232,14 +232,7 @@ mod tests {
         primary.replication.note_origin(REPLICA, ID.call.series);
         Provenance::Arguments(ID, &[VALUE]).mark(&view, slot, &mut write_batch);
         let mut to_drive = ToDrive::new();
-        let store = &primary.context.store;
-        let awaited = primary.replication.queue_write(
-            &view,
-            &store.lock(slot),
-            slot,
-            &write_batch,
-            &mut to_drive,
-        );
+        let awaited = primary.replication.queue_write(&view, slot, &write_batch, &mut to_drive);
         handle_beside(primary, &network).services.replicator.drive(to_drive);
         acknowledgements(awaited.as_slice()).await;
         assert_eq!(awaited.unwrap().verdict(), Some(Verdict::Enough));

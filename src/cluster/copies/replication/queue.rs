@@ -150,9 +150,10 @@ mod tests {
     use super::*;
     use crate::peers::link::quorum::{Verdict, acknowledgements};
     use crate::state::ClusterState;
-    use crate::tests::{handle_beside, node, table};
+    use crate::tests::{handle_beside, listing, node, strike, table};
 
-    /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`.
+    /// Writes on node 0 to a slot whose replica, node 1, has just entered `phase`. If it leaves,
+    /// node 2 is listed as its replacement.
     fn write_with_replica_in(phase: Phase) -> (Arc<ClusterState>, PendingWrite) {
         let members = |phase| table(&[(0, Active), (1, phase), (2, Active)]);
         let state = node(members(Active));
@@ -160,16 +161,13 @@ mod tests {
         let slot = Slot::all().find(|it| !state.view().placement.holds(NodeId(2), *it)).unwrap();
         state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::PRIMARY;
         state.publish(members(phase));
+        if phase == Leaving {
+            state.ownership.amend(&[listing(NodeId(2), slot)]);
+        }
         let shard = state.context.store.lock(slot);
-        let write_batch =
-            WriteBatch::of_primary(slot, shard.header(slot), replication::ReplicationOp::Equal);
-        let awaited = state.replication.queue_write(
-            &state.view(),
-            &shard,
-            slot,
-            &write_batch,
-            &mut ToDrive::new(),
-        );
+        let write_batch = WriteBatch::of_primary(slot, shard.header(slot), ReplicationOp::Equal);
+        let awaited =
+            state.replication.queue_write(&state.view(), slot, &write_batch, &mut ToDrive::new());
         drop(shard);
         (state, awaited.unwrap())
     }
@@ -181,30 +179,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_waits_for_a_former_replica_until_the_new_one_is_in_sync() {
-        let (state, awaited) = write_with_replica_in(Leaving);
-        answer(&state, 2, ApplyOutcome::OutOfSync);
-        assert_eq!(awaited.verdict(), None);
-        answer(&state, 1, ApplyOutcome::InSync);
-        assert_eq!(awaited.verdict(), Some(Verdict::Short));
-
-        let (state, awaited) = write_with_replica_in(Leaving);
-        answer(&state, 2, ApplyOutcome::InSync);
-        assert_eq!(awaited.verdict(), Some(Verdict::Enough));
+    async fn a_write_waits_for_a_former_replica_and_for_the_new_one() {
+        for outcome in [ApplyOutcome::OutOfSync, ApplyOutcome::InSync] {
+            let (state, awaited) = write_with_replica_in(Leaving);
+            answer(&state, 2, outcome);
+            assert_eq!(awaited.verdict(), None);
+            answer(&state, 1, ApplyOutcome::InSync);
+            assert_eq!(awaited.verdict(), Some(Verdict::Enough));
+        }
     }
 
-    /// Once the replica has exited, the primary must stop waiting before the coordinator times out.
+    /// Its final snapshot lacks the write. The delivery must end early, so that the strike precedes
+    /// the coordinator's timeout.
     #[tokio::test(start_paused = true)]
-    async fn a_paused_replica_is_waited_for_until_it_has_ended() {
+    async fn a_replica_that_has_exited_is_waited_for_until_it_is_struck() {
         let (state, awaited) = write_with_replica_in(Paused);
-        assert_eq!(awaited.verdict(), None, "its snapshot may become the newest copy");
-        let queue = (LinkHandle::new(&state.links.link(NodeId(1)).unwrap()), 0);
+        let link = state.links.link(NodeId(1)).unwrap();
         let awaited = [awaited.with_timeout(state.context.options.call_timeout / 2)];
-        handle_beside(state, &MemoryNetwork::new())
+        handle_beside(Arc::clone(&state), &MemoryNetwork::new())
             .services
             .replicator
-            .drive([queue].into_iter().collect());
+            .drive([(LinkHandle::new(&link), 0)].into_iter().collect());
         acknowledgements(&awaited).await;
+        assert_eq!((awaited[0].verdict(), link.undelivered_slots().len()), (None, 1));
+        state.ownership.amend(&[strike(NodeId(1))]);
         assert_eq!(awaited[0].verdict(), Some(Verdict::Short));
     }
 }

@@ -1,18 +1,15 @@
 //! Tests of the forecast and of the wait, on surveys of made-up clusters.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chickadee_base::types::{
-    Generation, Instant, MemberState, NodeId, NodeMeta, Phase, SLOTS, Slot,
-};
+use chickadee_base::types::{Instant, MemberState, NodeId, Phase, SLOTS, Slot};
 use chickadee_peer::membership::service::MemberTable;
 use chickadee_peer::wire::sizes::{CopySize, CopySizes};
 
 use super::forecast::{Forecast, Survey};
 use super::wait::RoomWait;
-use crate::tests::table_of;
-use crate::view::View;
+use crate::tests::{meta, table_of, view_of};
 
 const SLOT_SIZE: CopySize = CopySize { bytes: 1_000, keys: 10 };
 /// The bytes of all slots.
@@ -24,7 +21,7 @@ fn table(nodes: u128, dead: &[usize]) -> MemberTable {
     let members: Vec<_> = (0..nodes).map(|node| (node, Phase::Active)).collect();
     let mut table = table_of(NodeId(0), &members);
     for (number, member) in table.members.iter_mut().enumerate() {
-        member.meta = Some(Arc::new(meta(number)));
+        member.meta = Some(Arc::new(meta(NodeId(number as u128))));
         if dead.contains(&number) {
             member.state = MemberState::Dead;
         }
@@ -32,26 +29,9 @@ fn table(nodes: u128, dead: &[usize]) -> MemberTable {
     table
 }
 
-fn meta(number: usize) -> NodeMeta {
-    let address = ([127, 0, 0, 1], 1).into();
-    NodeMeta {
-        node: NodeId(number as u128),
-        generation: Generation(1),
-        revision: 0,
-        name: format!("n{number}").parse().unwrap(),
-        zone: None,
-        version: String::new(),
-        peer: address,
-        client: address,
-        cluster: address,
-        admin: None,
-        cluster_tls: None,
-    }
-}
-
 /// Returns the survey of a cluster in which each running node has the slots of its place.
 fn survey(table: &MemberTable, limit: u64) -> Survey {
-    let view = Arc::new(View::build(table.clone().into(), &BTreeMap::new(), None));
+    let view = Arc::new(view_of(table.clone().into()));
     let sizes = |node| {
         let in_sync = view.placement.slots_of(node).clone();
         let copies = in_sync.iter().map(|slot| (slot, SLOT_SIZE)).collect();

@@ -122,7 +122,7 @@ mod tests {
     use chickadee_base::types::MemberState;
 
     use super::*;
-    use crate::tests::table_of;
+    use crate::tests::{table_of, view_of};
 
     /// Returns the reports of three healthy members.
     fn healthy_reports(view: &View) -> BTreeMap<NodeId, Option<SlotReport>> {
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn each_member_is_judged_by_its_own_report() {
         let table = table_of(NodeId(0), &[0, 1, 2].map(|node| (node, Phase::Active)));
-        let view = View::build(table.clone().into(), &BTreeMap::new(), None);
+        let view = view_of(table.clone().into());
         let reports = healthy_reports(&view);
         let none = SlotSet::new();
         assert_eq!(summarize(&view, &reports, &none), Agreement::default());
@@ -176,7 +176,7 @@ mod tests {
         // missing.
         let mut table = table;
         table.members[2].state = MemberState::Dead;
-        let view = View::build(table.into(), &BTreeMap::new(), None);
+        let view = view_of(table.into());
         let mut left = reports;
         left.remove(&NodeId(2));
         let agreement = summarize(&view, &left, &none);

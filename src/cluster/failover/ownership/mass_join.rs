@@ -99,13 +99,11 @@ pub(super) fn skip_unreported(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use chickadee_base::types::{MemberState, NodeStats, Phase};
     use chickadee_peer::membership::service::MemberTable;
 
     use super::*;
-    use crate::tests::{node, table};
+    use crate::tests::{node, table, view_of};
 
     /// Returns the view of a joining node in a cluster with one active member.
     fn view(joiners: u128, change: impl FnOnce(&mut MemberTable)) -> View {
@@ -113,7 +111,7 @@ mod tests {
         let members: Vec<_> = (0..=joiners).map(|node| (node, phase(node))).collect();
         let mut table = Arc::unwrap_or_clone(table(&members));
         change(&mut table);
-        View::build(Arc::new(table), &BTreeMap::new(), None)
+        view_of(Arc::new(table))
     }
 
     #[test]
@@ -156,12 +154,7 @@ mod tests {
     fn members_that_are_still_being_dialled_are_pinged_only_if_they_are_few() {
         let view = view(20, |table| table.members[2].state = MemberState::Suspect);
         let pinged = |count| {
-            let member = |node| SilentMember {
-                node: NodeId(node),
-                answers: 0,
-                witnesses: None,
-                notice: None,
-            };
+            let member = |node| SilentMember { node: NodeId(node), answers: 0, witnesses: None };
             let mut silent = (1..=count).map(member).collect();
             skip_unreported(&mut silent, &view, |node| node == NodeId(1));
             silent.iter().map(|member| member.node.0).collect::<Vec<_>>()

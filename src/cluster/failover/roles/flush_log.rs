@@ -221,7 +221,8 @@ mod tests {
         assert_eq!(log.floors_after(Slot::LAST, 101), []);
         log.note_snapshot(101);
         assert_eq!(log.floors_of(&SlotSet::full()), [floor(100)], "it may have been in flight");
-        log.note_snapshot(101 + clock_span(WRITE_ARRIVAL_MAX));
+        let arrival_max = u64::MAX - arrived_by(u64::MAX);
+        log.note_snapshot(101 + arrival_max);
         log.add(&[floor(100)]);
         assert_eq!(log.floors_of(&SlotSet::full()), []);
     }

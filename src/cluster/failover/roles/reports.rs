@@ -282,35 +282,47 @@ impl Roles {
 
 #[cfg(test)]
 mod tests {
-    use chickadee_base::types::{BodyRef, ByteSize, RecordRef, Version};
-    use chickadee_store::{Policy, SlotCopy, StoreOptions};
+    use chickadee_base::types::{Phase, Version};
+    use chickadee_store::SlotCopy;
 
     use super::*;
+    use crate::tests::{hear_report, node, put, strike, table};
 
-    /// A partly synced copy must not be mistaken for a copy restored after a restart, or it could
-    /// be declared in sync.
+    /// A partly synced copy must not be mistaken for an old one, or a slot could start from it.
     #[test]
-    fn only_copies_kept_over_a_restart_are_reported_as_kept() {
-        let slot_of = chickadee_base::ring::slot_of;
-        let limit = ByteSize(1 << 20);
-        let policy = Policy::Refuse;
-        let options =
-            StoreOptions { shards: 2, limit, policy, digest_seed: 1, hash_seed: 2, slot_of };
-        let store = Store::new(options);
-        let [kept, begun, in_sync] = [1, 2, 3].map(|slot| Slot::new(slot).unwrap());
-        for slot in [kept, begun, in_sync] {
-            let version = Version { term: 1, clock: 5, origin: 1 };
-            let body = BodyRef::String(b"value");
-            let record =
-                RecordRef { key: b"\0key", version, expires_at: None, body, is_plain: false };
-            store.lock(slot).merge(slot, record);
+    fn only_whole_copies_are_reported_as_old() {
+        let state = node(table(&[(0, Phase::Active)]));
+        let store = &state.context.store;
+        let [old, begun, in_sync] = [1, 2, 3].map(|slot| Slot::new(slot).unwrap());
+        for slot in [old, begun, in_sync] {
+            put(&state, slot, b"\0key", Version { term: 1, clock: 5, origin: 1 });
         }
-        store.lock(kept).header_mut(kept).copy.keep_from_before(7);
+        store.lock(old).header_mut(old).copy.keep_from_before(7);
         store.lock(in_sync).header_mut(in_sync).copy = SlotCopy::IN_SYNC;
-        let reports = SlotReports::new(Generation(1));
-        assert!(reports.own(&store, false).kept_slots.is_empty());
-        reports.changed();
-        let own = reports.own(&store, true);
-        assert_eq!(own.kept_slots.iter().collect::<Vec<_>>(), [kept]);
+        let rank = Rank { number: 1, clock: 7 };
+        state.roles.old_copies.add(rank, &SlotSet::full(), true);
+        state.roles.reports().changed();
+        assert_eq!(state.roles.own_report().old_copies, [(rank, SlotSet::from_iter([old]))]);
+        state.roles.old_copies.void();
+        assert_eq!(state.roles.own_report().old_copies, [], "it is of another history");
+    }
+
+    #[test]
+    fn the_roles_and_copies_of_a_struck_peer_do_not_count() {
+        let state = node(table(&[(0, Phase::Active), (1, Phase::Active)]));
+        let peer = NodeId(1);
+        let report = SlotReport {
+            primary: SlotSet::full(),
+            in_sync: SlotSet::full(),
+            ..SlotReport::default()
+        };
+        let reports = state.roles.reports();
+        let counted = || (reports.primary_peer(Slot::LAST), reports.is_in_sync(peer, Slot::LAST));
+        hear_report(&state, peer, report.clone());
+        assert_eq!(counted(), (Some(peer), true));
+        state.ownership.amend(&[strike(peer)]);
+        assert_eq!(counted(), (None, false));
+        hear_report(&state, peer, report);
+        assert_eq!(counted(), (None, false));
     }
 }

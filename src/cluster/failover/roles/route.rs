@@ -109,7 +109,7 @@ mod tests {
     use chickadee_peer::wire::message::SlotReport;
 
     use super::*;
-    use crate::tests::{node, table};
+    use crate::tests::{hear_report, node, table};
 
     /// A node without a copy of the slot must stop sending writes to a stopping primary before that
     /// primary exits.
@@ -127,7 +127,7 @@ mod tests {
             let slot = Slot::all().find(is_theirs).unwrap();
             state.roles.hints().set(slot, primary, 1);
             let report = SlotReport { in_sync, ..SlotReport::default() };
-            state.roles.reports().record(replica, Some(report), false);
+            hear_report(&state, replica, report);
             let target = state.roles.route(slot);
             assert_eq!((target.node, target.failover), (Some(expected), false));
         }

@@ -105,29 +105,15 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_waited_for_until_a_round_finds_it_unreachable() {
+    fn a_peer_is_unresponsive_from_an_unanswered_call_until_any_answer() {
         let health = PeerHealth::default();
-        assert!(health.is_waited_for() && !health.is_unresponsive());
+        assert!(!health.is_unresponsive());
         assert!(health.set_unresponsive() && !health.set_unresponsive());
-        assert!(health.is_waited_for(), "one call may have been lost");
-        health.set_unreachable();
-        assert!(!health.set_unresponsive() && !health.is_waited_for());
         health.record_answer();
-        assert!(health.is_waited_for() && !health.is_unresponsive());
+        assert!(!health.is_unresponsive());
         health.set_liveness(Liveness::Suspect);
-        assert!(health.is_waited_for() && !health.is_gone());
+        assert!(!health.is_gone());
         health.set_liveness(Liveness::Gone);
-        assert!(health.is_waited_for() && health.is_gone());
-    }
-
-    /// An unreachable peer must also count as unresponsive, because only unresponsive peers are
-    /// pinged. Without a ping, this peer might never be called again, and would stay unreachable.
-    #[test]
-    fn a_peer_that_answered_just_before_it_was_given_up_is_pinged_again() {
-        let health = PeerHealth::default();
-        health.set_unresponsive();
-        health.record_answer();
-        health.set_unreachable();
-        assert!(health.is_unresponsive());
+        assert!(health.is_gone());
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chickadee_base::types::Term;
-use chickadee_peer::wire::message::ApplyOutcome::{InSync, MissingBase, OutOfSync};
+use chickadee_peer::wire::message::ApplyOutcome::{Gap, InSync, MissingBase, OutOfSync, Refused};
 use chickadee_peer::wire::replication::{Item, ReplicationOp};
 use chickadee_system::runtime::clock::timer_now;
 
@@ -32,14 +32,22 @@ fn push(link: &Link, acks: Arc<AckCounter>) -> PendingWrite {
     PendingWrite::new(acks, 2 * LEASE)
 }
 
+fn counter() -> Arc<AckCounter> {
+    AckCounter::of_write(Some(Slot::FIRST), 1, 1)
+}
+
+fn strike(link: &Link) {
+    link.release(&SlotSet::from_iter([Slot::FIRST]));
+}
+
 fn write(link: &Link) -> PendingWrite {
-    push(link, AckCounter::new(1, 1))
+    push(link, counter())
 }
 
 /// Returns a write under a lease, and a read that waits for it.
 fn held_write_and_read(link: &Link) -> [PendingWrite; 2] {
-    let acks = AckCounter::new(1, 1);
-    acks.hold_until(timer_now() + LEASE);
+    let acks = counter();
+    acks.hold_until(timer_now() + LEASE, false);
     let read = PendingWrite::new(acks.observer(timer_now()).unwrap(), 2 * LEASE);
     [push(link, acks), read]
 }
@@ -72,14 +80,14 @@ fn each_write_keeps_its_own_outcome() {
 }
 
 #[test]
-fn an_undelivered_write_waits_for_a_quorum_or_a_fence() {
-    for (decide, verdict) in [(Link::set_unreachable as fn(&Link), Short), (Link::disown, Deposed)]
-    {
+fn an_undelivered_write_waits_for_a_strike_or_a_fence() {
+    for (decide, verdict) in [(strike as fn(&Link), Short), (Link::disown, Deposed)] {
         let link = link();
         let abandoned = write(&link);
         link.end(&link.take(0).unwrap(), None);
         let writes = [abandoned, write(&link)];
         link.set_liveness(Liveness::Gone);
+        link.release(&SlotSet::from_iter([Slot::LAST]));
         assert_eq!(writes.each_ref().map(PendingWrite::verdict), [None; 2]);
         decide(&link);
         assert_eq!(writes.map(|it| it.verdict()), [Some(verdict); 2]);
@@ -95,7 +103,7 @@ fn a_dropped_queue_keeps_its_message_in_flight() {
     link.drop_queue(0);
     assert_eq!(link.queued_bytes(), write_batch().bytes());
     link.end(&message, Some(&[]));
-    assert_eq!([sent.verdict(), dropped.verdict()], [Some(Enough), Some(Short)]);
+    assert_eq!([sent.verdict(), dropped.verdict()], [Some(Enough), None]);
     assert!(link.take(0).is_none());
 }
 
@@ -108,8 +116,22 @@ fn a_later_answer_does_not_acknowledge_a_dropped_write() {
     link.drop_queue(0);
     let writes = [abandoned, dropped, write(&link)];
     link.end(&link.take(0).unwrap(), Some(&[]));
-    assert_eq!(writes.map(|it| it.verdict()), [Short, Short, Enough].map(Some));
+    assert_eq!(writes[..2].iter().filter_map(PendingWrite::verdict).count(), 0);
     assert_eq!(link.queued_bytes(), 0);
+    assert!(link.is_awaited() && link.dirty_slots().contains(Slot::FIRST));
+}
+
+#[test]
+fn a_write_that_is_refused_or_finds_a_gap_keeps_waiting() {
+    for outcome in [Refused, Gap] {
+        let link = link();
+        let write = write(&link);
+        link.end(&link.take(0).unwrap(), Some(&[outcome]));
+        assert_eq!(write.verdict(), None, "{outcome:?}");
+        assert!(link.undelivered_slots().contains(Slot::FIRST));
+        drop(write);
+        assert!(!link.is_awaited(), "a write that has timed out needs no strike");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,7 +152,7 @@ async fn a_missed_write_is_held_until_the_lease_ends() {
     let link = link();
     let held = held_write_and_read(&link);
     let end = timer_now() + LEASE;
-    link.set_unreachable();
+    strike(&link);
     assert_eq!(held.each_ref().map(PendingWrite::verdict), [None; 2]);
     acknowledgements(&held).await;
     assert_eq!(timer_now(), end);

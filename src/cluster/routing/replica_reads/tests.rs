@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use crate::events::observers::event_handover::FinalExpiries;
 use crate::limits::READ_LEASE;
-use crate::tests::{FixedMembers, clock, node_with, table_of};
+use crate::tests::{FixedMembers, clock, hear_report, node_with, strike, table_of};
 use crate::{ClusterHandle, CommandCall, ConnectionState, PeerService, ReadScope};
 
 const PRIMARY: usize = 0;
@@ -95,7 +95,7 @@ impl Scenario {
             state.context.store.lock(slot).header_mut(slot).copy = copy.under(term);
             state.roles.hints().set(slot, NodeId(0), 1);
             let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-            state.roles.reports().record(NodeId(1), Some(report), false);
+            hear_report(state, NodeId(1), report);
             state.roles.reports().changed();
         }
         let scenario = Self { nodes, replicates, key, slot };
@@ -163,9 +163,7 @@ async fn a_write_that_skips_the_replica_outwaits_its_lease() {
     let scenario = Scenario::leased().await;
     scenario.replicates.send_replace(false);
     let mut write = scenario.run(PRIMARY, "set _ new");
-    let link = scenario.nodes[PRIMARY].state.links.link(NodeId(1)).unwrap();
-    link.set_unreachable();
-    link.health.record_answer();
+    scenario.nodes[PRIMARY].state.ownership.amend(&[strike(NodeId(1))]);
     while scenario.is_leased() {
         assert_eq!(scenario.run(REPLICA, "get _").await, "$3\r\nold\r\n");
         assert_eq!(within(STEP, &mut write).await, None);
@@ -209,11 +207,7 @@ async fn a_handover_waits_for_the_end_of_the_lease() {
 async fn a_claim_stops_the_reads_until_a_repair() {
     let scenario = Scenario::leased().await;
     let slots = SlotSet::from_iter([scenario.slot]);
-    scenario.nodes[REPLICA].state.ownership.describe_copies(
-        NodeId(1),
-        &slots,
-        Some(&[NodeId(0).tag()]),
-    );
+    scenario.nodes[REPLICA].state.ownership.describe_copies(&slots, &[NodeId(0).tag()]);
     assert!(!scenario.is_read_at_replica(REPLICA).await);
     assert!(!scenario.comes_to_replica(REPLICA).await);
     scenario.nodes[PRIMARY].services.transfer.repair_with(NodeId(1), &slots).await.unwrap();

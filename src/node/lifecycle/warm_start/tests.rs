@@ -115,7 +115,6 @@ impl Fleet {
             }
             let running = self.nodes.iter().flatten();
             config.cluster.join = running.map(|it| it.addresses().peer.to_string()).collect();
-            config.cluster.form = config.cluster.join.is_empty();
             let node = self.bind(&config, number).await;
             until("the node is a member", || node.cluster().view().table.formed).await;
             self.nodes[number] = Some(node);
@@ -338,24 +337,20 @@ async fn an_outdated_snapshot_is_used_beside_a_node_that_crashed_at_its_time() {
 }
 
 #[tokio::test]
-async fn without_the_member_that_outlived_it_the_snapshot_is_set_aside_and_can_be_restored() {
-    let short_wait = |config: &mut Config| config.cluster.restart_wait = 3 * RING_GRACE;
+async fn without_the_member_that_outlived_it_a_node_waits_until_form_restores_its_keys() {
+    let short_wait = |config: &mut Config| config.cluster.restart_wait = RING_GRACE;
     let mut fleet = Fleet::with(2, short_wait).await;
     fleet.stop(&[0, 1]).await;
-    let snapshot = fleet.file(0, "snapshot").unwrap();
     fleet.skipped += WEEKEND;
     fleet.start(&[0]).await;
-    fleet.verdict(0, "waits for n1").await;
+    fleet.outlast_ring_grace(0).await;
+    assert!(fleet.node(0).cluster().tally().0.is_lost);
+    assert_eq!(fleet.node(0).cluster().form().await.unwrap().given_up, ["n1"]);
     fleet.ready().await;
-    assert_eq!(fleet.keys().await, [0; 0]);
-    assert_eq!(fleet.file(0, "snapshot-unused-1").as_ref(), Some(&snapshot));
-    assert!(fleet.node(0).cluster().give_up_former_members());
+    assert_eq!(fleet.keys().await, all_keys());
     let is_alone = || NodeFile::read(&fleet.storages[0]).unwrap().unwrap().members.is_empty();
     until("the node file forgets the missing member", is_alone).await;
-    fleet.stop(&[0]).await;
-    fleet.storages[0].write("snapshot", &snapshot).unwrap();
-    fleet.start(&[0]).await;
-    fleet.ready().await;
+    fleet.restart_after(0, &[0]).await;
     assert_eq!(fleet.keys().await, all_keys());
 }
 
@@ -545,7 +540,7 @@ async fn a_snapshot_stays_in_place_while_its_node_waits() {
     fleet.stop(&[0, 1]).await;
     fleet.start(&[0]).await;
     fleet.outlast_ring_grace(0).await;
-    fleet.verdict(0, "waits for n1").await;
+    fleet.verdict(0, "n0 has no quorum").await;
     assert!(fleet.file(0, "snapshot").is_some());
     fleet.start(&[1]).await;
     fleet.ready().await;

@@ -241,13 +241,15 @@ impl NodeFileWriter {
 mod tests {
     use std::time::Duration;
 
-    use chickadee_base::types::{ClusterFacts, ClusterId, LevelReport, NodeId, WallMillis};
+    use chickadee_base::types::{ClusterFacts, ClusterId, LevelReport, Phase, WallMillis};
     use chickadee_peer::membership::service::sample::table_of;
     use chickadee_system::metrics::Metrics;
     use chickadee_system::runtime::tasks::Executor;
 
     use super::*;
     use crate::persist::{MemoryStorage, Storage};
+
+    static NO_VOTERS: BTreeSet<NodeId> = BTreeSet::new();
 
     fn new_writer(storage: &MemoryStorage) -> (NodeFile, NodeFileWriter) {
         let waiting = Metrics::unregistered().cluster.files_waiting;
@@ -292,7 +294,7 @@ mod tests {
         let storage = MemoryStorage::default();
         let (first, node_file) = new_writer(&storage);
         let stamp = hlc::reading_at(WallMillis(1_795_000_000_000));
-        node_file.note(&table(), &name(), &ids(), stamp).await;
+        node_file.note(&table(), &name(), &ids(), &NO_VOTERS, stamp).await;
         node_file.clone().note_generation(Generation(first.generation.0 + 5)).await;
         let stored = NodeFile::read(&storage).unwrap().unwrap();
         assert_eq!(stored.generation, Generation(first.generation.0 + 5));
@@ -305,21 +307,23 @@ mod tests {
         let storage = MemoryStorage::default();
         let (first, node_file) = new_writer(&storage);
         node_file.clone().note_generation(Generation(9)).await;
-        node_file.note(&MemberTable { formed: false, ..table() }, &name(), &ids(), 77).await;
+        node_file
+            .note(&MemberTable { formed: false, ..table() }, &name(), &ids(), &NO_VOTERS, 77)
+            .await;
         assert_eq!(NodeFile::read(&storage).unwrap(), Some(first));
-        node_file.note(&table(), &name(), &ids(), 0).await;
+        node_file.note(&table(), &name(), &ids(), &NO_VOTERS, 0).await;
         let stored = NodeFile::read(&storage).unwrap().unwrap();
         assert!(!node_file.is_on_hold());
         assert_eq!((stored.generation, stored.level), (Generation(9), 4));
     }
 
     #[test]
-    fn a_member_off_the_ring_is_expected_only_as_a_voter_that_has_crashed() {
+    fn a_member_off_the_ring_is_expected_only_while_the_roster_names_it() {
         for (phase, state, removed, expected) in [
             (Phase::Joining, MemberState::Alive, false, [true, true]),
             (Phase::Paused, MemberState::Dead, false, [true, true]),
             (Phase::Active, MemberState::Dead, true, [false, true]),
-            (Phase::Paused, MemberState::Dead, true, [false, false]),
+            (Phase::Paused, MemberState::Dead, true, [false, true]),
             (Phase::Leaving, MemberState::Left, false, [false, false]),
         ] {
             let alive = table_of(NodeId(1), &[(1, phase)]).members.remove(0);
@@ -335,7 +339,7 @@ mod tests {
         let (_, node_file) = new_writer(&storage);
         storage.set_stall(STALL_TIMEOUT * 3);
         let (table, name, ids) = (table(), name(), ids());
-        let mut noting = pin!(node_file.note(&table, &name, &ids, 0));
+        let mut noting = pin!(node_file.note(&table, &name, &ids, &NO_VOTERS, 0));
         assert!(within(STALL_TIMEOUT * 2, &mut noting).await.is_none());
         assert_eq!(node_file.failures(), 1);
         noting.await;
@@ -343,14 +347,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_leaves_keeps_its_place_only_if_it_had_one() {
-        for (phase, unplaced) in [(Phase::Joining, 1), (Phase::Active, 0)] {
-            let (_, node_file) = new_writer(&MemoryStorage::default());
-            for phase in [phase, Phase::Leaving, Phase::Leaving] {
-                let members = table_of(NodeId(7), &[(7, Phase::Paused), (8, phase)]).members;
-                node_file.note(&MemberTable { members, ..table() }, &name(), &ids(), 0).await;
-            }
-            assert_eq!(lock(&node_file.state).unplaced_members().len(), unplaced, "{phase:?}");
+    async fn the_stored_ring_has_places_only_for_the_members_on_the_ring() {
+        for (phase, is_placed) in [
+            (Phase::Joining, false),
+            (Phase::Active, true),
+            (Phase::Paused, true),
+            (Phase::Leaving, false),
+        ] {
+            let storage = MemoryStorage::default();
+            let (_, node_file) = new_writer(&storage);
+            let members = table_of(NodeId(7), &[(7, Phase::Paused), (8, phase)]).members;
+            node_file
+                .note(&MemberTable { members, ..table() }, &name(), &ids(), &NO_VOTERS, 0)
+                .await;
+            let (_, owner) = NodeFile::read_with_owner(&storage).unwrap().unwrap();
+            let ring = owner.unwrap().history.0.unwrap().ring.0.unwrap();
+            let places: Vec<_> = ring.members.iter().map(|it| !it.removed).collect();
+            assert_eq!(places, [is_placed], "{phase:?}");
         }
     }
 
@@ -360,12 +373,12 @@ mod tests {
         let storage = MemoryStorage::default();
         let (_, node_file) = new_writer(&storage);
         let second = |second: u64| hlc::reading_at(WallMillis(1_795_000_000_000 + second * 1_000));
-        node_file.note(&table(), &name(), &ids(), 0).await;
+        node_file.note(&table(), &name(), &ids(), &NO_VOTERS, 0).await;
         let mut writes = Vec::new();
         // The node issues timestamps for twenty seconds, then goes idle.
         for now in 0..60 {
             storage.remove("node").unwrap();
-            node_file.note(&table(), &name(), &ids(), second(now.min(20))).await;
+            node_file.note(&table(), &name(), &ids(), &NO_VOTERS, second(now.min(20))).await;
             if storage.read("node").unwrap().is_some() {
                 writes.push(now);
             }

@@ -622,20 +622,16 @@ mod tests {
         assert_eq!(first.decide(at(8)), Decision::Form);
     }
 
+    /// The roster keeps such a node from serving without a quorum.
     #[test]
-    fn the_last_known_members_stand_in_for_names_that_are_not_resolved() {
+    fn a_former_member_forms_whatever_it_reaches() {
         let unresolved = SeedState::Unresolved("timed out".to_owned());
-        for (name, starter, forms) in [
-            (SeedState::Unasked, 2, true),
-            (unresolved.clone(), 2, true),
-            (unresolved, 9, false),
-            (failed(), 2, false),
-        ] {
-            let states = [name.clone(), name.clone(), name, SeedState::Starter, failed()];
+        for name in [SeedState::Unasked, unresolved, failed()] {
+            let states = [name.clone(), name, SeedState::Myself];
+            assert_ne!(forming(1, &states).decide(at(5)), Decision::Form, "it is new");
             let mut search = forming(1, &states).with_last_known([2, 3].map(NodeId).into_iter());
-            assert_ne!(search.decide(at(5)), Decision::Form, "it is alone");
-            search.note_starter(at(5), peer(2), NodeId(starter), false);
-            assert_eq!(search.decide(at(5)) == Decision::Form, forms, "{states:?} {starter}");
+            assert_ne!(search.decide(at(4)), Decision::Form, "a member may still answer");
+            assert_eq!(search.decide(at(5)), Decision::Form, "{states:?}");
         }
     }
 

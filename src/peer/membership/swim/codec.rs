@@ -364,7 +364,7 @@ mod tests {
             Just(Phase::Paused),
             Just(Phase::Leaving),
         ];
-        let weight = (1..=100_u8).prop_map(|weight| Weight::new(weight).unwrap());
+        let weight = (0..=100_u8).prop_map(|weight| Weight::new(weight).unwrap());
         (any::<u128>(), addr, any::<u64>(), any::<u16>(), phase, weight, any::<u32>()).prop_map(
             |(node, gossip, generation, revision, phase, weight, zone)| Identity {
                 node: NodeId(node),

@@ -13,7 +13,9 @@ use crate::failover::roles::active_syncs::TRIES_MAX;
 use crate::peers::link::OutgoingWriteBatch;
 use crate::peers::serve::PeerService;
 use crate::state::{ClusterHandle, ClusterState};
-use crate::tests::{FixedMembers, clock, handle_beside, node, node_by, put, table, table_of};
+use crate::tests::{
+    FixedMembers, clock, handle_beside, node, node_by, put, strike, table, table_of,
+};
 
 const SOURCE: NodeId = NodeId(0);
 const TARGET: NodeId = NodeId(1);
@@ -93,33 +95,33 @@ async fn a_target_that_knows_a_higher_term_deposes_the_source() {
     target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
     assert!(within(Duration::from_secs(1), source.roles.round_requested()).await.is_some());
     assert!(!copy(&target.state).is_in_sync());
-    assert!(copy(&source).is_stale() && copy(&source).term() == higher);
+    assert!(copy(&source).is_old() && copy(&source).term() == higher);
 }
 
-/// If the sync kept the entries that exist only in a copy from before a restart, a node that
-/// restarts from an old snapshot could restore an earlier value of a key that has expired
-/// everywhere.
+/// If the sync kept the entries that exist only in an old copy, a node that restarts from an old
+/// snapshot could restore an earlier value of a key that has expired everywhere.
 #[test]
-fn a_copy_from_before_a_restart_has_no_unseen_writes() {
+fn an_old_copy_is_merged_only_after_it_is_pruned() {
     let state = node(table(&[(0, Phase::Active)]));
-    let slots: Vec<Slot> = Slot::all().take(2).collect();
-    for slot in &slots {
-        put(&state, *slot, b"\0key", Version { term: 1, clock: 9, origin: 1 });
+    put(&state, SLOT, b"\0key", Version { term: 1, clock: 9, origin: 1 });
+    state.context.store.lock(SLOT).header_mut(SLOT).copy.demote(5);
+    let slots = SlotSet::from_iter([SLOT]);
+    let unpruned = state.recovery.existing_copies(&slots, &SlotSet::new());
+    assert!(matches!(unpruned[&SLOT], ExistingCopy::Nearly { as_of: 5, .. }));
+    let pruned = state.recovery.existing_copies(&slots, &slots);
+    assert!(matches!(pruned[&SLOT], ExistingCopy::Comparable { known_up_to: u64::MAX, .. }));
+}
+
+/// The target would miss the writes after the scan.
+#[tokio::test(start_paused = true)]
+async fn a_sync_needs_both_nodes_as_holders_in_both_rosters() {
+    for (at, struck) in [(SOURCE, TARGET), (TARGET, TARGET), (TARGET, SOURCE)] {
+        let (source, target) = source_and_target();
+        let node = if at == SOURCE { &source } else { &target.state };
+        node.ownership.amend(&[strike(struck)]);
+        target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
+        assert!(!copy(&target.state).is_in_sync(), "{at} has struck {struck}");
     }
-    let kept = slots[0];
-    let stale = slots[1];
-    state.context.store.lock(kept).header_mut(kept).copy.keep_from_before(5);
-    let mut copy = SlotCopy::PRIMARY;
-    copy.synced(5);
-    copy.follow(Term { counter: 2, node: 2 }, None, None);
-    state.context.store.lock(stale).header_mut(stale).copy = copy;
-    let slots = slots.into_iter().collect();
-    let had = state.recovery.existing_copies(&slots, &SlotSet::new());
-    assert!(matches!(had[&kept], ExistingCopy::Comparable { known_up_to: u64::MAX, .. }));
-    assert!(
-        matches!(had[&stale], ExistingCopy::Comparable { known_up_to: 5, .. }),
-        "a stale copy reports the clock at which it became stale"
-    );
 }
 
 /// Without the age limit, a slow source would fill a message for seconds, and the target would
@@ -152,11 +154,7 @@ async fn a_copy_has_no_deleted_key_once_it_is_in_sync() {
         let (source, target) = source_and_target();
         let store = &target.state.context.store;
         source.context.store.lock(SLOT).header_mut(SLOT).forget(8);
-        store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::STALE;
-        let add_keys = || {
-            put(&target.state, SLOT, b"\0deleted", at(7));
-            put(&target.state, SLOT, b"\0unknown to the source", at(10));
-        };
+        let add_keys = || put(&target.state, SLOT, b"\0deleted", at(7));
         let sync = || target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect());
         if is_overtaken {
             let mut sync = Box::pin(sync());
@@ -165,6 +163,7 @@ async fn a_copy_has_no_deleted_key_once_it_is_in_sync() {
             add_keys();
             sync.await;
         } else {
+            store.lock(SLOT).header_mut(SLOT).copy.demote(7);
             add_keys();
             for _ in 0..=TRIES_MAX {
                 sync().await;
@@ -172,35 +171,27 @@ async fn a_copy_has_no_deleted_key_once_it_is_in_sync() {
         }
         assert!(copy(&target.state).is_in_sync());
         let has = |key: &[u8]| store.lock(SLOT).find(SLOT, key).is_some();
-        assert!(!has(b"\0deleted") && has(b"\0key") && has(b"\0unknown to the source"));
+        assert!(!has(b"\0deleted") && has(b"\0key"));
     }
 }
 
-/// A stale copy keeps a write that the source never saw. A copy from an outdated snapshot keeps
-/// nothing of its own, not even a higher version.
+/// An old copy keeps nothing of its own, not even a higher version.
 #[tokio::test(start_paused = true)]
-async fn one_compared_sync_drops_evicted_keys_and_keeps_only_valid_writes() {
+async fn one_compared_sync_makes_an_old_copy_equal_to_the_source() {
     let at = |clock| Version { term: 3, clock, origin: 0 };
-    for is_void in [false, true] {
-        let (source, target) = source_and_target();
-        let store = &target.state.context.store;
-        source.context.store.lock(SLOT).header_mut(SLOT).forget(8);
-        put(&source, SLOT, b"\0missed", at(6));
-        put(&target.state, SLOT, b"\0evicted", at(7));
-        put(&target.state, SLOT, b"\0unseen", at(10));
-        put(&target.state, SLOT, b"\0key", at(11));
-        if is_void {
-            target.state.roles.void_kept_copies();
-        } else {
-            store.lock(SLOT).header_mut(SLOT).copy = SlotCopy::STALE;
-        }
-        target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
-        assert!(copy(&target.state).is_in_sync());
-        let clock =
-            |key: &str| store.lock(SLOT).find(SLOT, key.as_bytes()).map(|it| it.version().clock);
-        assert_eq!(["\0missed", "\0evicted"].map(clock), [Some(6), None]);
-        let own = if is_void { [None, Some(9)] } else { [Some(10), Some(11)] };
-        assert_eq!(["\0unseen", "\0key"].map(clock), own);
-        assert_eq!(source.links.link(TARGET).unwrap().dirty_slots().contains(SLOT), !is_void);
-    }
+    let (source, target) = source_and_target();
+    let store = &target.state.context.store;
+    source.context.store.lock(SLOT).header_mut(SLOT).forget(8);
+    put(&source, SLOT, b"\0missed", at(6));
+    put(&target.state, SLOT, b"\0evicted", at(7));
+    put(&target.state, SLOT, b"\0unseen", at(10));
+    put(&target.state, SLOT, b"\0key", at(11));
+    store.lock(SLOT).header_mut(SLOT).copy.demote(11);
+    target.services.transfer.sync_from(SOURCE, [SLOT].into_iter().collect()).await;
+    assert!(copy(&target.state).is_in_sync());
+    let clock =
+        |key: &str| store.lock(SLOT).find(SLOT, key.as_bytes()).map(|it| it.version().clock);
+    let clocks = ["\0missed", "\0evicted", "\0unseen", "\0key"].map(clock);
+    assert_eq!(clocks, [Some(6), None, None, Some(9)]);
+    assert!(!source.links.link(TARGET).unwrap().dirty_slots().contains(SLOT));
 }

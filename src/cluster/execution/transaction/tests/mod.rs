@@ -32,7 +32,7 @@ use crate::routing::call::plan::Port;
 use crate::routing::call::{CommandCall, operation_of};
 use crate::routing::coordinator::multi::{Queued, Transaction};
 use crate::state::ClusterHandle;
-use crate::tests::{FixedMembers, clock, node_with, table_of};
+use crate::tests::{FixedMembers, clock, hear_report, listing, node_with, strike, table_of};
 
 /// Node 0 coordinates. Nodes 1 and 2 are the primaries of the two keys, 3 and 4 their replicas.
 const NODES: u128 = 5;
@@ -124,7 +124,7 @@ impl Cluster {
             state.publish(table);
             for (other, _) in &members {
                 let report = SlotReport { in_sync: SlotSet::full(), ..SlotReport::default() };
-                state.roles.reports().record(NodeId(*other), Some(report), false);
+                hear_report(&state, NodeId(*other), report);
             }
             let wire =
                 Arc::new(Wire { to, service: Mutex::default(), filter: Arc::clone(&filter) });
@@ -137,9 +137,11 @@ impl Cluster {
                 loop {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     maintained.services.transactor.maintain_transactions(true);
-                    // These nodes run no rounds, which would find a quorum.
+                    // These nodes run no rounds or repairs, which would end these waits.
                     for link in maintained.state.links.links().values() {
-                        link.release_undelivered();
+                        for (_, acks) in link.take_undelivered(&SlotSet::full()) {
+                            acks.give_up_one();
+                        }
                     }
                 }
             });

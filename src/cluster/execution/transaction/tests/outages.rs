@@ -1,7 +1,7 @@
-//! Scenarios in which members are excluded.
+//! Scenarios in which members are absent or struck.
 
+use chickadee_base::types::MemberState;
 use chickadee_peer::wire::message::PrimaryHint;
-use chickadee_peer::wire::split::{ExclusionNotice, Severity};
 use chickadee_peer::wire::transaction::SlotResponse;
 use chickadee_peer::wire::users::{StoredUser, UserId, UserTable};
 
@@ -12,9 +12,13 @@ use crate::execution::transaction::rounds::Messenger;
 const REPLICA: usize = HOME + TO_REPLICA;
 
 impl Cluster {
-    fn exclude(&self, node: usize) {
-        let absent = [(NodeId(node as u128), Severity::Outvoted)].into();
-        self.nodes[0].state.roles.exclude(&absent, NodeId(0));
+    /// Makes the coordinator take these nodes for dead.
+    fn declare_dead(&self, nodes: &[usize]) {
+        let mut table = Arc::unwrap_or_clone(Arc::clone(&self.nodes[0].view().table));
+        for node in nodes {
+            table.members[*node].state = MemberState::Dead;
+        }
+        self.nodes[0].state.publish(table.into());
     }
 
     /// Returns the simulated time after which a command fails.
@@ -33,25 +37,22 @@ async fn commands_fail_at_once_when_all_copies_have_been_away_for_a_timeout() {
     let state = &cluster.nodes[0].state;
     let timeout = state.context.options.op_timeout;
     cluster.filter(|_, to, _| lost_if(to == HOME || to == REPLICA));
-    for node in [PARTICIPANT, PARTICIPANT + TO_REPLICA] {
-        state.roles.reports().record(NodeId(node as u128), Some(SlotReport::default()), false);
-    }
-    cluster.exclude(HOME);
-    tokio::time::sleep(timeout).await;
-    assert!(!state.roles.has_no_live_copy(cluster.slot(HOME)));
-    cluster.exclude(REPLICA);
+    cluster.declare_dead(&[HOME, REPLICA]);
+    let end_round = || state.roles.set_blocked([cluster.slot(HOME)].into_iter().collect());
+    end_round();
     assert!(cluster.time_to_fail(&["get", "A"]).await >= timeout);
+    end_round();
     for command in [&["get", "A"][..], &["incr", "A"], &["mget", "A", "B"], &["rename", "B", "A"]] {
         assert!(cluster.time_to_fail(command).await < timeout / 100, "{command:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_follows_no_hint_to_an_excluded_node() {
+async fn a_transaction_follows_no_hint_to_a_dead_node() {
     let cluster = Cluster::new();
     let slot = cluster.slot(HOME);
     let [primary, replica] = [HOME, REPLICA].map(|node| NodeId(node as u128));
-    cluster.exclude(HOME);
+    cluster.declare_dead(&[HOME]);
     let mut messenger = Messenger::new(&cluster.nodes[0].services.transactor);
     let hint = PrimaryHint { node: primary, term: 1, peer: None };
     messenger.note(slot, replica, &SlotResponse::NotPrimary(Some(hint)));
@@ -70,37 +71,22 @@ async fn a_node_that_has_resigned_accepts_no_write_and_no_role() {
     assert!(!node.roles.fence().allows_role(node.roles.fence_count()));
 }
 
+/// The struck primary has a write that was never acknowledged, and does not know of its strike.
 #[tokio::test(start_paused = true)]
-async fn a_repair_fetches_nothing_from_an_outvoted_node_until_its_fence_is_lifted() {
-    // Only a majority is certain to have all acknowledged writes.
-    for (severity, fetched) in [(Severity::Outvoted, 0), (Severity::Bypassed, 1)] {
-        let cluster = Cluster::new();
-        let [old, new] = [HOME, REPLICA].map(|node| NodeId(node as u128));
-        cluster.filter(|from, _, _| lost_if(from == HOME));
-        assert!(cluster.run(HOME, &["set", "A", "1", "nx"]).await.starts_with(b"-"));
-        tokio::time::sleep(LONG).await;
-        cluster.set_primary(REPLICA, HOME, 2);
-        let [deposed, primary] = [HOME, REPLICA].map(|node| &cluster.nodes[node]);
-        deposed.state.roles.reports().changed();
-        primary.state.roles.reports().changed();
-        let notice = ExclusionNotice { age: LONG, duration: LONG, severity, by: [new].into() };
-        assert!(deposed.state.roles.handle_exclusion(new, &notice));
-
-        // The notice of the new term would make the copy stale, but the comparison can overtake it.
-        cluster.filter(|_, _, request| {
-            lost_if(!matches!(
-                request,
-                Request::Digests { .. } | Request::Compare(_) | Request::Fetch { .. }
-            ))
-        });
-        let slot = cluster.slot(HOME);
-        let slots = [slot].into_iter().collect();
-        primary.services.transfer.repair_with(old, &slots).await.unwrap();
-        assert_eq!(primary.state.context.store.lock(slot).header(slot).keys(), fetched);
-
-        assert!(deposed.state.roles.fence().lift(deposed.state.roles.fence_count()));
-        assert!(!deposed.state.roles.defers_repair());
-    }
+async fn a_repair_fetches_nothing_from_a_struck_node() {
+    let cluster = Cluster::new();
+    let old = NodeId(HOME as u128);
+    cluster.filter(|from, _, _| lost_if(from == HOME));
+    assert!(cluster.run(HOME, &["set", "A", "1", "nx"]).await.starts_with(b"-"));
+    tokio::time::sleep(LONG).await;
+    let primary = &cluster.nodes[REPLICA];
+    primary.state.ownership.amend(&[strike(old)]);
+    cluster.set_primary(REPLICA, HOME, 2);
+    primary.state.roles.reports().changed();
+    cluster.heal();
+    let slot = cluster.slot(HOME);
+    primary.services.transfer.repair_with(old, &[slot].into_iter().collect()).await.unwrap();
+    assert_eq!(primary.state.context.store.lock(slot).header(slot).keys(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -64,6 +64,14 @@ async fn flush(cluster: &Cluster, db: Option<u8>) -> bool {
     keyspace.flush_locally(db.and_then(Db::new), &slots, LONG).await == slots
 }
 
+/// Flushes a database behind a lost write. The replica applies that, but it is not acknowledged.
+async fn flush_before_repair(cluster: &Cluster, db: u8) {
+    assert!(!flush(cluster, Some(db)).await);
+    let slot = cluster.slot(PARTICIPANT);
+    let shard = cluster.nodes[REPLICA].state.context.store.lock(slot);
+    assert!(shard.header(slot).floors().any(|(flushed, _)| flushed == Db::new(db)));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_misses_the_finish_keeps_a_moved_value_through_two_flushes() {
     let cluster = Cluster::new();
@@ -72,7 +80,8 @@ async fn a_replica_that_misses_the_finish_keeps_a_moved_value_through_two_flushe
     cluster.run(0, &["eval", &fill, "1", "B"]).await;
     let script = "call('select', 3) call('rename', b, c) call('select', 4) call('move', b, 2)";
     finish_without_replica(&cluster, script).await;
-    assert!(flush(&cluster, Some(3)).await && flush(&cluster, Some(4)).await);
+    flush_before_repair(&cluster, 3).await;
+    flush_before_repair(&cluster, 4).await;
     cluster.fail_over(PARTICIPANT);
     assert!(cluster.has_values(["1", ""]).await);
     assert_eq!(cluster.run(HOME, &["eval", LENGTH_IN_2, "1", "B"]).await, LENGTH);
@@ -84,7 +93,7 @@ async fn a_replica_that_misses_the_finish_keeps_other_databases_through_a_flush_
         let cluster = Cluster::new();
         assert_eq!(cluster.run(0, &["setrange", "B", "9000", "x"]).await, LENGTH);
         finish_without_replica(&cluster, script).await;
-        assert!(flush(&cluster, Some(0)).await);
+        flush_before_repair(&cluster, 0).await;
         cluster.fail_over(PARTICIPANT);
         assert!(cluster.has_values(["1", ""]).await, "{script}");
         assert_eq!(cluster.run(HOME, &["eval", LENGTH_IN_2, "1", "B"]).await, LENGTH, "{script}");
@@ -95,7 +104,7 @@ async fn a_replica_that_misses_the_finish_keeps_other_databases_through_a_flush_
 async fn a_repair_after_a_flush_of_database_0_removes_a_finished_intent() {
     let cluster = Cluster::new();
     finish_without_replica(&cluster, "call('select', 2) call('set', b, 1)").await;
-    assert!(flush(&cluster, Some(0)).await);
+    flush_before_repair(&cluster, 0).await;
     assert!(intent_table_len(&cluster, REPLICA) > 0);
     let slot = cluster.slot(PARTICIPANT);
     let transfer = &cluster.nodes[PARTICIPANT].services.transfer;
@@ -145,7 +154,8 @@ async fn a_replica_that_misses_the_finish_keeps_the_value_when_its_source_is_rep
             let cluster = Cluster::new();
             cluster.run(0, &["rpush", "B", &item]).await;
             finish_without_replica(&cluster, script).await;
-            assert!(!cluster.run(PARTICIPANT, later).await.starts_with(b"-"));
+            let reply = cluster.run(PARTICIPANT, later).await;
+            assert!(reply.starts_with(b"-"), "it is applied, but lacks the repair: {reply:?}");
             assert!(intent_table_len(&cluster, REPLICA) < 2 * item.len());
             let expected = cluster.run(PARTICIPANT, &["eval_ro", &read, "1", "B"]).await;
             assert!(expected.len() > item.len(), "{expected:?}");

@@ -62,8 +62,8 @@ async fn edits_during_a_sync_send_a_string_once_to_a_copy_that_lacks_it() {
     let [primary, replica] = [0, TO_REPLICA].map(|it| &cluster.nodes[PARTICIPANT + it].state);
     let key = Key::new(Db::default(), cluster.keys[1].as_bytes());
     replica.context.store.lock(slot).remove(slot, key.stored(), Version::MAX);
-    primary.context.store.lock(slot).header_mut(slot).followers = [NodeId(0)].into_iter().collect();
-    primary.roles.reports().record(NodeId(0), Some(SlotReport::default()), false);
+    primary.ownership.amend(&[listing(NodeId(0), slot)]);
+    hear_report(primary, NodeId(0), SlotReport::default());
     let bytes = Arc::new(Mutex::new(0));
     let seen = Arc::clone(&bytes);
     cluster.filter(move |_, _, request| {

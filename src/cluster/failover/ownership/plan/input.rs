@@ -67,23 +67,41 @@ impl Ownership {
 
 #[cfg(test)]
 mod tests {
+    use chickadee_base::types::{Phase, Slot};
     use chickadee_store::SlotCopy;
 
     use super::*;
-    use crate::tests::{node, table};
+    use crate::state::ClusterState;
+    use crate::tests::{hear_report, listing, node, strike, table};
+
+    fn plan_of(node: &ClusterState, withheld: &SlotSet) -> Plan {
+        let own = node.roles.own_report();
+        let peers = node.roles.reports().peers();
+        node.ownership.plan(&node.view(), &own, &peers, &BTreeSet::new(), withheld)
+    }
 
     #[test]
-    fn a_node_that_has_resigned_claims_no_slot() {
+    fn a_node_claims_no_withheld_slot_and_none_once_it_has_resigned() {
         let node = node(table(&[(0, Phase::Active)]));
         node.context.store.lock(Slot::LAST).header_mut(Slot::LAST).copy = SlotCopy::IN_SYNC;
         node.roles.reports().changed();
-        let claims = || {
-            let (view, own) = (node.context.view(), node.roles.own_report());
-            let plan = node.ownership.plan(&view, &own, &BTreeMap::new(), &BTreeSet::new());
-            (plan.takes.contains(Slot::LAST), plan.promotes.contains(Slot::FIRST))
-        };
-        assert_eq!(claims(), (true, true));
+        assert!(plan_of(&node, &SlotSet::new()).takes.contains(Slot::LAST));
+        assert!(plan_of(&node, &SlotSet::full()).takes.is_empty());
         node.resign();
-        assert_eq!(claims(), (false, false));
+        assert!(plan_of(&node, &SlotSet::new()).takes.is_empty());
+    }
+
+    #[test]
+    fn a_node_is_listed_before_it_syncs() {
+        let [me, primary] = [0, 1].map(NodeId);
+        let node = node(table(&[(0, Phase::Returning), (1, Phase::Active)]));
+        let slots = SlotSet::from_iter([Slot::LAST]);
+        hear_report(&node, primary, SlotReport { primary: slots.clone(), ..SlotReport::default() });
+        node.ownership.amend(&[strike(me)]);
+        let plan = plan_of(&node, &SlotSet::new());
+        assert!(plan.listings == slots && plan.syncs.is_empty());
+        node.ownership.amend(&[listing(me, Slot::LAST)]);
+        let plan = plan_of(&node, &SlotSet::new());
+        assert!(plan.listings.is_empty() && plan.syncs == [(primary, slots)].into());
     }
 }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use chickadee_base::types::{Generation, MemberState, NodeId};
 use chickadee_peer::membership::service::MemberTable;
+use chickadee_peer::wire::roster::RosterStatus;
 
 use super::*;
-use crate::tests::table_of;
+use crate::tests::{table_of, view_of};
 
 const GENERATION: Generation = Generation(1);
 
@@ -40,10 +41,11 @@ impl Fixture {
             stored: SlotSet::new(),
             lagging: SlotSet::new(),
         };
+        let status = RosterStatus { accepts_writes: true, ..RosterStatus::default() };
         for number in (0..phases.len() as u128).filter(|number| *number != me) {
             fixture.words.insert(
                 NodeId(number),
-                PeerReport { report: empty_report(), fresh: true, sees_more_members: false },
+                PeerReport { report: empty_report(), status, fresh: true, ..PeerReport::default() },
             );
         }
         fixture
@@ -62,7 +64,7 @@ impl Fixture {
     }
 
     fn view(&self) -> View {
-        View::build(Arc::new(self.table.clone()), &BTreeMap::new(), None)
+        view_of(Arc::new(self.table.clone()))
     }
 
     /// Puts every slot in sync on its replica set, with the first node of that set as the primary.
@@ -81,7 +83,6 @@ impl Fixture {
 
     fn plan(&self) -> Plan {
         plan(&PlanInput {
-            excused: &BTreeSet::new(),
             view: &self.view(),
             own: &self.own,
             peers: &self.words,
@@ -208,53 +209,6 @@ fn the_next_in_sync_member_takes_over_from_an_unreachable_primary() {
 }
 
 #[test]
-fn an_unreachable_copy_prevents_promotion() {
-    let mut fixture = Fixture::new(0, &[Phase::Returning; 3]);
-    let free = fixture.plan().promotes.len();
-    fixture.unreachable.insert(NodeId(1));
-    assert_eq!(fixture.plan().promotes.len(), free);
-    fixture.word(1).in_sync = SlotSet::full();
-    assert!(fixture.plan().promotes.is_empty(), "the unreachable node may return with its copy");
-}
-
-#[test]
-fn a_replica_that_fell_silent_before_its_first_report_prevents_promotion() {
-    let mut fixture = Fixture::new(0, &[Phase::Returning; 3]);
-    fixture.unreachable.insert(NodeId(1));
-    fixture.words.remove(&NodeId(1));
-    let (promotes, view) = (fixture.plan().promotes, fixture.view());
-    assert!(!promotes.is_empty(), "the other slots need not wait");
-    assert!(promotes.iter().all(|slot| !view.placement.holds(NodeId(1), slot)));
-}
-
-#[test]
-fn no_slot_starts_empty_while_the_only_node_with_a_snapshot_is_silent() {
-    let mut fixture = Fixture::new(0, &[Phase::Returning; 3]);
-    fixture.word(1).kept = 7;
-    fixture.word(1).kept_slots = fixture.view().placement.slots_of(NodeId(1)).clone();
-    assert!(!fixture.plan().promotes.is_empty());
-    fixture.unreachable.insert(NodeId(1));
-    assert!(fixture.plan().promotes.is_empty());
-}
-
-#[test]
-fn only_the_first_member_promotes_and_only_when_no_copy_can_be_left() {
-    let fixture = |me| Fixture::new(me, &[Phase::Returning; 3]);
-    let mut promoted: Vec<SlotSet> = (0..3).map(|me| fixture(me).plan().promotes).collect();
-    assert_eq!(promoted.iter().map(SlotSet::len).sum::<usize>(), usize::from(SLOTS));
-    let first = promoted.remove(0);
-    assert!(promoted.iter().all(|other| other.iter().all(|slot| !first.contains(slot))));
-
-    let mut held = fixture(0);
-    held.word(2).in_sync = SlotSet::full();
-    assert!(held.plan().promotes.is_empty(), "another node has a copy");
-    let absent = fixture(0).state(1, MemberState::Dead);
-    let view = absent.view();
-    let alone = |slot: &Slot| !view.placement.holds(NodeId(1), *slot);
-    assert!(absent.plan().promotes.iter().all(|slot| alone(&slot)), "an absent replica may return");
-}
-
-#[test]
 fn a_returning_preferred_primary_asks_for_its_slots_only_when_it_is_active_again() {
     let mut fixture = Fixture::new(0, &[Phase::Returning, Phase::Active, Phase::Active]).settled();
     let own = std::mem::take(&mut fixture.own.primary);
@@ -267,25 +221,6 @@ fn a_returning_preferred_primary_asks_for_its_slots_only_when_it_is_active_again
     fixture.table.members[0].identity.phase = Phase::Active;
     let handovers = fixture.plan().handovers;
     assert_eq!(handovers.values().map(SlotSet::len).sum::<usize>(), own.len());
-}
-
-#[test]
-fn the_newest_kept_copy_is_declared_in_sync_whether_its_node_is_of_the_set_or_not() {
-    let slot = Slot::new(7).expect("a slot");
-    let returning = [Phase::Active, Phase::Returning, Phase::Returning];
-    for me in 0..3 {
-        let mut fixture = Fixture::new(me, &returning);
-        for (node, kept) in [(0, 50), (1, 90), (2, 70)] {
-            let word = fixture.word(node);
-            word.kept = kept;
-            word.kept_slots.insert(slot);
-        }
-        fixture.stored.insert(slot);
-        assert_eq!(fixture.plan().promotes.contains(slot), me == 1, "node {me}");
-        let last = fixture.word(2);
-        (last.kept, last.kept_slots) = (LOADING, SlotSet::new());
-        assert_eq!(fixture.plan().promotes.contains(slot), me == 2, "node 2 may load a newer copy");
-    }
 }
 
 #[test]
@@ -314,17 +249,8 @@ fn the_last_report_of_a_stopped_member_keeps_no_slot_from_being_taken() {
     for node in 0..2 {
         fixture.word(node).in_sync.insert(Slot::LAST);
     }
+    fixture.word(0).primary.insert(Slot::LAST);
     assert!(fixture.plan().takes.is_empty());
     fixture.words.get_mut(&NodeId(0)).unwrap().fresh = false;
     assert!(fixture.plan().takes.contains(Slot::LAST));
-}
-
-#[test]
-fn a_kept_copy_waits_for_a_member_that_has_just_fallen_silent() {
-    let mut fixture = Fixture::new(0, &ACTIVE);
-    fixture.word(0).kept = 7;
-    fixture.word(0).kept_slots = SlotSet::full();
-    assert!(!fixture.plan().promotes.is_empty());
-    fixture.unreachable.insert(NodeId(2));
-    assert!(fixture.plan().promotes.is_empty());
 }

@@ -243,14 +243,15 @@ fn is_settled(view: &View, own: &SlotReport, peers: &BTreeMap<NodeId, PeerReport
 #[cfg(test)]
 mod tests {
     use chickadee_base::types::Slot;
+    use chickadee_peer::wire::roster::Amendment;
 
     use super::*;
-    use crate::tests::table_of;
+    use crate::tests::{table_of, view_of};
 
     #[test]
     fn any_irregularity_in_one_report_unsettles_the_cluster() {
         let mut table = table_of(NodeId(0), &[0, 1, 2].map(|node| (node, Phase::Active)));
-        let view = View::build(table.clone().into(), &BTreeMap::new(), None);
+        let view = view_of(table.clone().into());
         let first = |slot: &Slot| view.placement.replica_set(*slot).next();
         let report = |node| SlotReport {
             primary: Slot::all().filter(|slot| first(slot) == Some(node)).collect(),
@@ -258,8 +259,7 @@ mod tests {
             placement: view.placement.id().get(),
             ..SlotReport::default()
         };
-        let peer =
-            |node| PeerReport { report: report(node), fresh: true, sees_more_members: false };
+        let peer = |node| PeerReport { report: report(node), fresh: true, ..PeerReport::default() };
         let own = report(NodeId(0));
         let peers = BTreeMap::from([1, 2].map(NodeId).map(|node| (node, peer(node))));
         assert!(is_settled(&view, &own, &peers));
@@ -268,7 +268,7 @@ mod tests {
             |peer| peer.fresh = false,
             |peer| peer.sees_more_members = true,
             |peer| peer.report.fenced = true,
-            |peer| peer.report.kept = 7,
+            |peer| peer.report.is_recovering = true,
             |peer| peer.report.placement ^= 1,
             |peer| peer.report.doubtful = peer.report.in_sync.clone(),
             |peer| peer.report.in_sync = peer.report.primary.clone(),
@@ -281,9 +281,16 @@ mod tests {
             change(peers.get_mut(&NodeId(2)).unwrap());
             assert!(!is_settled(&view, &own, &peers), "change {number}");
         }
+        let node = NodeId(2);
+        let surplus = Amendment::List { node, slots: SlotSet::full() };
+        for change in [Amendment::Remove([node].into()), surplus] {
+            let roster = view.roster.amended(std::slice::from_ref(&change)).into();
+            let view = View::build(table.clone().into(), roster, &BTreeMap::new(), Some(&view));
+            assert!(!is_settled(&view, &own, &peers), "{change:?}");
+        }
         for state in [MemberState::Suspect, MemberState::Dead] {
             table.members[2].state = state;
-            let view = View::build(table.clone().into(), &BTreeMap::new(), None);
+            let view = view_of(table.clone().into());
             assert!(!is_settled(&view, &own, &peers), "{state:?}");
         }
     }

@@ -1,5 +1,6 @@
 //! Runs the rounds of three nodes against each other, without a network. The other nodes' real code
-//! answers each request, and a seed determines the order of delivery.
+//! answers each request, and a seed determines the order of delivery. Each round finds the roster
+//! confirmed.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::failover::ownership::round_effects::{
     begin_round, compare_copies, differing_slots, run_effects,
 };
 use crate::state::ClusterState;
-use crate::tests::{clock, node_by, table_of};
+use crate::tests::{clock, hear_report, node_by, strike, table_of};
 
 const NODES: u128 = 3;
 
@@ -102,7 +103,21 @@ impl Simulation {
         };
         let from = node;
         match act {
-            None | Some(Action::Send(_) | Action::Announce(_)) => {}
+            None
+            | Some(
+                Action::Send(_)
+                | Action::Announce(_)
+                | Action::CheckIsolation(_)
+                | Action::Amend { .. },
+            ) => {}
+            Some(Action::Consult(_)) => {
+                let round = round.as_mut().expect("a round is in progress");
+                round.handle_mandate(
+                    Mandate { is_confirmed: true, ..Mandate::default() },
+                    state.view(),
+                );
+                run_effects(&state.ownership, round);
+            }
             Some(Action::Ask { node: of, about, request, .. }) => {
                 self.in_flight.push(Message::Question { of, from, about, request });
             }
@@ -131,7 +146,7 @@ impl Simulation {
     fn deliver(&mut self, message: Message) {
         match message {
             Message::Question { of, from, about, request } => {
-                let answer = self.nodes.get(&of).map(|(state, _)| answer(state, from, &request));
+                let answer = self.nodes.get(&of).map(|(state, _)| answer(state, &request));
                 let answer = answer.ok_or(CallError::TimedOut);
                 self.in_flight.push(Message::Answer { to: from, from: of, about, answer });
             }
@@ -196,15 +211,11 @@ impl Simulation {
 }
 
 /// Returns a node's answer to a request.
-fn answer(state: &ClusterState, from: NodeId, request: &[u8]) -> Bytes {
+fn answer(state: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
         Request::SlotReport { known, heard, .. } => state.ownership.answer_report(known, heard),
         Request::Terms { slots, claims } => {
-            Response::Terms(state.ownership.describe_copies(NodeId(1), &slots, claims.as_deref()))
-        }
-        Request::Exclude(absent) => {
-            state.roles.exclude(&absent, from);
-            Response::Present(true)
+            Response::Terms(state.ownership.describe_copies(&slots, &claims))
         }
         other => panic!("nobody asks {other:?}"),
     }
@@ -246,10 +257,10 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     }
 }
 
-/// A node without a copy would depose a primary of a lower term, which would then promote its copy
-/// again and report that it had missed writes.
+/// A copy from a snapshot knows no term, and a node without a copy would depose a primary of a lower
+/// one.
 #[test]
-fn a_slot_without_copies_begins_above_the_terms_that_nodes_remember() {
+fn a_restored_copy_is_served_above_the_terms_that_nodes_remember() {
     let remembered = Term { counter: 7, node: 9 };
     for witness in [NodeId(1), NodeId(2)] {
         let mut sim = Simulation::new(0);
@@ -258,6 +269,9 @@ fn a_slot_without_copies_begins_above_the_terms_that_nodes_remember() {
             let term = if *node == witness { remembered } else { Term::default() };
             for slot in &slots {
                 state.store().lock(*slot).header_mut(*slot).copy = SlotCopy::default().under(term);
+                if *node == NodeId(0) {
+                    state.store().lock(*slot).header_mut(*slot).copy.restore();
+                }
             }
             state.roles.reports().changed();
         }
@@ -275,7 +289,7 @@ fn a_slot_without_copies_begins_above_the_terms_that_nodes_remember() {
 /// If the receiver of a handover dies, other nodes must still be able to claim those slots.
 #[test]
 #[cfg_attr(not(feature = "slow-tests"), ignore = "slow")]
-fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
+fn slots_on_their_way_to_a_node_that_dies_are_taken_once_it_is_struck() {
     for seed in 0..10 {
         let mut sim = Simulation::new(seed);
         let slots = slots_of(&sim, [0, 1]);
@@ -295,6 +309,11 @@ fn slots_on_their_way_to_a_node_that_dies_are_taken_at_once() {
         }
         assert!(slots.iter().all(|slot| sim.primaries(*slot).is_empty()), "no primary yet");
         sim.kill(NodeId(0));
+        for _ in 0..200 {
+            sim.step();
+        }
+        assert!(slots.iter().all(|slot| sim.primaries(*slot).is_empty()), "it is still a holder");
+        sim.nodes.values().for_each(|(state, _)| state.ownership.amend(&[strike(NodeId(0))]));
         for _ in 0..200 {
             sim.step();
         }
@@ -333,14 +352,20 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
     let state = sim.of(NodeId(0));
     let slots = slots_of(&sim, [0, 1]);
     let claimed: SlotSet = slots[..2].iter().copied().collect();
+    state.ownership.amend(&[Amendment::List { node: NodeId(2), slots: claimed.clone() }]);
     let said = |digests: [u64; 2]| {
         let term = Term { counter: 2, node: 9 };
-        let held =
-            digests.map(|digest| Some(CopyDescription { term, digest, writes: 0, is_stale: true }));
-        Terms { held: held.to_vec(), taken: SlotSet::new(), floors: Vec::new(), remembered: None }
+        Terms {
+            held: digests.map(|digest| Some(CopyDescription { term, digest })).to_vec(),
+            taken: SlotSet::new(),
+            floors: Vec::new(),
+            remembered: None,
+            roster: state.view().roster.id,
+        }
     };
-    let mut claim = Claim::new(state.ownership.attempt(), claimed, SlotSet::new());
-    let copies = claim.handle_terms(&[(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into());
+    let mut claim = Claim::new(state.ownership.attempt(), claimed);
+    let terms = [(NodeId(1), said([7, 7])), (NodeId(2), said([0, 7]))].into();
+    let copies = claim.handle_terms(&state.view(), &terms);
     claim.handle_comparisons(&compare_copies(&state.ownership, &copies));
     let (node, digests) = claim.next_source().expect("copies differ");
     let differing = differing_slots(&state.ownership, &digests);
@@ -363,7 +388,7 @@ fn a_new_node_asks_other_joiners_only_while_a_slot_has_no_primary() {
     assert_eq!(asked(), 1);
     for (primary, count) in [(SlotSet::full(), 1), (SlotSet::onward(Slot::LAST), 11)] {
         let report = SlotReport { primary, ..SlotReport::default() };
-        state.roles.reports().record(NodeId(1), Some(report), false);
+        hear_report(&state, NodeId(1), report);
         assert_eq!(asked(), count);
     }
 }

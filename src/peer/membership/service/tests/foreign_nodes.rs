@@ -205,20 +205,20 @@ async fn an_upgrade_ends_with_one_id_despite_a_split_and_an_absent_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_seed_that_restarts_cut_off_forms_only_if_a_minority_may_serve() {
-    for (needs_majority, form) in [(false, false), (true, false), (true, true)] {
+async fn a_first_seed_that_restarts_cut_off_resumes_its_cluster_and_rejoins_it() {
+    for form in [false, true] {
         let world = World::new();
         let mut nodes = world.three().await;
-        let setup = Setup { form, needs_majority, ..world.stop(&nodes[0], &SEEDS) };
+        let setup = Setup { form, ..world.stop(&nodes[0], &SEEDS) };
         world.set_split(&nodes[..1], &nodes[1..], true);
         nodes[0] = world.start(setup);
         tokio::time::sleep(LONG).await;
-        assert_eq!(nodes[0].members.table().formed, form || !needs_majority);
+        assert!(nodes[0].members.table().formed);
         assert_eq!(id(&nodes[0]), id(&nodes[1]));
         world.set_split(&nodes[..1], &nodes[1..], false);
         world.until_one(&nodes).await;
 
-        let [a, b, _] = nodes.map(|node| Setup { needs_majority, ..world.stop(&node, &SEEDS) });
+        let [a, b, _] = nodes.map(|node| world.stop(&node, &SEEDS));
         world.until_one(&[world.start(a), world.start(b)]).await;
     }
 }

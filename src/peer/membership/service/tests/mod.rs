@@ -159,7 +159,6 @@ struct Setup {
     ancestry: Ancestry,
     facts: Option<ClusterFacts>,
     last_known: Vec<(NodeId, SocketAddr)>,
-    needs_majority: bool,
     /// Whether the node has a snapshot with keys.
     has_keys: bool,
 }
@@ -181,7 +180,6 @@ impl Setup {
             ancestry: Ancestry::default(),
             facts: None,
             last_known: Vec::new(),
-            needs_majority: false,
             has_keys: false,
         }
     }
@@ -271,10 +269,9 @@ impl World {
             seeds: setup.seeds,
             last_known: setup.last_known,
             stored_ring: Vec::new(),
-            snapshot_wait: setup.has_keys.then_some(Duration::from_mins(10)),
+            has_snapshot: setup.has_keys,
             room_wait: Duration::ZERO,
             asks_last_known: true,
-            needs_majority: setup.needs_majority,
             form: setup.form,
             codec: CODEC,
             on_generation: Box::new(|_| Box::pin(async {})),
