@@ -30,7 +30,7 @@ VARYING = [
     r"(?<=^keys )[01](?= on this node)",
     r"[\d.]+([KMGT]i)?B\b",
     r"(?<=^seconds )[\d.]+",
-    r"(?:(?<=^voters node)|(?<=, node))\d",
+    r"(?:(?<=^voters node)|(?<=, node)|(?<=a crash of node)|(?<= or node))\d",
     r"(?<=^gossip, peers )[\d.:]+",
 ]
 

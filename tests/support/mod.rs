@@ -189,12 +189,10 @@ impl Cluster {
         self.add_at(free_port(), &seeds, settings)
     }
 
-    /// Adds a node that holds no slot, and waits until it votes. Returns its number.
+    /// Adds a node that holds no slot, and waits until all have settled. Returns its number.
     pub(crate) fn add_voter(&mut self) -> usize {
         let number = self.add(&["node.weight=0"]);
-        wait_for("the voter is ready", || {
-            (self.nodes[number].status()?["ready"] == true).then_some(())
-        });
+        self.wait_settled(number + 1);
         number
     }
 
