@@ -425,8 +425,8 @@ fn a_slot_that_was_taken_back_stays_out_of_a_later_answer() {
     assert!(link.dirty_slots().contains(slot), "the requester is repaired");
 }
 
-/// The new primary's roster lists a node that the old primary's did not, so that node has missed the
-/// old primary's last writes.
+/// The new primary's roster lists a node that the old primary's did not, so that node has missed
+/// the old primary's last writes.
 #[tokio::test(start_paused = true)]
 async fn a_holder_to_which_the_last_primary_did_not_send_is_repaired() {
     use Phase::Active;

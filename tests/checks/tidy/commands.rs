@@ -14,7 +14,6 @@ const ISSUED: &[(&str, &[&str])] = &[
     ("coordinator/delete_match.rs", &["Unlink"]),
     ("dispatch/blocking.rs", &["XRevRange"]),
     ("dispatch/shared_wait.rs", &["Exists"]),
-    ("executor/carry_over.rs", &["Set", "Del"]),
 ];
 
 /// Returns each mention of a command on keys, and each import that could hide one.

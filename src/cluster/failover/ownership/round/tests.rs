@@ -257,8 +257,8 @@ fn one_node_at_most_takes_a_slot_that_has_no_primary() {
     }
 }
 
-/// A copy from a snapshot knows no term, and a node without a copy would depose a primary of a lower
-/// one.
+/// A copy from a snapshot knows no term, and a node without a copy would depose a primary of a
+/// lower one.
 #[test]
 fn a_restored_copy_is_served_above_the_terms_that_nodes_remember() {
     let remembered = Term { counter: 7, node: 9 };
