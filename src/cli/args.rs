@@ -562,7 +562,7 @@ pub(super) struct ServeArgs {
     /// The settings file
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// Form a cluster now if no member answers
+    /// Form a cluster now if no member answers, and give up absent nodes. For one start only
     #[arg(long)]
     pub(super) form: bool,
     #[command(flatten)]

@@ -33,6 +33,7 @@ use crate::execution::script::ScriptCatalog;
 use crate::execution::transaction::{Transactions, Transactor};
 use crate::failover::ownership::{Ownership, Reconciler};
 use crate::failover::roles::Roles;
+use crate::failover::roles::roster_store::StoredRoster;
 use crate::limits::REPLICATION_QUEUE_MAX;
 use crate::peers::links::Links;
 use crate::peers::peer_calls::PeerCalls;
@@ -62,7 +63,7 @@ pub struct ClusterParts {
     /// The current member table.
     pub table: Arc<MemberTable>,
     /// The contents of the roster's file; `None` if the node keeps no such file.
-    pub roster: Option<crate::StoredRoster>,
+    pub roster: Option<StoredRoster>,
     /// The executor for long-running scripts.
     pub scripts: Executor,
     /// The executor for long-running scripts that start while `scripts` is busy.

@@ -35,7 +35,7 @@
 //! | in `src/cluster/` | subsystem | purpose |
 //! |---|---|---|
 //! | `peers/serve` | `PeerService`\* | dispatches the requests of peers |
-//! | `facade` | | the methods that the rest of the program calls |
+//! | `facade`, `lifecycle` | | the methods that the rest of the program calls |
 //! | `assemble`, `state` | | build and hold the subsystems |
 //! | `execution/maintenance` | `Maintenance`\* | removes expired entries, hash fields and old tombstones |
 //! | `status` | `StatusReporter` | data for the admin interface |

@@ -32,6 +32,7 @@ use crate::copies::recovery::repair::fetch_records;
 use crate::copies::replication::queue::queue;
 use crate::events::observers::event_handover::FinalExpiries;
 use crate::failover::ownership::handover::is_handed_over;
+use crate::failover::roles::reports::Remarks;
 use crate::failover::roster::agreement::Votes;
 use crate::peers::link::write_batch::WriteBatch;
 use crate::peers::link::{self, ToDrive, quorum};
@@ -220,13 +221,20 @@ pub(crate) fn view_of(table: Arc<MemberTable>) -> View {
 
 /// Returns the status of a running node under `roster`.
 pub(crate) fn running_under(roster: &Roster) -> RosterStatus {
-    RosterStatus { id: roster.id, can_vote: true, accepts_writes: true, ..RosterStatus::default() }
+    RosterStatus {
+        id: roster.id,
+        started: roster.id.number,
+        can_vote: true,
+        accepts_writes: true,
+        ..RosterStatus::default()
+    }
 }
 
 /// Stores the report of a running peer.
 pub(crate) fn hear_report(state: &ClusterState, node: NodeId, report: SlotReport) {
     let roster = Arc::clone(&state.view().roster);
-    state.roles.reports().record(node, Some(report), running_under(&roster), false, || roster);
+    let remarks = Remarks { status: running_under(&roster), ..Remarks::default() };
+    state.roles.reports().record(node, Some(report), remarks, || roster);
 }
 
 pub(crate) fn listing(node: NodeId, slot: Slot) -> Amendment {

@@ -263,7 +263,7 @@ impl PeerService {
             | Request::ReplicateAbridged { .. } => self.replicate(from.node, &decoded),
             Request::SlotReport { known, heard, notice, roster } => {
                 ownership.handle_notice(from.node, notice, roster);
-                respond_now(&ownership.answer_report(known, heard))
+                respond_now(&ownership.answer_report(from.node, known, heard))
             }
             Request::Handover { slots, paused_at } => {
                 services.reconciler.serve_handover(from.node, &slots, paused_at)

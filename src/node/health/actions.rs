@@ -12,7 +12,7 @@ use chickadee_peer::membership::service::{
     FactsChange, FormError, KeyChange, KeysError, MemberInfo,
 };
 use chickadee_peer::membership::swim::GossipKey;
-use chickadee_peer::wire::roster::is_quorum;
+use chickadee_peer::wire::roster::is_quorum_without;
 use chickadee_system::tls::Secret;
 use tokio::sync::oneshot;
 
@@ -224,7 +224,9 @@ impl NodeSource {
             *node != forgotten && table.get(*node).is_none_or(|it| it.state != MemberState::Left)
         };
         let remaining = || tally.voters.iter().copied().filter(remains);
-        let suffices = is_quorum(remaining(), |node| !tally.silent.contains(&node));
+        let is_present = |node| !tally.silent.contains(&node);
+        let suffices =
+            is_quorum_without(tally.voters.iter().copied(), |it| !remains(&it), is_present);
         let absent = remaining().filter(|node| tally.is_lost && tally.silent.contains(node));
         let mut still_absent: Vec<_> = absent.map(|node| self.name(node)).collect();
         still_absent.sort_unstable();

@@ -543,6 +543,9 @@ pub struct ReportExtras {
     pub stats: NodeStats,
     /// The responder's roster, and its part in it.
     pub roster: RosterStatus,
+    /// Whether the requester answers neither the responder nor its witnesses. It then stays out of
+    /// sync, because each listing would hold up writes until the next strike.
+    pub finds_unreachable: bool,
 }
 
 /// The terms under which a node holds slots.
@@ -558,11 +561,11 @@ pub struct Terms {
     pub floors: Vec<SlotFloor>,
     /// The highest term that the responder knows for a slot without a description.
     pub remembered: Option<Term>,
-    /// The responder's roster.
-    pub roster: RosterId,
+    /// The responder's roster; `None` if it is in no cluster yet, and so routes no command.
+    pub roster: Option<RosterId>,
 }
 
-/// The description of a slot copy that is in sync or stale.
+/// The description of a slot copy that is in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyDescription {
     /// The term that the copy follows.

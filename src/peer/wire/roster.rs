@@ -5,7 +5,7 @@
 //! for changing it. The types of the record are a stored format.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use chickadee_base::types::{NodeId, NodeName, Slot, SlotSet};
 use serde::{Deserialize, Serialize};
@@ -150,8 +150,18 @@ pub type Change = Vec<Amendment>;
 
 /// Returns whether the selected nodes are more than half of `voters`, or half with the first one.
 pub fn is_quorum(voters: impl Iterator<Item = NodeId>, counts: impl Fn(NodeId) -> bool) -> bool {
+    is_quorum_without(voters, |_| false, counts)
+}
+
+/// Like [`is_quorum`], without the forgotten voters. No other inherits the rank of the senior one,
+/// because half of the rest would then give up a node that only needs to be started.
+pub fn is_quorum_without(
+    voters: impl Iterator<Item = NodeId>,
+    is_forgotten: impl Fn(NodeId) -> bool,
+    counts: impl Fn(NodeId) -> bool,
+) -> bool {
     let (mut all, mut counted) = (0, 0);
-    for (index, node) in voters.enumerate() {
+    for (index, node) in voters.enumerate().filter(|(_, node)| !is_forgotten(*node)) {
         let weight = if index == 0 { 3 } else { 2 };
         all += weight;
         counted += if counts(node) { weight } else { 0 };
@@ -183,8 +193,7 @@ impl Roster {
 
     /// Returns the slots of which a node is a holder.
     pub fn slots_of(&self, node: NodeId) -> &SlotSet {
-        static NONE: LazyLock<SlotSet> = LazyLock::new(SlotSet::new);
-        self.holders.get(&node).unwrap_or_else(|| &NONE)
+        self.holders.get(&node).unwrap_or_else(|| SlotSet::none())
     }
 
     /// Returns whether a node is a holder of a slot.
@@ -346,6 +355,8 @@ pub struct RosterStatus {
     pub id: RosterId,
     /// Whether it has accepted a change of that roster, which may have been decided.
     pub has_accepted: bool,
+    /// The number of the roster up to which it has started the slots of its resets.
+    pub started: u64,
     /// Whether its disk stores votes.
     pub can_vote: bool,
     /// The progress of its snapshot load.

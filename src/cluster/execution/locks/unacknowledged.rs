@@ -44,6 +44,9 @@ impl KeyLocks {
             .map(Duration::from_millis);
         let may_have_missed = age.is_some_and(|age| age <= self.context.options.op_timeout)
             || lock(&self.unacknowledged.0).contains(&slot);
-        may_have_missed && lagging.any(|link| self.roles.reports().is_in_sync(link.node, slot))
+        lagging.any(|link| {
+            (may_have_missed || age.is_some() && link.dirty_slots().has_missed(slot))
+                && self.roles.reports().is_in_sync(link.node, slot)
+        })
     }
 }

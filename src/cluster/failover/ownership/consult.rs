@@ -184,8 +184,9 @@ impl Reconciler {
         true
     }
 
-    /// Fences this node if the pings alone show that it has no quorum.
+    /// Records the result of the pings, and fences this node if they show that it has no quorum.
     pub(super) fn check_isolation(&self, silence: &Silence) {
+        self.roles.standing().unreachable.clone_from(&silence.unreachable);
         let view = self.context.view();
         if view.roster.id.exists() && !silence.silent.is_empty() && !self.roles.lacks_quorum() {
             let attendance = self.attendance(&view, silence);
@@ -198,13 +199,10 @@ impl Reconciler {
     fn record_count(&self, attendance: &Attendance<'_>, voters: &[NodeId], count: Count) {
         let nodes = || voters.iter().copied();
         let silent: BTreeSet<_> = nodes().filter(|node| attendance.is_silent(*node)).collect();
-        let abstains =
-            |node: &NodeId| attendance.present.get(node).is_some_and(|it| !it.status.can_vote);
         // A node that is about to get its first roster has lost nothing.
         let is_lost = count == Count::Lost
             && (attendance.roster().id.exists() || silent.len() * 2 >= voters.len());
-        let abstaining = nodes().filter(abstains).collect();
-        self.roles.set_tally(Tally { is_lost, voters: voters.to_vec(), silent, abstaining });
+        self.roles.set_tally(Tally { is_lost, voters: voters.to_vec(), silent });
     }
 
     /// Measures the absences, and publishes the wait of a restart. Returns the nodes that are no
@@ -431,7 +429,7 @@ impl Reconciler {
         // The absent nodes may have continued without the present copies.
         let mut doubtful = SlotSet::new();
         absent.iter().for_each(|node| doubtful.union_with(old.slots_of(*node)));
-        doubtful.subtract(&attendance.orphans());
+        doubtful.intersect_with(&attendance.continuing_slots());
         if !Rule::LossIsReported.is_broken() {
             self.ownership.report_stale(doubtful.len());
         }

@@ -9,6 +9,7 @@ use chickadee_peer::Answer;
 use chickadee_peer::wire::message::{ReportExtras, Response};
 
 use super::Ownership;
+use crate::failover::roles::reports::Remarks;
 use crate::view::View;
 
 impl Ownership {
@@ -39,9 +40,13 @@ impl Ownership {
             self.context.clock.wall(),
         );
         self.roles.stats.record(node, extras.stats, self.context.clock.now());
-        let sees_more = view.missing_among(&extras.heard).next().is_some();
+        let remarks = Remarks {
+            status: extras.roster,
+            sees_more_members: view.missing_among(&extras.heard).next().is_some(),
+            finds_unreachable: extras.finds_unreachable,
+        };
         let roster = || Arc::clone(&self.context.view.load().roster);
-        self.roles.reports().record(node, report, extras.roster, sees_more, roster);
+        self.roles.reports().record(node, report, remarks, roster);
     }
 
     /// Answers a peer's request for this node's slot report, and adds `ReportExtras`, such as this
@@ -50,6 +55,7 @@ impl Ownership {
     /// peer's list of live members. If this node's list differs, the answer includes it.
     pub(crate) fn answer_report(
         &self,
+        requester: NodeId,
         known: Option<(Generation, u64)>,
         heard: u64,
     ) -> Response<'static> {
@@ -60,6 +66,7 @@ impl Ownership {
         let lead = self.clocks.lead();
         let lagging =
             if known.is_none() { self.replication.lagging(&view) } else { SlotSet::new() };
+        let was_unreachable = self.roles.standing().unreachable.contains(&requester);
         let extras = ReportExtras {
             wall,
             lead,
@@ -67,6 +74,7 @@ impl Ownership {
             lagging,
             stats: self.roles.stats.own_stats(&self.roles),
             roster: self.roles.roster_status(),
+            finds_unreachable: was_unreachable && !self.links.is_answering(&view, requester),
         };
         if self.roles.reports().is_current(known) {
             return Response::Unchanged(extras);
@@ -89,9 +97,13 @@ mod tests {
         let state = node(table(&[(0, Active), (1, Active)]));
         let before = state.roles.own_report();
         let known = Some((before.generation, before.revision));
-        assert!(matches!(state.ownership.answer_report(known, 0), Response::Unchanged(_)));
+        assert!(matches!(
+            state.ownership.answer_report(NodeId(1), known, 0),
+            Response::Unchanged(_)
+        ));
         state.publish(table(&[(0, Active), (1, Active), (2, Active)]));
-        let Response::SlotReport(now, _) = state.ownership.answer_report(known, 0) else {
+        let Response::SlotReport(now, _) = state.ownership.answer_report(NodeId(1), known, 0)
+        else {
             panic!("the peer keeps the old placement")
         };
         assert_ne!(now.placement, before.placement);

@@ -22,6 +22,7 @@ pub(super) struct RequestedResets {
 impl Ownership {
     /// Records a request for resets. An earlier one for the same roster may still be decided.
     pub(super) fn expect_resets(&self, base: &Arc<Roster>, copies: RankedCopies) {
+        self.roles.standing().resets_base = Some(base.id.number);
         let requested = &mut *lock(&self.requested_resets);
         if requested.base.id != base.id {
             *requested = RequestedResets { base: Arc::clone(base), copies: Vec::new() };
@@ -42,6 +43,7 @@ impl Ownership {
             let RequestedResets { base, copies } = std::mem::take(&mut *requested);
             drop(requested);
             self.start_slots(&base, &copies);
+            self.roles.standing().resets_base = None;
         }
     }
 

@@ -70,6 +70,13 @@ impl Ownership {
             }
         }
         let floors = self.roles.flush_log.floors_of(slots);
-        Terms { held, taken, floors, remembered, roster: self.context.view.load().roster.id }
+        let view = self.context.view.load();
+        Terms {
+            held,
+            taken,
+            floors,
+            remembered,
+            roster: view.table.formed.then_some(view.roster.id),
+        }
     }
 }

@@ -29,6 +29,16 @@ pub(crate) struct PeerReport {
     pub(crate) fresh: bool,
     /// Whether the peer sees a live member that is dead or unknown here.
     pub(crate) sees_more_members: bool,
+    /// Whether the peer and its witnesses get no answer from this node.
+    pub(crate) finds_unreachable: bool,
+}
+
+/// The fields of a [`PeerReport`] that each answer has, even if the report is unchanged.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Remarks {
+    pub(crate) status: RosterStatus,
+    pub(crate) sees_more_members: bool,
+    pub(crate) finds_unreachable: bool,
 }
 
 impl PeerReport {
@@ -159,18 +169,18 @@ impl SlotReports {
         }
     }
 
-    /// Stores a peer's report. `None` means that the peer confirmed its previous one. `more` is
-    /// [`PeerReport::sees_more_members`].
+    /// Stores a peer's report. `None` means that the peer confirmed its previous one.
     pub(crate) fn record(
         &self,
         node: NodeId,
         report: Option<SlotReport>,
-        status: RosterStatus,
-        more: bool,
+        Remarks { status, sees_more_members, finds_unreachable }: Remarks,
         roster: impl FnOnce() -> Arc<Roster>,
     ) {
         let mut peers = lock(&self.peers);
-        if report.is_some() || more || peers.get(&node).is_some_and(|it| it.status != status) {
+        let differs =
+            |it: &PeerReport| (it.status, it.finds_unreachable) != (status, finds_unreachable);
+        if report.is_some() || sees_more_members || peers.get(&node).is_some_and(differs) {
             self.peer_changes.fetch_add(1, Ordering::SeqCst);
         }
         if let Some(report) = report {
@@ -178,7 +188,9 @@ impl SlotReports {
             peers.insert(node, PeerReport { report, claimed, ..PeerReport::default() });
         }
         if let Some(known) = peers.get_mut(&node) {
-            (known.status, known.fresh, known.sees_more_members) = (status, true, more);
+            (known.status, known.fresh, known.sees_more_members) =
+                (status, true, sees_more_members);
+            known.finds_unreachable = finds_unreachable;
             known.limit(node, &roster());
         }
     }
@@ -189,8 +201,7 @@ impl SlotReports {
     }
 
     /// Returns whether a peer's last report shows that the peer is not fenced, and is not
-    /// recovering from a restart . This concerns one peer; it does not say that the
-    /// cluster is settled.
+    /// recovering from a restart. It does not say that the cluster is settled.
     pub(crate) fn is_settled(&self, node: NodeId) -> bool {
         let peers = lock(&self.peers);
         peers.get(&node).is_some_and(|it| it.is_reliable() && !it.report.is_recovering)

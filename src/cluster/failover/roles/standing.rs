@@ -26,8 +26,6 @@ pub struct Tally {
     pub voters: Vec<NodeId>,
     /// The voters that do not answer.
     pub silent: BTreeSet<NodeId>,
-    /// The voters that answer, but whose disks store no vote.
-    pub abstaining: BTreeSet<NodeId>,
 }
 
 /// The wait of a restarted cluster. The absent members keep their places on the ring meanwhile.
@@ -68,6 +66,10 @@ pub(crate) struct Standing {
     /// The time at which the quorum was last lost or regained.
     since: Option<Instant>,
     pub(crate) absences: Absences,
+    /// The members that have answered neither this node nor a witness in the last full round.
+    pub(crate) unreachable: BTreeSet<NodeId>,
+    /// The number of the roster of which this node has requested resets, until it has started them.
+    pub(crate) resets_base: Option<u64>,
     /// The voters of a node without a roster: its stored members, or those that it has inherited.
     pub(crate) former: BTreeSet<NodeId>,
     pub(crate) serves_minority: bool,
@@ -182,6 +184,7 @@ impl Roles {
         RosterStatus {
             id,
             has_accepted,
+            started: standing.resets_base.unwrap_or(id.number),
             can_vote,
             load: stage.load,
             is_sealed: stage.is_sealed,

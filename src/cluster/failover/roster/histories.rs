@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use chickadee_base::types::{NodeId, Phase, SlotSet};
-use chickadee_peer::wire::roster::{Roster, RosterStatus, is_quorum};
+use chickadee_peer::wire::roster::{Roster, RosterStatus, is_quorum_without};
 
 use super::attendance::Attendance;
 
@@ -53,11 +53,11 @@ impl Attendance<'_> {
         {
             return None;
         }
-        let remaining = given.voters.iter().copied().filter(|node| !self.has_left(*node));
+        let voters = given.voters.iter().copied();
         let roster = self.roster();
         if given.has_forgotten
             && roster.id.exists()
-            && is_quorum(remaining, |it| self.is_present(it))
+            && is_quorum_without(voters, |it| self.has_left(it), |it| self.is_present(it))
         {
             return Some(Cause::Operator);
         }
@@ -89,6 +89,18 @@ impl Attendance<'_> {
         let is_joining = |node| self.view.phase_of(node) == Some(Phase::Joining);
         let nodes = running.map(|(node, _)| *node);
         nodes.min_by_key(|node| (!self.roster().is_voter(*node), is_joining(*node), *node))
+    }
+
+    /// Returns the slots whose present copies are current, or may prove so once they are loaded.
+    pub(crate) fn continuing_slots(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        for (node, it) in &self.present {
+            slots.union_with(&it.report.in_sync);
+            if self.hides_copies(*node) {
+                slots.union_with(self.roster().slots_of(*node));
+            }
+        }
+        slots
     }
 
     /// Returns the first roster of a history of the present nodes. `stored` has the stored members

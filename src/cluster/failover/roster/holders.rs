@@ -107,6 +107,7 @@ impl Attendance<'_> {
         }
         let mut due = self.orphans();
         due.subtract(&self.awaited_slots(overdue));
+        due.subtract(&self.starting_slots());
         let accepts_old = self.any(|it| it.accepts_old_copies) || Rule::OldStaysOut.is_broken();
         let mut resets = BTreeMap::<Rank, SlotSet>::new();
         for slot in due.iter() {
@@ -118,6 +119,19 @@ impl Attendance<'_> {
             }
         }
         resets.into_iter().collect()
+    }
+
+    /// Returns the slots that a reset has given to a node, whose report does not show that yet.
+    fn starting_slots(&self) -> SlotSet {
+        let mut starting = SlotSet::new();
+        for (node, it) in &self.present {
+            for reset in
+                self.roster().resets.iter().filter(|reset| reset.number > it.status.started)
+            {
+                starting.union_with(&reset.slots.intersection(self.roster().slots_of(*node)));
+            }
+        }
+        starting
     }
 
     fn best_copy(&self, slot: Slot) -> Option<(Rank, NodeId)> {

@@ -54,7 +54,7 @@ impl DirtySlots {
     }
 
     /// Returns whether a write to a slot was dropped, and is not repaired yet.
-    pub(super) fn has_missed(&self, slot: Slot) -> bool {
+    pub(crate) fn has_missed(&self, slot: Slot) -> bool {
         self.missed.contains(slot) && self.contains(slot)
     }
 

@@ -185,6 +185,8 @@ pub(super) struct ClusterSearch {
     /// The other members of the cluster that this node was in before its start.
     last_known: BTreeSet<NodeId>,
     has_snapshot: bool,
+    /// Whether the folder had another name. It may be a copy, whose members must not be contacted.
+    is_renamed: bool,
     listing: Option<Listing>,
     starters: BTreeMap<NodeId, Starter>,
     /// The rejections, by the responder's address.
@@ -206,6 +208,7 @@ impl ClusterSearch {
             seeds,
             last_known,
             has_snapshot: false,
+            is_renamed: false,
             listing,
             starters,
             rejections,
@@ -219,6 +222,10 @@ impl ClusterSearch {
 
     pub(super) fn with_snapshot(self, has_snapshot: bool) -> Self {
         Self { has_snapshot, ..self }
+    }
+
+    pub(super) fn with_rename(self, is_renamed: bool) -> Self {
+        Self { is_renamed, ..self }
     }
 
     pub(super) fn rank(&self) -> Rank {
@@ -427,7 +434,7 @@ impl ClusterSearch {
             .filter(|(_, state)| matches!(state, SeedState::Myself | SeedState::Starter))
             .count();
         let may_form = reached.saturating_mul(2) > self.seeds.len()
-            || self.rank() > Rank::Empty
+            || self.rank() > Rank::Empty && !self.is_renamed
             || self.starters.values().any(|starter| starter.first);
         if !may_form {
             return Decision::Wait(format!(

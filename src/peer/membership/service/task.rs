@@ -214,6 +214,7 @@ fn cluster_search(options: &MembersOptions, seeds: &[Seed], now: Instant) -> Clu
     ClusterSearch::new(options.identity.node, addresses, options.form, now)
         .with_last_known(options.last_known.iter().map(|(node, _)| *node))
         .with_snapshot(options.has_snapshot)
+        .with_rename(!options.asks_last_known)
 }
 
 fn member_client(options: &MembersOptions, parts: &MembersParts) -> MemberClient {

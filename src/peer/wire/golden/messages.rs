@@ -347,6 +347,7 @@ fn report_extras() -> ReportExtras {
         lagging: slots(60),
         stats,
         roster: status(),
+        finds_unreachable: true,
     }
 }
 
@@ -450,7 +451,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         taken: slots(140),
         floors: Vec::new(),
         remembered: None,
-        roster: ROSTER_ID,
+        roster: Some(ROSTER_ID),
     };
     let version = chickadee_base::types::Version { term: 3, clock: 4, origin: 5 };
     vec![

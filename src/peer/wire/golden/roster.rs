@@ -74,6 +74,7 @@ fn the_messages_of_the_roster_keep_their_bytes() {
     let statuses = [0, 1, 2, 3, 4, 5, 6, 7].map(|flag| RosterStatus {
         id: RosterId { history: 9, number: 10 },
         has_accepted: flag == 0,
+        started: 8,
         can_vote: flag == 1,
         load: Load::Stalled,
         is_sealed: flag == 2,

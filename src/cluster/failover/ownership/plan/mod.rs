@@ -212,6 +212,7 @@ fn plan_slot(summary: &ReportSummary<'_>, slot: Slot, plan: &mut Plan) {
         match summary.primary_peer(slot) {
             // A primary that has not answered may have crashed.
             Some(source) if !summary.known.peers[&source].fresh => {}
+            Some(source) if summary.known.peers[&source].finds_unreachable => {}
             Some(source) if assigned && !syncing.contains(slot) => {
                 plan.syncs.entry(source).or_default().insert(slot);
             }

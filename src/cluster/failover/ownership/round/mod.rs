@@ -452,10 +452,10 @@ impl Round {
     /// has missed a strike and may still route to its node. A paused member may have stopped.
     fn handle_terms(&mut self, node: NodeId, answer: &Answer) {
         self.outstanding -= 1;
+        let own = self.view.roster.id;
         match answer.as_deref().map(Response::decode) {
             Ok(Some(Response::Terms(terms)))
-                if !self.view.roster.id.follows(terms.roster)
-                    && !self.view.roster.id.is_rival_of(terms.roster) =>
+                if terms.roster.is_none_or(|it| !own.follows(it) && !own.is_rival_of(it)) =>
             {
                 self.terms.insert(node, terms);
             }

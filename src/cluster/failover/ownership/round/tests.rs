@@ -213,7 +213,9 @@ impl Simulation {
 /// Returns a node's answer to a request.
 fn answer(state: &ClusterState, request: &[u8]) -> Bytes {
     match Request::decode(request).expect("a valid request") {
-        Request::SlotReport { known, heard, .. } => state.ownership.answer_report(known, heard),
+        Request::SlotReport { known, heard, .. } => {
+            state.ownership.answer_report(NodeId(0), known, heard)
+        }
         Request::Terms { slots, claims } => {
             Response::Terms(state.ownership.describe_copies(&slots, &claims))
         }
@@ -360,7 +362,7 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
             taken: SlotSet::new(),
             floors: Vec::new(),
             remembered: None,
-            roster: state.view().roster.id,
+            roster: Some(state.view().roster.id),
         }
     };
     let mut claim = Claim::new(state.ownership.attempt(), claimed);
