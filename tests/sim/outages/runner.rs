@@ -30,6 +30,9 @@ const TIMEOUT: Duration = Duration::from_secs(150);
 const PROMPTLY: Duration = Duration::from_secs(12);
 /// The time in which a node notices a lost quorum, and in which all verdicts show a loss.
 const NOTICE: Duration = Duration::from_secs(3);
+/// The pause after an episode with a report. A node that starts within five seconds of another
+/// shows the losses of that one with a new time, which would count for the next episode.
+const REPORT_AGE: Duration = Duration::from_secs(4);
 /// The number of large values in a story with slow syncs.
 const BALLAST_KEYS: usize = 24;
 const HOUR_MILLIS: i64 = 3_600_000;
@@ -374,6 +377,9 @@ impl Runner {
         }
         self.run_until(PROMPTLY, |runner| !runner.oracle.awaits_report(ending));
         self.oracle.judge(ending, &self.replica_sets(hosts[0]));
+        if self.oracle.has_report() {
+            self.pause(REPORT_AGE);
+        }
         let keys = (0..KEYS).filter(|key| self.oracle.needs_rewrite(*key, values[*key]));
         self.begin_episode(hosts[0], keys.collect());
     }

@@ -177,6 +177,10 @@ impl Oracle {
         self.limits.has_second_cluster()
     }
 
+    pub(super) const fn has_report(&self) -> bool {
+        self.episode.report.is_some()
+    }
+
     /// Returns whether a loss has yet to be reported.
     pub(super) fn awaits_report(&self, ending: Ending) -> bool {
         let Episode { old, missing, report, .. } = &self.episode;
