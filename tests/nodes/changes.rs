@@ -75,7 +75,7 @@ fn a_replica_without_the_base_value_gets_the_full_value() {
         push("end");
         (cluster.nodes[0].metric("chickadee_replication_ops_total", "lacking") > 0.0).then_some(())
     });
-    cluster.wait_settled(2);
+    cluster.wait_settled(3);
     cluster.nodes[0].kill();
     let expected = Reply::Array(Some(items));
     let mut other = cluster.client(1);
