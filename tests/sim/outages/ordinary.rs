@@ -20,6 +20,10 @@ cases! {
         "nodes=3; load writes; stall 1; serves 0; end whole",
         "nodes=3; load writes; cut 2; serves 0; refuses 2; end whole",
     ]
+    a_node_that_restarts_at_once_after_a_crash_loses_nothing: [
+        "nodes=3; load writes; crash 0; boot 0; serves 1; end whole",
+        "nodes=2; load writes; crash 0; boot 0; serves 1; end whole",
+    ]
     the_senior_of_two_continues_alone: [
         "nodes=2; says 1 n0, the senior; crash 1; serves 0; boot 1; end whole",
     ]
@@ -92,6 +96,10 @@ cases! {
         "nodes=3; crash 01; wait 12000; refuses 2; forget 2 1; refuses 2; forget 2 0; \
          finds 2 some; serves 2; end reported",
     ]
+    forgetting_the_senior_gives_up_no_stopped_voter: [
+        "nodes=3 ring_grace=30; stop 2; exit; crash 0; wait 12000; forget 1 0; refuses 1; \
+         boot 2; serves 1; end whole",
+    ]
     a_failure_of_the_whole_network_loses_nothing: [
         "nodes=3; load writes; isolate; wait 20000; refuses 0; refuses 1; refuses 2; end whole",
     ]
@@ -113,6 +121,11 @@ cases! {
     form_restores_every_key_if_the_last_to_stop_does_not_boot: [
         "nodes=3 ring_grace=30; stop 0; exit; stop 1; exit; stop 2; exit; boot 01; wait 20000; \
          refuses 0; says 0 chickadee form; form 0; finds 0 all; end reported",
+    ]
+    form_on_a_restarted_node_is_reported: [
+        "nodes=2; stop 01; exit; boot 1; wait 8000; form 1; finds 1 all; end reported",
+        "nodes=2; stop 01; exit; disk 1 stalls_in_load 5000; boot 1; form 1; finds 1 all; \
+         end reported",
     ]
     the_older_files_are_kept_if_the_last_to_stop_cannot_save: [
         "nodes=3; stop 0; exit; write 1; stop 1; exit; write 2; disk 2 fails; stop 2; exit; \
