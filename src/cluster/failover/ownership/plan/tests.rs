@@ -128,6 +128,20 @@ fn a_joining_node_syncs_its_future_slots_from_their_primaries() {
     assert!(rest.syncs.values().all(|slots| slots.iter().all(|s| !fixture.syncing.contains(s))));
 }
 
+/// Its listing would hold up the primary's writes until the next strike, again and again.
+#[test]
+fn a_node_does_not_sync_from_a_primary_that_cannot_reach_it() {
+    let mut fixture = Fixture::new(0, &ACTIVE).settled();
+    let own = std::mem::replace(&mut fixture.own, empty_report());
+    for node in [1, 2] {
+        let word = fixture.word(node);
+        word.primary.union_with(&own.primary.intersection(&word.in_sync));
+    }
+    assert!(fixture.plan().syncs.into_keys().eq([1, 2].map(NodeId)));
+    fixture.words.get_mut(&NodeId(1)).expect("a peer").finds_unreachable = true;
+    assert!(fixture.plan().syncs.into_keys().eq([NodeId(2)]));
+}
+
 #[test]
 fn a_dead_primarys_slots_are_taken_by_the_next_in_sync_member_once_all_were_heard() {
     let fixture = Fixture::new(1, &ACTIVE).settled().state(0, MemberState::Dead);

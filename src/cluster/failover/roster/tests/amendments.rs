@@ -1,6 +1,6 @@
 //! The quorum, the effect of each amendment, and the requests that may share a change.
 
-use chickadee_peer::wire::roster::{Reset, Voter, is_quorum};
+use chickadee_peer::wire::roster::{Reset, Voter, is_quorum, is_quorum_without};
 
 use super::*;
 use crate::failover::roster::agreement::combine;
@@ -33,6 +33,23 @@ fn a_quorum_is_more_than_half_or_half_with_the_senior() {
             let actual = is_quorum((0..voters.into()).map(NodeId), counts);
             assert_eq!(actual, expected, "{selected:b} of {voters}");
         }
+    }
+}
+
+#[test]
+fn no_voter_inherits_the_rank_of_a_forgotten_senior() {
+    for (voters, forgotten, present, expected) in [
+        (2, &[0][..], &[1][..], true),
+        (3, &[0], &[1], false),
+        (3, &[0], &[0, 1], false),
+        (3, &[2], &[0], true),
+        (3, &[2], &[1], false),
+        (4, &[0], &[2, 3], true),
+    ] {
+        let is_in = |set: &[u128], node: NodeId| set.contains(&node.0);
+        let all = (0..voters).map(NodeId);
+        let actual = is_quorum_without(all, |it| is_in(forgotten, it), |it| is_in(present, it));
+        assert_eq!(actual, expected, "{present:?} of {voters} without {forgotten:?}");
     }
 }
 

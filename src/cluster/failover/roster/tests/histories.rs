@@ -47,6 +47,7 @@ fn nodes_without_a_quorum_go_on_only_for_a_listed_cause() {
         (3, &[(0, Left), (1, Left)], Refuse, &[0, 1], None),
         (3, &[(0, Left), (1, Left)], Forget, &[], Some(Cause::Operator)),
         (3, &[(0, Left), (1, Dead)], Forget, &[], None),
+        (3, &[(0, Left), (2, Dead)], Forget, &[], None),
         (4, &[(0, Left), (1, Dead)], Forget, &[], Some(Cause::Operator)),
     ] {
         let scene = Scene::of(size).after(events);
@@ -84,6 +85,16 @@ fn a_new_history_has_only_the_present_nodes() {
         assert_eq!(formed.origin.operator_forms, operator_forms);
         let salvage = if takes_old_copies { scene.held_by(&[0, 1]) } else { SlotSet::new() };
         assert!(formed.salvage == salvage, "{cause:?}");
+    }
+}
+
+/// The absent nodes may have gone on without these copies, which a new history must report.
+#[test]
+fn the_copies_of_a_node_that_still_loads_may_continue() {
+    for (event, continues) in [(Sealed, true), (Loading, true), (Stalled, true), (Empty, false)] {
+        let scene = Scene::of(3).after(&[(0, event), (1, Dead), (2, Dead)]);
+        let expected = if continues { scene.held_by(&[0]) } else { SlotSet::new() };
+        assert!(scene.ask(|it| it.continuing_slots()) == expected, "{event:?}");
     }
 }
 

@@ -119,6 +119,18 @@ fn a_slot_starts_empty_only_when_no_holder_can_bring_a_current_copy() {
     }
 }
 
+/// A second reset would strike the node that is about to serve the slot.
+#[test]
+fn a_slot_is_not_reset_again_before_its_node_has_reported_the_first_reset() {
+    let mut scene = Scene::of(3).after(&[(1, Empty), (2, Empty)]);
+    let slots = scene.held_by(&[1, 2]);
+    let reset = Amendment::Reset { node: NodeId(1), source: Rank::VOID, slots: slots.clone() };
+    scene.roster = scene.roster.amended(&[reset]);
+    assert!(resets(&scene, &[]).is_empty());
+    scene.status(1).started = scene.roster.id.number;
+    assert!(resets(&scene, &[]).into_keys().eq(slots.iter()), "it has lost them again");
+}
+
 #[test]
 fn a_slot_starts_from_the_best_old_copy_only_on_request() {
     let mut scene = Scene::of(4).after(&[(1, Empty), (2, Empty)]);
