@@ -114,8 +114,8 @@ impl ClusterState {
             .unwrap_or(Err(FormRefusal::Undecided))
     }
 
-    /// Records that an operator has forgotten a member. Without a quorum, this node goes on once the
-    /// remaining voters suffice.
+    /// Records that an operator has forgotten a member. Without a quorum, this node goes on once
+    /// the remaining voters suffice.
     pub fn note_forgotten(&self) {
         self.roles.standing().has_forgotten = true;
         self.roles.request_round();

@@ -1,5 +1,5 @@
-//! The view: the members, the placement and the roster, as one node knows them at one moment. It is published
-//! as one immutable value that hot paths read without a lock.
+//! The view: the members, the placement and the roster, as one node knows them at one moment. It is
+//! published as one immutable value that hot paths read without a lock.
 //!
 //! A view says which node *should* hold a slot and be its primary. The slot's header says whether
 //! this node *is* the primary.

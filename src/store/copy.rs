@@ -293,8 +293,8 @@ impl SlotCopy {
         if self.has_promised { self.term.next(0) } else { self.term }
     }
 
-    /// *Primary* → *in sync*: the node may have been cut off or stalled. Any copy in sync is doubtful
-    /// until the primary confirms it. Returns whether the node was the primary.
+    /// *Primary* → *in sync*: the node may have been cut off or stalled. Any copy in sync is
+    /// doubtful until the primary confirms it. Returns whether the node was the primary.
     pub fn fence(&mut self) -> bool {
         let was_primary = self.is_primary();
         if self.is_in_sync() {
@@ -312,8 +312,9 @@ impl SlotCopy {
         self.is_doubtful = true;
     }
 
-    /// Follows another node that is the primary under a higher term: *primary* → *out of sync*. In any
-    /// other state, the copy only adopts the term. Returns whether the node lost the primary role.
+    /// Follows another node that is the primary under a higher term: *primary* → *out of sync*. In
+    /// any other state, the copy only adopts the term. Returns whether the node lost the primary
+    /// role.
     pub fn follow(&mut self, term: Term, primary: Option<NodeId>) -> bool {
         let is_deposed = self.is_primary() && term > self.term;
         if is_deposed {
@@ -334,8 +335,8 @@ impl SlotCopy {
         }
     }
 
-    /// Any state → *out of sync*, without any term: the others continue without this copy, which has
-    /// the writes up to `as_of`.
+    /// Any state → *out of sync*, without any term: the others continue without this copy, which
+    /// has the writes up to `as_of`.
     pub fn demote(&mut self, as_of: u64) {
         *self = Self { claimed: self.claimed, as_of: as_of.max(1), ..Self::default() };
     }

@@ -25,7 +25,8 @@ pub struct Term {
 }
 
 impl Term {
-    /// Returns whether this is the term of a primary. A copy that has followed none has the counter 0.
+    /// Returns whether this is the term of a primary. A copy that has followed none has the counter
+    /// 0.
     #[must_use]
     pub const fn is_known(self) -> bool {
         self.counter > 0

@@ -256,8 +256,8 @@ impl NodeState {
         .await
     }
 
-    /// Drops the roles that were not handed over, and refuses further writes. If the whole cluster stops,
-    /// it first waits for the last writes of the others, which would strike this node.
+    /// Drops the roles that were not handed over, and refuses further writes. If the whole cluster
+    /// stops, it first waits for the last writes of the others, which would strike this node.
     async fn resign(&self) {
         let state = &self.cluster_state;
         state.resign();

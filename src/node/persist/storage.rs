@@ -48,8 +48,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Replaces the contents of `name` atomically. Once this returns, they survive a power cut.
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError>;
 
-    /// Makes `name` begin with `contents`, which survive a power cut once this returns. It needs no free
-    /// space unless the file grows, but is not atomic.
+    /// Makes `name` begin with `contents`, which survive a power cut once this returns. It needs no
+    /// free space unless the file grows, but is not atomic.
     fn overwrite(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
         self.write(name, contents)
     }

@@ -52,8 +52,8 @@ impl ChunkWaiters {
 impl Replication {
     /// Handles a write whose replica has only parts of the changed values. An in-sync replica may
     /// become the next primary, so the write waits for the transfer. If the replica is not
-    /// known to be in sync, it is asked whether it is. If the queue is full, the write times out with an
-    /// unknown outcome.
+    /// known to be in sync, it is asked whether it is. If the queue is full, the write times out
+    /// with an unknown outcome.
     pub(super) fn await_parts(&self, link: &Arc<Link>, items: &[Item<'_>], acks: Arc<AckCounter>) {
         let Some(&Item { slot, term, .. }) = items.first().filter(|_| !acks.accepts_any_copy())
         else {

@@ -37,9 +37,9 @@ impl Replication {
         (replicas + 1 < needed).then_some(errors::NOREPLICAS)
     }
 
-    /// Queues a write's changes for every other holder of the slot. Returns the pending write if the
-    /// client must wait for acknowledgements. Called under the slot's shard lock, with a view that was
-    /// loaded under it.
+    /// Queues a write's changes for every other holder of the slot. Returns the pending write if
+    /// the client must wait for acknowledgements. Called under the slot's shard lock, with a view
+    /// that was loaded under it.
     pub(crate) fn queue_write(
         &self,
         view: &View,

@@ -1,8 +1,8 @@
 //! Puts a new roster into effect on this node.
 //!
 //! The view gets the roster first. Then every copy that it does not list becomes an old one, under
-//! its slot's lock. So a write that has seen the earlier view is queued by then, and can be released
-//! from its wait for a struck holder.
+//! its slot's lock. So a write that has seen the earlier view is queued by then, and can be
+//! released from its wait for a struck holder.
 
 use std::sync::Arc;
 

@@ -32,8 +32,8 @@ pub(crate) struct ClaimAttempt {
     pub(super) floors: Vec<SlotFloor>,
 }
 
-/// The number of `Terms` requests that this node has received. Such a request claims slots, and asks for
-/// the terms of this node's copies.
+/// The number of `Terms` requests that this node has received. Such a request claims slots, and
+/// asks for the terms of this node's copies.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimCounter(AtomicU32);
 

@@ -10,8 +10,8 @@
 //!
 //! # Decision: after a restart, all slots resume together
 //!
-//! A part of the cache is of little use, and its first write would strike the nodes that still boot.
-//! The price: a cluster that misses all copies of one slot serves nothing while it waits.
+//! A part of the cache is of little use, and its first write would strike the nodes that still
+//! boot. The price: a cluster that misses all copies of one slot serves nothing while it waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -367,8 +367,8 @@ impl Reconciler {
         }
     }
 
-    /// Gives up the absent nodes, if an operator or a rule asks for that. Returns whether the roster
-    /// may have changed.
+    /// Gives up the absent nodes, if an operator or a rule asks for that. Returns whether the
+    /// roster may have changed.
     async fn form_if_due(
         self: &Arc<Self>,
         attendance: &Attendance<'_>,

@@ -118,8 +118,8 @@ impl Reconciler {
         }
     }
 
-    /// Like [`Self::call_roster`], for a request under the roster `base`. Whichever of the two nodes
-    /// is behind catches up.
+    /// Like [`Self::call_roster`], for a request under the roster `base`. Whichever of the two
+    /// nodes is behind catches up.
     async fn ask_under(
         &self,
         base: &Arc<Roster>,

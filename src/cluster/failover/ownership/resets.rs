@@ -35,8 +35,8 @@ impl Ownership {
         }
     }
 
-    /// Declares this node's copies in sync, as far as its requested resets were decided. A claim can
-    /// then take the slots.
+    /// Declares this node's copies in sync, as far as its requested resets were decided. A claim
+    /// can then take the slots.
     pub(super) fn start_reset_slots(&self) {
         let mut requested = lock(&self.requested_resets);
         if !requested.copies.is_empty() && requested.base.id != self.context.view().roster.id {

@@ -4,8 +4,8 @@
 //! it calls these functions. Every change happens under the slot's shard lock. A change of role
 //! also raises the revision (the change counter) of this node's slot report.
 //!
-//! A copy from a snapshot knows no term. So a new term also exceeds those that nodes without a current
-//! copy remember, which would otherwise depose the new primary.
+//! A copy from a snapshot knows no term. So a new term also exceeds those that nodes without a
+//! current copy remember, which would otherwise depose the new primary.
 
 use std::collections::BTreeSet;
 

@@ -36,9 +36,9 @@ impl Reconciler {
 impl Ownership {
     /// Describes this node's copies of `slots` that are in sync, with their terms.
     ///
-    /// A slot is reported as `taken` if this node is its primary or has requested its handover. This
-    /// node abandons its own attempt to take the others. So at most one of two concurrent claimants
-    /// takes a slot.
+    /// A slot is reported as `taken` if this node is its primary or has requested its handover.
+    /// This node abandons its own attempt to take the others. So at most one of two concurrent
+    /// claimants takes a slot.
     ///
     /// `claims` has the tags (shortened node ids) of all nodes that the claimant has asked. If the
     /// primary of a copy's term is not among them, the copy accepts no more writes under that term,

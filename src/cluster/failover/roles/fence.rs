@@ -15,7 +15,8 @@
 //! nodes may take the slots over before the writes reach the replicas. Unless all copies must
 //! acknowledge, one could do so after that takeover. A starting node has no roles to drop.
 //!
-//! The fence is lifted once a quorum has confirmed the node's roster, which tells the current copies.
+//! The fence is lifted once a quorum has confirmed the node's roster, which tells the current
+//! copies.
 //!
 //! # A long stall
 //!

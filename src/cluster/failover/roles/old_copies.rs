@@ -2,8 +2,8 @@
 //! them from a snapshot that is not final.
 //!
 //! An old copy serves nobody, and gives no entry to another node. It shortens a sync, and is the
-//! last resort of `form`. If its slot has started again from less, it may have the only copy of some
-//! keys. It is then *set aside* in a file before it is dropped.
+//! last resort of `form`. If its slot has started again from less, it may have the only copy of
+//! some keys. It is then *set aside* in a file before it is dropped.
 
 use std::sync::Mutex;
 

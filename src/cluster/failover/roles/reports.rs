@@ -115,8 +115,8 @@ impl SlotReports {
         known == Some((self.generation, self.revision()))
     }
 
-    /// Reads this node's report and the slots of its old copies, which are rebuilt from the slot headers
-    /// after a change. The fields about the node as a whole are blank.
+    /// Reads this node's report and the slots of its old copies, which are rebuilt from the slot
+    /// headers after a change. The fields about the node as a whole are blank.
     fn read_own<T>(&self, store: &Store, read: impl FnOnce(&(SlotReport, SlotSet)) -> T) -> T {
         let mut cached = lock(&self.own);
         // Read the revision before the headers, so that the next call notices a change in between.
@@ -142,8 +142,8 @@ impl SlotReports {
         read(cached.insert((own, old)))
     }
 
-    /// Returns the slots of this node's old copies. Empty ones are listed too, because a flush may have
-    /// emptied them.
+    /// Returns the slots of this node's old copies. Empty ones are listed too, because a flush may
+    /// have emptied them.
     pub(crate) fn old_slots(&self, store: &Store) -> SlotSet {
         self.read_own(store, |(_, old)| old.clone())
     }

@@ -1,6 +1,7 @@
 //! The state of the roster's file: the roster, this node's votes, and the mark of its snapshot.
 //!
-//! A change takes effect in memory at once. Whoever needs it on disk waits for [`RosterStore::stored`].
+//! A change takes effect in memory at once. Whoever needs it on disk waits for
+//! [`RosterStore::stored`].
 
 use std::sync::Mutex;
 use std::time::Duration;

@@ -128,8 +128,8 @@ impl Roles {
 
     /// Ends the load of `file`, if any.
     ///
-    /// Unless it `is_whole`, its copies rank below all others, and only those without another holder
-    /// are current. They are reported, because they may lack keys.
+    /// Unless it `is_whole`, its copies rank below all others, and only those without another
+    /// holder are current. They are reported, because they may lack keys.
     pub(crate) fn finish_load(&self, file: Option<SnapshotId>, is_whole: bool) {
         let _roster_stays = self.lock_view();
         let view = self.context.view();

@@ -1,6 +1,7 @@
 //! The rules of the *roster*, without I/O: who may serve, and which copies are current.
 //!
-//! > Only a quorum serves. A key has its last acknowledged value, or is missing. A loss is reported.
+//! > Only a quorum serves. A key has its last acknowledged value, or is missing. A loss is
+//! > reported.
 //!
 //! A *quorum* is more than half of the voters, or half with the senior one. A copy is *current* if
 //! its node is a holder of the slot and it is in sync. Four rules keep that true:
@@ -29,8 +30,8 @@
 //! their writes. The price: a failover waits for the disks of a quorum, even in an idle cluster.
 //!
 //! *Rejected:* a Raft crate, whose log and heartbeats are needless, and whose quorum has no
-//! tie-breaker. One flag for each member, which loses the slots of two briefly absent nodes. Passing
-//! over a stalled disk, after which a voter could forget its vote.
+//! tie-breaker. One flag for each member, which loses the slots of two briefly absent nodes.
+//! Passing over a stalled disk, after which a voter could forget its vote.
 
 pub(crate) mod agreement;
 pub(crate) mod attendance;

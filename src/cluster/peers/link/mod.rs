@@ -109,8 +109,8 @@ impl Link {
         Self::notifying(node, shards, Arc::default())
     }
 
-    /// Creates a link with as many queues as the store has shards. It notifies `undelivered` of each
-    /// write that begins to wait for a strike or a repair.
+    /// Creates a link with as many queues as the store has shards. It notifies `undelivered` of
+    /// each write that begins to wait for a strike or a repair.
     pub(crate) fn notifying(node: NodeId, shards: usize, undelivered: Arc<Notify>) -> Self {
         let dirty_slots = DirtySlots::default();
         Self {
@@ -135,8 +135,8 @@ impl Link {
         self.queues.bytes()
     }
 
-    /// Stops waiting for the peer's answers in `slots`, of which it is no holder any more. A sync to it
-    /// fails, because it gets no further write.
+    /// Stops waiting for the peer's answers in `slots`, of which it is no holder any more. A sync
+    /// to it fails, because it gets no further write.
     pub(crate) fn release(&self, slots: &SlotSet) {
         self.drops.fetch_add(1, Ordering::SeqCst);
         for index in self.queues.indexes() {
@@ -256,7 +256,8 @@ impl Link {
         self.ends_at(queues.into_iter())
     }
 
-    /// Returns whether the peer may lack a write to a slot, or is silent and may have taken it over.
+    /// Returns whether the peer may lack a write to a slot, or is silent and may have taken it
+    /// over.
     pub(crate) fn is_unconfirmed(&self, slot: Slot) -> bool {
         self.health.is_unresponsive()
             || self.health.is_gone()

@@ -1,10 +1,10 @@
 //! The warm restart: a node loads its snapshot file, so that its peers send only the changes since
 //! that snapshot.
 //!
-//! `cluster::failover::roles::snapshot_seal` says which of its copies are current. A file that is not
-//! loaded completely is *set aside*, that is, renamed (see `disk`), before the node may write a new
-//! one. A used file is removed once the node serves. If a user has asked for snapshots it stays,
-//! because after a power cut it is the last saved state.
+//! `cluster::failover::roles::snapshot_seal` says which of its copies are current. A file that is
+//! not loaded completely is *set aside*, that is, renamed (see `disk`), before the node may write a
+//! new one. A used file is removed once the node serves. If a user has asked for snapshots it
+//! stays, because after a power cut it is the last saved state.
 
 mod load;
 
@@ -72,8 +72,8 @@ impl NodeState {
         self.cluster_state.flush_log().set_needed(self.config.snapshot.enabled && is_needed);
     }
 
-    /// Loads the snapshot, or sets it aside. Loading skips expired entries, which needs a correct clock,
-    /// so it first waits until this node's clock was compared with those of the peers.
+    /// Loads the snapshot, or sets it aside. Loading skips expired entries, which needs a correct
+    /// clock, so it first waits until this node's clock was compared with those of the peers.
     async fn restore_snapshot(&self) {
         self.cluster_state.clock_is_set().await;
         let loading = async { Some(self.load_snapshot(self.open_snapshot().await?).await) };
@@ -93,8 +93,8 @@ impl NodeState {
         }
     }
 
-    /// Reports the progress of the load. Returns once it has stalled, and either no slot needs it, or it
-    /// has done so for `cluster.restart_wait`.
+    /// Reports the progress of the load. Returns once it has stalled, and either no slot needs it,
+    /// or it has done so for `cluster.restart_wait`.
     async fn await_needless_stall(&self) {
         let mut timeout = WorkTimeout::new(None, STALL_TIMEOUT, self.clock.now());
         loop {

@@ -6,7 +6,8 @@
 //! - `flush_file`: the flushes that the snapshot lacks.
 //! - `disk`: the snapshot files that exist.
 //! - `key_file`, `library_file`, `user_file`: gossip keys, function libraries and users.
-//! - `roster_file`, `export_times`: the roster with this node's votes, and the times of the last exports.
+//! - `roster_file`, `export_times`: the roster with this node's votes, and the times of the last
+//!   exports.
 //! - `provisional_file`: sets aside the provisional writes of an earlier release.
 //! - `checked_file`: the layout of the small files.
 

@@ -4,8 +4,8 @@
 //! length u32 │ a `checked_file` with the node's id and the contents │ unused space
 //! ```
 //!
-//! `roster` and `roster-copy` are overwritten in place, one after the other. So a full disk does not
-//! keep the node from voting, and one of them is whole after a power cut. They have their own
+//! `roster` and `roster-copy` are overwritten in place, one after the other. So a full disk does
+//! not keep the node from voting, and one of them is whole after a power cut. They have their own
 //! thread, where no snapshot delays a vote.
 
 use std::io;

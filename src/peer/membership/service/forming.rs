@@ -249,8 +249,8 @@ impl ClusterSearch {
         self.last_known.iter().filter(|node| self.has_found(**node)).count()
     }
 
-    /// Describes the majority of the listed nodes that this new node lacks. Without it, it may be cut
-    /// off from a running cluster.
+    /// Describes the majority of the listed nodes that this new node lacks. Without it, it may be
+    /// cut off from a running cluster.
     fn missing_majority(&self) -> Option<String> {
         let Some(others) = self.listing.filter(|_| self.rank() == Rank::Empty)?.others else {
             return Some("waiting for the name that lists all nodes".to_owned());

@@ -258,8 +258,8 @@ impl CopyTransfer {
         on.outgoing.send(message).await.map_err(|_| CallError::Lost)
     }
 
-    /// Begins the sync of a slot with its floors. Declines it instead if this node is not its primary,
-    /// or does not know the target as a holder.
+    /// Begins the sync of a slot with its floors. Declines it instead if this node is not its
+    /// primary, or does not know the target as a holder.
     fn open_slot(
         &self,
         slot: Slot,
@@ -520,7 +520,8 @@ impl Recovery {
             let header = shard.header(slot);
             let digest = header.digest();
             let as_of = header.copy.as_of();
-            // `u64::MAX` tells the source that every entry that only this copy has was deleted or evicted.
+            // `u64::MAX` tells the source that every entry that only this copy has was deleted or
+            // evicted.
             if pruned.contains(slot) || !header.copy.is_old() {
                 Some((slot, ExistingCopy::Comparable { digest, as_of, known_up_to: u64::MAX }))
             } else if may_try {

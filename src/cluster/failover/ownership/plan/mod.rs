@@ -164,8 +164,9 @@ impl<'a> ReportSummary<'a> {
     }
 
     /// Returns whether this node should take a slot although it is no active member of the replica
-    /// set. That is so if the slot has no primary, no such member is in sync, and this node comes first
-    /// among the nodes with a current copy: by id, and paused ones last. The set then syncs from it.
+    /// set. That is so if the slot has no primary, no such member is in sync, and this node comes
+    /// first among the nodes with a current copy: by id, and paused ones last. The set then syncs
+    /// from it.
     fn is_only_source(&self, slot: Slot) -> bool {
         let PlanInput { view, peers, .. } = *self.known;
         let runs = |node| self.known.is_available(node) && !self.known.has_stopped(node);

@@ -208,8 +208,8 @@ impl Reconciler {
 
 /// Returns whether the reports of a full round leave nothing to do for any node:
 ///
-/// - Every member that is on the ring or not gone is an alive and active voter, and has reported in this
-///   round.
+/// - Every member that is on the ring or not gone is an alive and active voter, and has reported in
+///   this round.
 /// - Each has this node's placement, and exactly its assigned slots in sync, none of them doubtful.
 /// - None is fenced, has copies from before a restart, or sees a live member that is dead or
 ///   unknown here.

@@ -6,8 +6,8 @@
 //! for that merge is a *pull*.
 //!
 //! A round merges at most 256 differing slots from each node. It skips a copy that comes from a
-//! snapshot, or that follows a term which the claimant itself began. `recovery::pull` also applies the
-//! deletions whose tombstones are gone.
+//! snapshot, or that follows a term which the claimant itself began. `recovery::pull` also applies
+//! the deletions whose tombstones are gone.
 
 use std::collections::BTreeMap;
 
