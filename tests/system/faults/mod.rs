@@ -91,7 +91,14 @@ fn two_hosts_that_are_replaced_with_empty_disks_are_a_loss() {
     }
     let [first, second] = ["node.name=n1", "node.name=n2"].map(|it| scenario.cluster.add(&[it]));
     scenario.cluster.wait_agreed(&[0, first, second], 3);
-    scenario.expect_verdict(&[0, first, second], "of the keys were lost");
+    // The survivor had no quorum, so it cannot vouch for its own copies either.
+    let reports = ["of the keys were lost", "of the keys may have been lost"];
+    for node in [0, first, second] {
+        wait_for("the verdict has both losses", || {
+            let said = scenario.cluster.nodes[node].status()?["verdict"]["said"].to_string();
+            reports.iter().all(|report| said.contains(report)).then_some(())
+        });
+    }
 }
 
 /// Kills each node in turn, and restarts it after a moment with the same node id but an empty
