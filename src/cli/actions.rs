@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chickadee_base::types::units::{format_span, parse_span};
 use chickadee_base::types::{ByteSize, ClusterId, Phase};
-use chickadee_node::admin::status::{GivenUp, LeaveForecast, Left, ReloadReport};
+use chickadee_node::admin::status::{FormReport, LeaveForecast, Left, ReloadReport};
 use chickadee_system::config::keys;
 use serde_json::Value;
 
@@ -147,7 +147,7 @@ pub(super) async fn cancel_leave(
 
 /// Runs `form`.
 pub(super) async fn form(admin_client: &AdminClient, output: Output) -> Result<(), Failure> {
-    let result: GivenUp = admin_client.post("/v1/form", FORM_TIMEOUT).await?;
+    let result: FormReport = admin_client.post("/v1/form", FORM_TIMEOUT).await?;
     let mut json = serde_json::json!(result);
     json["formed"] = true.into();
     let mut rows = vec![vec!["formed".to_owned()]];
@@ -158,7 +158,7 @@ pub(super) async fn form(admin_client: &AdminClient, output: Output) -> Result<(
 }
 
 /// Says what `form` or `forget` means for a node that had no quorum.
-fn note_consequence(result: &GivenUp) {
+fn note_consequence(result: &FormReport) {
     if result.may_split {
         output::note(
             "This node goes on without a quorum of the former voters. If the absent nodes still \
@@ -197,7 +197,7 @@ pub(super) async fn forget(
     output: Output,
 ) -> Result<(), Failure> {
     let path = format!("/v1/forget?member={}", query_escaped(member));
-    let result: GivenUp = admin_client.post(&path, SLACK).await?;
+    let result: FormReport = admin_client.post(&path, SLACK).await?;
     let mut json = serde_json::json!(result);
     json["forgotten"] = member.into();
     let mut rows = vec![vec![format!("forgot {member}")]];

@@ -78,6 +78,12 @@ pub struct View {
     joins_alone: bool,
 }
 
+fn fingerprint_of_live(table: &MemberTable) -> u64 {
+    let mut hasher = Xxh3Default::new();
+    live_members_in(table).for_each(|node| hasher.update(&node.0.to_le_bytes()));
+    hasher.digest()
+}
+
 fn live_members_in(table: &MemberTable) -> impl Iterator<Item = NodeId> + '_ {
     let is_present = |member: &&MemberInfo| liveness_of(member) != Liveness::Gone;
     table.members.iter().filter(is_present).map(|member| member.identity.node)
@@ -181,6 +187,13 @@ impl View {
         self.target.members().len() > self.placement.members().len() + 1
     }
 
+    /// Returns whether another copy of a slot is away or still catching up.
+    #[inline]
+    pub(crate) fn has_absent_copy(&self, slot: Slot) -> bool {
+        self.table.members.len() > 1
+            && self.replica_set(slot).any(|it| it.node != self.me && !it.is_serving_peer())
+    }
+
     fn build_for_join(
         table: Arc<MemberTable>,
         roster: Arc<Roster>,
@@ -190,8 +203,7 @@ impl View {
     ) -> Self {
         let me = table.me;
         let phase = table.get(me).map_or(Phase::Joining, |own| own.identity.phase);
-        let on_ring =
-            table.members.iter().filter(|member| table.formed && is_placed(&table, member));
+        let on_ring = table.members.iter().filter(|it| table.formed && is_placed(&table, it));
         let ring: Vec<RingMember> = on_ring.map(ring_member).collect();
         let may_need_custodians = table.members.iter().any(|it| it.identity.phase == Phase::Paused);
         let place = |members: &[RingMember], known: Option<&Arc<Placement>>| {
@@ -226,7 +238,7 @@ impl View {
             held,
         };
         let placed = placement.members().iter().map(|member| {
-            let held = roster.slots_of(member.node);
+            let held = &*roster.slots_of(member.node);
             let lacks_some = placement.slots_of(member.node).count_outside(held) > 0;
             placed_as(member.node, lacks_some.then(|| held.clone()))
         });
@@ -236,9 +248,7 @@ impl View {
             (*node != me && !held.is_empty()).then(|| placed_as(*node, Some(held)))
         });
         let (placed, surplus) = (placed.collect(), surplus.collect());
-        let mut is_present = Xxh3Default::new();
-        live_members_in(&table).for_each(|node| is_present.update(&node.0.to_le_bytes()));
-        let heard_fingerprint = is_present.digest();
+        let live_fingerprint = fingerprint_of_live(&table);
         Self {
             me,
             phase,
@@ -248,7 +258,7 @@ impl View {
             target,
             placed,
             surplus,
-            live_fingerprint: heard_fingerprint,
+            live_fingerprint,
             joins_alone,
         }
     }

@@ -16,7 +16,7 @@ use chickadee::config::Config;
 use chickadee::types::{Db, MemberState, Phase};
 use chickadee_base::types::WallMillis;
 use chickadee_node::admin::status::{
-    Copy, Explained, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, Left, Located, Peer,
+    Copy, Explained, Facts, FormReport, KeyChanged, KeyRow, LargestValue, Left, Located, Peer,
     Replica, Ring, RingNode, Role, SlotFilter, SlotRow,
 };
 use chickadee_node::admin::{
@@ -422,12 +422,12 @@ impl Actions for FakeNode {
         })
     }
 
-    fn form(&self) -> BoxFuture<'_, Result<GivenUp, String>> {
+    fn form(&self) -> BoxFuture<'_, Result<FormReport, String>> {
         Box::pin(async { Err("already a member".to_owned()) })
     }
 
-    fn forget(&self, member: String) -> BoxFuture<'_, Result<GivenUp, String>> {
-        let known = (member == "n 2").then(GivenUp::default);
+    fn forget(&self, member: String) -> BoxFuture<'_, Result<FormReport, String>> {
+        let known = (member == "n 2").then(FormReport::default);
         Box::pin(async { known.ok_or_else(|| "no such member".to_owned()) })
     }
 

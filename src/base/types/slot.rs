@@ -79,12 +79,6 @@ impl SlotSet {
         Self(Box::new([0; WORDS]))
     }
 
-    /// Returns a shared empty set.
-    pub fn none() -> &'static Self {
-        static NONE: std::sync::LazyLock<SlotSet> = std::sync::LazyLock::new(SlotSet::new);
-        &NONE
-    }
-
     /// Creates the set of all slots.
     pub fn full() -> Self {
         Self(Box::new([u64::MAX; WORDS]))

@@ -7,7 +7,7 @@ use chickadee_base::types::ClusterId;
 use chickadee_system::runtime::tasks::BoxFuture;
 
 use crate::admin::status::{
-    ClusterLevel, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left,
+    ClusterLevel, Facts, FormReport, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left,
     ReloadReport,
 };
 
@@ -32,10 +32,10 @@ pub trait Actions: Send + Sync + 'static {
     }
 
     /// Goes on without the absent nodes, or forms a new cluster if the node has found none.
-    fn form(&self) -> ActionFuture<'_, GivenUp>;
+    fn form(&self) -> ActionFuture<'_, FormReport>;
 
     /// Removes a dead member, given by name or id, from the cluster at once.
-    fn forget(&self, member: String) -> ActionFuture<'_, GivenUp>;
+    fn forget(&self, member: String) -> ActionFuture<'_, FormReport>;
 
     /// Changes a cluster-wide setting, given by its name in the section `cluster`.
     fn set_fact(&self, name: String, value: String) -> ActionFuture<'_, Facts>;

@@ -633,7 +633,7 @@ pub struct LeaveForecast {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct GivenUp {
+pub struct FormReport {
     /// The names of the nodes that were given up, a forgotten one first.
     pub given_up: Vec<String>,
     /// Whether this node goes on without a quorum. If the absent nodes still run, the cluster is

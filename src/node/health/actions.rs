@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::admin_source::{NodeSource, count, shown_facts};
 use crate::admin::status::{
-    ClusterLevel, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left,
+    ClusterLevel, Facts, FormReport, KeyChanged, KeyRow, LargestValue, LeaveForecast, Left,
     ReloadReport,
 };
 use crate::admin::{ActionFuture, Actions};
@@ -71,7 +71,7 @@ impl Actions for NodeSource {
         Box::pin(self.0.cancel_leave())
     }
 
-    fn form(&self) -> ActionFuture<'_, GivenUp> {
+    fn form(&self) -> ActionFuture<'_, FormReport> {
         Box::pin(async move {
             let has_formed = match self.0.members.form().await {
                 Ok(()) => true,
@@ -87,15 +87,15 @@ impl Actions for NodeSource {
                     let mut given_up = formed.given_up;
                     given_up.sort_unstable();
                     let may_split = formed.is_new_history && !given_up.is_empty();
-                    Ok(GivenUp { given_up, may_split, still_absent: Vec::new() })
+                    Ok(FormReport { given_up, may_split, still_absent: Vec::new() })
                 }
-                Err(FormRefusal::NothingAwaited) if has_formed => Ok(GivenUp::default()),
+                Err(FormRefusal::NothingAwaited) if has_formed => Ok(FormReport::default()),
                 Err(refusal) => Err(refusal.to_string()),
             }
         })
     }
 
-    fn forget(&self, member: String) -> ActionFuture<'_, GivenUp> {
+    fn forget(&self, member: String) -> ActionFuture<'_, FormReport> {
         Box::pin(async move {
             let table = self.0.members.table();
             if !table.formed {
@@ -218,7 +218,7 @@ impl Actions for NodeSource {
 
 impl NodeSource {
     /// Describes the effect of forgetting a node, given the count of the voters before that.
-    fn describe_forget(&self, forgotten: NodeId, tally: &Tally) -> GivenUp {
+    fn describe_forget(&self, forgotten: NodeId, tally: &Tally) -> FormReport {
         let table = self.0.members.table();
         let remains = |node: &NodeId| {
             *node != forgotten && table.get(*node).is_none_or(|it| it.state != MemberState::Left)
@@ -234,7 +234,7 @@ impl NodeSource {
         if suffices {
             given_up.append(&mut still_absent);
         }
-        GivenUp { given_up, may_split: tally.is_lost && suffices, still_absent }
+        FormReport { given_up, may_split: tally.is_lost && suffices, still_absent }
     }
 
     async fn change_keys(&self, change: KeyChange) -> Result<KeyChanged, String> {

@@ -176,7 +176,9 @@ impl NodeState {
     fn observe_cluster(&self) {
         let mut observer = lock(&self.overview.observer);
         let mut minority = self.cluster_state.minority();
-        minority.iter_mut().for_each(|it| self.name_former_members(&mut it.silent));
+        if let Some(minority) = &mut minority {
+            self.name_former_members(&mut minority.silent);
+        }
         self.minority.record(minority);
         let input = self.health_input();
         self.metrics.view.in_one_zone.set(input.exposed_zones.iter().map(|it| it.1).sum::<u32>());

@@ -4,6 +4,7 @@
 //! acknowledged write, unless they know that they have. `cluster::failover::roster` has the rules
 //! for changing it. The types of the record are a stored format.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -160,13 +161,13 @@ pub fn is_quorum_without(
     is_forgotten: impl Fn(NodeId) -> bool,
     counts: impl Fn(NodeId) -> bool,
 ) -> bool {
-    let (mut all, mut counted) = (0, 0);
+    let (mut counted, mut others) = (0_usize, 0_usize);
     for (index, node) in voters.enumerate().filter(|(_, node)| !is_forgotten(*node)) {
         let weight = if index == 0 { 3 } else { 2 };
-        all += weight;
-        counted += if counts(node) { weight } else { 0 };
+        let side = if counts(node) { &mut counted } else { &mut others };
+        *side = side.saturating_add(weight);
     }
-    counted * 2 > all
+    counted > others
 }
 
 /// Queries.
@@ -192,8 +193,8 @@ impl Roster {
     }
 
     /// Returns the slots of which a node is a holder.
-    pub fn slots_of(&self, node: NodeId) -> &SlotSet {
-        self.holders.get(&node).unwrap_or_else(|| SlotSet::none())
+    pub fn slots_of(&self, node: NodeId) -> Cow<'_, SlotSet> {
+        self.holders.get(&node).map_or_else(Cow::default, Cow::Borrowed)
     }
 
     /// Returns whether a node is a holder of a slot.
@@ -228,7 +229,7 @@ impl Roster {
     /// Returns the first roster of a new history, in which `founders` give up all other nodes.
     #[must_use]
     pub fn forked(&self, history: u64, founders: BTreeSet<NodeId>, voters: Vec<Voter>) -> Self {
-        let nodes = &self.nodes() - &founders;
+        let nodes = self.nodes().difference(&founders).copied().collect();
         let mut next = self.amended(&[Amendment::Strike { nodes, slots: SlotSet::full() }]);
         next.id.history = history;
         next.voters = voters;

@@ -143,9 +143,7 @@ fn the_dashboards_are_sound() {
 fn the_dashboards_show_losses_the_quorum_symptoms_and_the_quarantine() {
     for name in NAMES {
         let all = queries(&read(name)).concat();
-        for metric in
-            ["slots_lost", "slots_rolled_back", "minority", "symptom", "quarantined"]
-        {
+        for metric in ["slots_lost", "slots_rolled_back", "minority", "symptom", "quarantined"] {
             assert!(all.contains(metric), "{name}: {metric}");
         }
     }

@@ -38,7 +38,7 @@ impl CopyTransfer {
         let waiting = link.undelivered_slots();
         // A strike can pass a write on its way from a queue to this list.
         let mut struck = waiting.clone();
-        struck.subtract(view.roster.slots_of(link.node));
+        struck.subtract(&view.roster.slots_of(link.node));
         self.notify_holder(link, &struck);
         if !self.links.is_answering(&view, link.node)
             || self.roles.reports().refuses_writes(link.node)

@@ -114,14 +114,7 @@ impl Replication {
                         outcome,
                         ApplyOutcome::InSync | ApplyOutcome::Gap | ApplyOutcome::OutOfSync
                     );
-                    let is_record = items.next().is_some_and(|item| {
-                        matches!(
-                            item.op,
-                            ReplicationOp::Record(_)
-                                | ReplicationOp::Changed(_)
-                                | ReplicationOp::Renamed(_)
-                        )
-                    });
+                    let is_record = items.next().is_some_and(|item| has_record(&item.op));
                     records += u64::from(merged && is_record);
                     if outcome != ApplyOutcome::InSync || !outcomes.is_empty() {
                         outcomes.resize(count, ApplyOutcome::InSync);
@@ -548,4 +541,8 @@ impl EvictionSink for ShedCounter<'_> {
         self.0.context.metrics.store.evicted_memory.increment(1);
         Remains::Nothing
     }
+}
+
+const fn has_record(op: &ReplicationOp<'_>) -> bool {
+    matches!(op, ReplicationOp::Record(_) | ReplicationOp::Changed(_) | ReplicationOp::Renamed(_))
 }

@@ -205,7 +205,7 @@ impl Replication {
     fn has_leased_dirty_slot(&self, link: &Link) -> bool {
         let view = self.context.view.load();
         let mut dirty = SlotSet::full();
-        dirty.subtract(view.roster.slots_of(link.node));
+        dirty.subtract(&view.roster.slots_of(link.node));
         dirty.union_with(&link.dirty_slots().lacking());
         dirty.intersect_with(view.placement.slots_of(link.node));
         dirty.iter().any(|slot| self.is_leased(slot))

@@ -34,7 +34,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use chickadee_base::types::NodeId;
-use chickadee_base::types::Slot;
 use chunk_waiters::ChunkWaiters;
 use compression::CompressionPolicy;
 use leases::GrantedLeases;
@@ -45,7 +44,6 @@ use crate::peers::link::ToDrive;
 use crate::peers::links::Links;
 use crate::peers::peer_calls::PeerCalls;
 use crate::routing::call::retained::RetainedValues;
-use crate::view::View;
 
 /// Queues the writes of this node's slots, and applies those of other primaries.
 pub(crate) struct Replication {
@@ -97,13 +95,6 @@ impl Replication {
     /// had missed a write.
     pub(crate) fn gaps(&self) -> usize {
         self.gaps.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether another copy of a slot is away or still catching up.
-    #[inline]
-    pub(crate) fn has_absent_copy(&self, view: &View, slot: Slot) -> bool {
-        view.table.members.len() > 1
-            && view.replica_set(slot).any(|it| it.node != view.me && !it.is_serving_peer())
     }
 }
 

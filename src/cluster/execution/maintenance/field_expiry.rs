@@ -127,7 +127,7 @@ impl Maintenance {
         let store = &self.context.store;
         let slot = slot_of(key.get(1..).unwrap_or_default());
         (store.evicts_without_expiry() || store.has_free(store.limit() / FREE_SHARE))
-            && self.replication.has_absent_copy(&self.context.view.load(), slot)
+            && self.context.view.load().has_absent_copy(slot)
     }
 
     fn drop_fields(&self, key: &[u8], ended: &[Vec<u8>]) {

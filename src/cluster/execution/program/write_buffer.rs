@@ -656,7 +656,7 @@ impl Keyspace for WriteBuffer<'_> {
 
     fn has_absent_copy(&self, name: &[u8]) -> bool {
         let programs = &self.options.programs;
-        programs.replication.has_absent_copy(&programs.context.view.load(), slot_of(name))
+        programs.context.view.load().has_absent_copy(slot_of(name))
     }
 
     fn set(&mut self, name: &[u8], value: &[u8], expires_at: Option<WallMillis>) {

@@ -4,6 +4,7 @@
 //! its slot's lock. So a write that has seen the earlier view is queued by then, and can be
 //! released from its wait for a struck holder.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use chickadee_base::log;
@@ -51,11 +52,11 @@ impl Ownership {
         let view = Arc::new(View::build(Arc::clone(&last.table), roster, &links, Some(&last)));
         self.context.view.store(Arc::clone(&view));
         let roster = &view.roster;
-        let held = if continues { roster.slots_of(view.me) } else { &SlotSet::new() };
-        self.retain_copies(&last.roster, held, continues);
+        let held = if continues { roster.slots_of(view.me) } else { Cow::default() };
+        self.retain_copies(&last.roster, &held, continues);
         for (node, link) in last_links.iter() {
-            let mut struck = last.roster.slots_of(*node).clone();
-            struck.subtract(roster.slots_of(*node));
+            let mut struck = last.roster.slots_of(*node).into_owned();
+            struck.subtract(&roster.slots_of(*node));
             if !struck.is_empty() {
                 struck.iter().for_each(|slot| self.roles.hints().clear_if(slot, *node));
                 link.release(&struck);

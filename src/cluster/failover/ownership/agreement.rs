@@ -79,7 +79,7 @@ fn summarize(
         for placed in view.replica_set(slot) {
             match reports.get(&placed.node) {
                 Some(Some(report)) if report.in_sync.contains(slot) && placed.holds(slot) => {
-                    copies += 1
+                    copies += 1;
                 }
                 Some(_) => *out_of_sync.entry(placed.node).or_default() += 1,
                 None => {}

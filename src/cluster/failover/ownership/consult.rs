@@ -129,7 +129,7 @@ impl Reconciler {
         let withheld = self.reset_orphans(silence, &overdue).await;
         // Another node is about to claim or reset the remaining slots.
         is_idle &= withheld.is_empty() && accounted == SlotSet::full();
-        let change = self.routine_change(&self.attendance(&self.context.view(), silence), &overdue);
+        let change = routine_change(&self.attendance(&self.context.view(), silence), &overdue);
         Mandate { is_confirmed: true, is_idle, withheld, proposer, change }
     }
 
@@ -317,7 +317,9 @@ impl Reconciler {
         let attendance = self.attendance(&view, silence);
         let mut resets = attendance.resets(overdue);
         let syncing = self.roles.syncs().in_progress();
-        resets.iter_mut().for_each(|(_, slots)| slots.subtract(&syncing));
+        for (_, slots) in &mut resets {
+            slots.subtract(&syncing);
+        }
         resets.retain(|(_, slots)| !slots.is_empty());
         let empty = resets.iter().find(|(rank, _)| *rank == Rank::VOID).map(|(_, slots)| slots);
         let empty = empty.cloned().unwrap_or_default();
@@ -337,23 +339,6 @@ impl Reconciler {
         self.ownership.start_reset_slots();
         withheld.subtract(&self.roles.own_report().in_sync);
         withheld
-    }
-
-    /// Returns the changes of the voters, and the dismissals.
-    fn routine_change(&self, attendance: &Attendance<'_>, overdue: &BTreeSet<NodeId>) -> Change {
-        let view = attendance.view;
-        let assigned = view.target.slots_of(view.me);
-        let in_sync = assigned.intersection(&attendance.own().report.in_sync).len();
-        let progress = Progress { assigned: assigned.len(), in_sync, under_replicated: 0 };
-        let has_synced = view.phase == Phase::Joining && progress.is_ready_for_ring(view);
-        let mut change: Change = attendance.admission(has_synced).into_iter().collect();
-        change.extend(attendance.dismissal(view.me));
-        if attendance.proposer() == view.me && !attendance.own().status.is_stopping {
-            change.extend(attendance.retirements(overdue));
-            let gone = view.roster.holders.keys().filter(|node| attendance.is_gone(**node));
-            change.extend(gone.filter_map(|node| attendance.dismissal(*node)));
-        }
-        change
     }
 
     /// Lets a stopping node exit, once the others keep their quorum without it.
@@ -428,7 +413,9 @@ impl Reconciler {
         self.ownership.handle_roster_request(RosterRequest::Install(Arc::clone(&roster)));
         // The absent nodes may have continued without the present copies.
         let mut doubtful = SlotSet::new();
-        absent.iter().for_each(|node| doubtful.union_with(old.slots_of(*node)));
+        for node in absent {
+            doubtful.union_with(&old.slots_of(*node));
+        }
         doubtful.intersect_with(&attendance.continuing_slots());
         if !Rule::LossIsReported.is_broken() {
             self.ownership.report_stale(doubtful.len());
@@ -460,4 +447,21 @@ impl Reconciler {
         let is_decided = nodes.iter().all(|node| !roster.holders.contains_key(node));
         if is_decided { Ok(()) } else { Err(FormRefusal::Undecided) }
     }
+}
+
+/// Returns the changes of the voters, and the dismissals.
+fn routine_change(attendance: &Attendance<'_>, overdue: &BTreeSet<NodeId>) -> Change {
+    let view = attendance.view;
+    let assigned = view.target.slots_of(view.me);
+    let in_sync = assigned.intersection(&attendance.own().report.in_sync).len();
+    let progress = Progress { assigned: assigned.len(), in_sync, under_replicated: 0 };
+    let has_synced = view.phase == Phase::Joining && progress.is_ready_for_ring(view);
+    let mut change: Change = attendance.admission(has_synced).into_iter().collect();
+    change.extend(attendance.dismissal(view.me));
+    if attendance.proposer() == view.me && !attendance.own().status.is_stopping {
+        change.extend(attendance.retirements(overdue));
+        let gone = view.roster.holders.keys().filter(|node| attendance.is_gone(**node));
+        change.extend(gone.filter_map(|node| attendance.dismissal(*node)));
+    }
+    change
 }

@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use super::Reconciler;
 use super::quiet::RoundScope;
 use super::ring_wait::RingWait;
-use super::round::{Action, Subject};
+use super::round::{Action, ChangeRequest, Subject};
 use super::round_effects::{begin_round, run_effects};
 use crate::context::MemberPort;
 use crate::limits::RECONCILE_INTERVAL;
@@ -120,6 +120,18 @@ impl Reconciler {
         RoundInput::Pulled(done)
     }
 
+    /// Requests a change of the roster in the background, unless an earlier request is in flight.
+    fn amend(self: &Arc<Self>, tasks: &TaskGroup, request: ChangeRequest) {
+        let ChangeRequest { proposer, base, change } = request;
+        let Ok(turn) = Arc::clone(&self.ownership.amending).try_acquire_owned() else { return };
+        let reconciler = Arc::clone(self);
+        let mut stop = tasks.stop_signal();
+        tasks.spawn("amend", async move {
+            stop.until(reconciler.request_change(proposer, &base, change)).await;
+            drop(turn);
+        });
+    }
+
     /// Runs one full round, which asks all members. Its requests for slot reports carry `notice`.
     async fn round(
         self: &Arc<Self>,
@@ -149,21 +161,10 @@ impl Reconciler {
                     }
                     Action::CheckIsolation(silence) => self.check_isolation(&silence),
                     Action::Consult(silence) => {
-                        let mandate = self.consult(&silence).await;
-                        round.handle_mandate(mandate, self.context.view());
+                        round.handle_mandate(self.consult(&silence).await, self.context.view());
                         run_effects(&self.ownership, &mut round);
                     }
-                    Action::Amend { proposer, base, change } => {
-                        if let Ok(turn) = Arc::clone(&self.ownership.amending).try_acquire_owned() {
-                            let reconciler = Arc::clone(self);
-                            let mut stop = tasks.stop_signal();
-                            tasks.spawn("amend", async move {
-                                stop.until(reconciler.request_change(proposer, &base, change))
-                                    .await;
-                                drop(turn);
-                            });
-                        }
-                    }
+                    Action::Amend(request) => self.amend(tasks, request),
                     Action::Announce(phase) => members.announce(phase).await,
                     Action::Send(queues) => self.replicator.drive(queues),
                     // Syncs and handovers run concurrently with later rounds.

@@ -60,7 +60,7 @@ impl Ownership {
                 continue;
             };
             let mut slots = slots.intersection(&reset.slots);
-            slots.intersect_with(view.roster.slots_of(view.me));
+            slots.intersect_with(&view.roster.slots_of(view.me));
             // Another node may have won the reset, and this one may have been listed since.
             for (_, theirs) in view.roster.holders.iter().filter(|(node, _)| **node != view.me) {
                 slots.subtract(theirs);

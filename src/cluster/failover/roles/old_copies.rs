@@ -56,8 +56,10 @@ pub(crate) fn slots_in(copies: &RankedCopies) -> SlotSet {
 
 /// Removes all slots but `kept`.
 pub(crate) fn limit_to(copies: &mut RankedCopies, kept: &SlotSet) {
-    copies.iter_mut().for_each(|(_, slots)| slots.intersect_with(kept));
-    copies.retain(|(_, slots)| !slots.is_empty());
+    copies.retain_mut(|(_, slots)| {
+        slots.intersect_with(kept);
+        !slots.is_empty()
+    });
 }
 
 impl OldCopies {

@@ -4,6 +4,7 @@
 //! A peer's roles and copies count only in the slots that it holds under this node's roster. A node
 //! without a copy of a slot corrects its route to the slot's primary from these reports.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -50,7 +51,7 @@ impl PeerReport {
     fn limit(&mut self, node: NodeId, roster: &Roster) {
         let is_rival =
             self.status.id.is_rival_of(roster.id) && !roster.continues(self.status.id, node);
-        let held = if is_rival { &SlotSet::new() } else { roster.slots_of(node) };
+        let held = &*if is_rival { Cow::default() } else { roster.slots_of(node) };
         self.report.primary = self.claimed.0.intersection(held);
         self.report.in_sync = self.claimed.1.intersection(held);
     }

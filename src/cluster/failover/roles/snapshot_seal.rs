@@ -151,13 +151,15 @@ impl Roles {
             }
         };
         if !Rule::StruckIsOld.is_broken() {
-            current.intersect_with(view.roster.slots_of(view.me));
+            current.intersect_with(&view.roster.slots_of(view.me));
         }
         if !is_whole {
             let others = view.roster.holders.iter().filter(|(node, _)| **node != view.me);
             others.for_each(|(_, slots)| current.subtract(slots));
             self.count_rolled_back(current.len());
-            copies.iter_mut().for_each(|(rank, _)| rank.clock = rank.clock.min(1));
+            for (rank, _) in &mut copies {
+                rank.clock = rank.clock.min(1);
+            }
         }
         for (rank, slots) in &copies {
             for slot in slots.iter() {

@@ -97,7 +97,7 @@ impl Attendance<'_> {
         for (node, it) in &self.present {
             slots.union_with(&it.report.in_sync);
             if self.hides_copies(*node) {
-                slots.union_with(self.roster().slots_of(*node));
+                slots.union_with(&self.roster().slots_of(*node));
             }
         }
         slots

@@ -54,7 +54,7 @@ impl Attendance<'_> {
     /// Returns the strike of a former replica from the slots whose replica sets are in sync.
     pub(crate) fn dismissal(&self, node: NodeId) -> Option<Amendment> {
         let view = self.view;
-        let mut surplus = self.roster().slots_of(node).clone();
+        let mut surplus = self.roster().slots_of(node).into_owned();
         surplus.subtract(view.placement.slots_of(node));
         let mut unfinished = SlotSet::new();
         if node == view.me {
@@ -128,7 +128,7 @@ impl Attendance<'_> {
             for reset in
                 self.roster().resets.iter().filter(|reset| reset.number > it.status.started)
             {
-                starting.union_with(&reset.slots.intersection(self.roster().slots_of(*node)));
+                starting.union_with(&reset.slots.intersection(&self.roster().slots_of(*node)));
             }
         }
         starting

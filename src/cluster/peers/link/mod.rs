@@ -386,7 +386,7 @@ impl Link {
         match outcomes {
             None => self.mark_dirty(message.batch.items()),
             Some(all) if all.contains(&ApplyOutcome::Refused) => {
-                self.mark_dirty(message.batch.items())
+                self.mark_dirty(message.batch.items());
             }
             Some(all) if all.contains(&ApplyOutcome::MissingBase) => {
                 self.missing_bases.fetch_add(1, Ordering::SeqCst);
@@ -415,7 +415,7 @@ impl Link {
                     });
                 }
                 (None | Some(ApplyOutcome::Refused), Some(acks)) => {
-                    self.undelivered.add(acks, fences)
+                    self.undelivered.add(acks, fences);
                 }
                 // A counter without a slot belongs to the repair itself.
                 (Some(outcome), Some(acks))
@@ -423,7 +423,7 @@ impl Link {
                         && (outcome == ApplyOutcome::Gap
                             || outcome == ApplyOutcome::InSync && is_behind) =>
                 {
-                    self.undelivered.add(acks, fences)
+                    self.undelivered.add(acks, fences);
                 }
                 (Some(outcome), Some(acks)) => acks.record_answer(outcome),
                 (_, None) => {}

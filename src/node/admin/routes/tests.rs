@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::admin::status::{
-    Addresses, ClusterLevel, Explained, Facts, GivenUp, KeyChanged, KeyRow, LargestValue, Left,
+    Addresses, ClusterLevel, Explained, Facts, FormReport, KeyChanged, KeyRow, LargestValue, Left,
     Located, Member, MemberCounts, NodeStatus, Peer, Ring, RingStatus, SlotRow, Stamp, Status,
     StoreStatus,
 };
@@ -208,15 +208,15 @@ impl Actions for FakeNode {
         Box::pin(async move { Ok(Left { slots_remaining }) })
     }
 
-    fn form(&self) -> BoxFuture<'_, Result<GivenUp, String>> {
+    fn form(&self) -> BoxFuture<'_, Result<FormReport, String>> {
         Box::pin(async { Err("already a member".to_owned()) })
     }
 
-    fn forget(&self, member: String) -> BoxFuture<'_, Result<GivenUp, String>> {
+    fn forget(&self, member: String) -> BoxFuture<'_, Result<FormReport, String>> {
         let known = member == "n 2";
-        Box::pin(
-            async move { known.then(GivenUp::default).ok_or_else(|| "no such member".to_owned()) },
-        )
+        Box::pin(async move {
+            known.then(FormReport::default).ok_or_else(|| "no such member".to_owned())
+        })
     }
 
     fn upgrade(&self) -> BoxFuture<'_, Result<ClusterLevel, String>> {

@@ -61,7 +61,7 @@ impl Severity {
                 self.separated_at.get_or_insert(now);
             }
             Event::Healed => {
-                self.separated_for = now.saturating_sub(self.separated_at.unwrap_or(now))
+                self.separated_for = now.saturating_sub(self.separated_at.unwrap_or(now));
             }
             Event::DiskFault | Event::Formed => self.has_other_faults = true,
             Event::Saved | Event::FormNeeded => {}

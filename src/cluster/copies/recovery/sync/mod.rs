@@ -544,7 +544,7 @@ impl Recovery {
         refusals: &mut Refusals,
         mut defers: impl FnMut(&Item<'_>) -> bool,
     ) -> Result<(), CallError> {
-        if left.count_outside(self.context.view.load().roster.slots_of(source)) > 0 {
+        if left.count_outside(&self.context.view.load().roster.slots_of(source)) > 0 {
             return Err(CallError::Lost);
         }
         let mut keys = 0;

@@ -18,7 +18,7 @@ impl SlotKeyspace<'_> {
     /// Returns whether another copy of the slot is missing its writes.
     #[inline]
     pub(super) fn skips_redundant_edits(&self) -> bool {
-        self.view.is_some_and(|view| self.primary.replication.has_absent_copy(view, self.slot))
+        self.view.is_some_and(|view| view.has_absent_copy(self.slot))
     }
 
     /// Returns whether to skip an edit of a string's bytes, or of any value's expiry.

@@ -54,7 +54,7 @@ impl Ownership {
                 *slots = slots.iter().filter(|slot| !view.has_custody(*slot)).collect();
             }
         }
-        let held = view.roster.slots_of(view.me);
+        let held = &*view.roster.slots_of(view.me);
         for slots in plan.syncs.values_mut() {
             plan.listings.union_with(slots);
             slots.intersect_with(held);

@@ -229,7 +229,7 @@ fn is_settled(view: &View, own: &SlotReport, peers: &BTreeMap<NodeId, PeerReport
             && report.doubtful.is_empty()
             && !report.fenced
             && !report.is_recovering
-            && view.roster.slots_of(node) == view.placement.slots_of(node)
+            && &*view.roster.slots_of(node) == view.placement.slots_of(node)
             && view.roster.is_voter(node);
         if !is_at_rest {
             return false;

@@ -88,16 +88,17 @@ pub(crate) enum Action {
     /// Apply the rules of the roster. The result goes to [`Round::handle_mandate`].
     Consult(Silence),
     /// Request a change of the roster, without waiting for it.
-    Amend {
-        /// The node to ask.
-        proposer: NodeId,
-        /// The roster to change.
-        base: Arc<Roster>,
-        /// The change.
-        change: Change,
-    },
+    Amend(ChangeRequest),
     /// Announce a new phase of this node.
     Announce(Phase),
+}
+
+/// A change of the roster `base`, and the node that is to propose it.
+#[derive(Debug)]
+pub(crate) struct ChangeRequest {
+    pub(crate) proposer: NodeId,
+    pub(crate) base: Arc<Roster>,
+    pub(crate) change: Change,
 }
 
 /// The subject of a request, which routes its answer.
@@ -412,11 +413,8 @@ impl Round {
             change.push(Amendment::List { node: self.view.me, slots: plan.listings });
         }
         if let Some(proposer) = self.mandate.proposer.filter(|_| !change.is_empty()) {
-            self.actions.push_back(Action::Amend {
-                proposer,
-                base: Arc::clone(&self.view.roster),
-                change,
-            });
+            let base = Arc::clone(&self.view.roster);
+            self.actions.push_back(Action::Amend(ChangeRequest { proposer, base, change }));
         }
         for (source, slots) in plan.syncs {
             self.actions.push_back(Action::Sync(source, slots));

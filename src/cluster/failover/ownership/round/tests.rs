@@ -108,7 +108,7 @@ impl Simulation {
                 Action::Send(_)
                 | Action::Announce(_)
                 | Action::CheckIsolation(_)
-                | Action::Amend { .. },
+                | Action::Amend(_),
             ) => {}
             Some(Action::Consult(_)) => {
                 let round = round.as_mut().expect("a round is in progress");

@@ -54,7 +54,7 @@ fn a_holder_keeps_the_slots_of_which_no_other_copy_stays() {
     let others = [Dead, Late, Stopping, Empty, Sealed].map(|it| Scene::of(3).after(&[(1, it)]));
     for (case, scene) in others.into_iter().chain([outdated]).enumerate() {
         let scene = scene.after(&[(2, Dead)]);
-        let held = after_strike(&scene, &[2]).slots_of(NodeId(2)).clone();
+        let held = after_strike(&scene, &[2]).slots_of(NodeId(2)).into_owned();
         assert!(held == scene.held_by(&[1, 2]), "case {case}");
     }
 }
@@ -66,8 +66,9 @@ fn a_former_replica_is_dismissed_once_its_set_is_in_sync() {
     assert_eq!(settled.ask(|it| it.dismissal(NodeId(0))), None);
     settled.roster.holders.insert(NodeId(0), SlotSet::full());
     settled.report(0).in_sync = SlotSet::full();
-    let cases: [(fn(&mut Scene), bool); 7] = [
-        (|_| {}, true),
+    let unchanged: fn(&mut Scene) = |_| {};
+    let cases = [
+        (unchanged, true),
         (|it| it.apply(1, Late), false),
         (|it| it.report(1).in_sync = SlotSet::new(), false),
         (|it| it.report(1).placement ^= 1, false),

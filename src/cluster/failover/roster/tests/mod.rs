@@ -1,5 +1,10 @@
 //! Tests of the roster's rules. `model` checks the agreement, and the others are tables of cases.
 
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "the path of a method is not generic over the lifetime of `Attendance`"
+)]
+
 mod amendments;
 mod histories;
 mod holders;
@@ -89,7 +94,7 @@ impl Scene {
         let roster =
             Roster { id: RosterId { history: 7, number: 5 }, ..Roster::clone(&view.roster) };
         let attendee = |node| {
-            let in_sync = roster.slots_of(node).clone();
+            let in_sync = roster.slots_of(node).into_owned();
             let is_first = |slot: &Slot| view.placement.replica_set(*slot).next() == Some(node);
             let primary = in_sync.iter().filter(is_first).collect();
             let placement = view.placement.id().get();
@@ -193,7 +198,7 @@ impl Scene {
     /// Returns the slots that all these nodes hold.
     fn held_by(&self, holders: &[u128]) -> SlotSet {
         let held = holders.iter().map(|node| self.roster.slots_of(NodeId(*node)));
-        held.fold(SlotSet::full(), |all, held| all.intersection(held))
+        held.fold(SlotSet::full(), |all, held| all.intersection(&held))
     }
 
     /// Applies a rule to the scene.
