@@ -324,10 +324,10 @@ impl Node {
         &self.inner.cluster_state
     }
 
-    /// Returns the actions of the admin socket, which a simulated node does not have.
+    /// Returns the queries and actions of the admin socket, which a simulated node does not have.
     #[cfg(feature = "simulation")]
     #[doc(hidden)]
-    pub fn actions(&self) -> impl admin::Actions {
+    pub fn actions(&self) -> impl AdminSource {
         NodeSource(Arc::clone(&self.inner))
     }
 

@@ -11,8 +11,8 @@ use chickadee_base::resp::Reply;
 use chickadee_base::rng::Randomness;
 use chickadee_base::types::SLOTS;
 use chickadee_cluster::ClusterState;
-use chickadee_node::admin::Actions;
 use chickadee_node::admin::status::Status;
+use chickadee_node::admin::{Actions, AdminSource};
 use chickadee_node::persist::aside::unused_names;
 use chickadee_node::persist::{Storage, snapshot_file};
 use chickadee_node::{Node, Seams};
@@ -62,6 +62,8 @@ pub(crate) enum Link {
 pub(crate) enum Verb {
     Form,
     Forget(usize),
+    /// One query of `chickadee status --wait replicated`.
+    CheckReplicated,
 }
 
 /// The verb that a node is to run, and then its result.
@@ -77,6 +79,10 @@ impl Operator {
         let result = match request {
             Some((_, Verb::Form)) => node.actions().form().await.map(drop),
             Some((_, Verb::Forget(other))) => node.actions().forget(name(other)).await.map(drop),
+            Some((_, Verb::CheckReplicated)) => {
+                let convergence = node.actions().converged().await;
+                if convergence.replicated { Ok(()) } else { Err(convergence.missing.join(", ")) }
+            }
             None => return,
         };
         self.result.replace(Some(result));

@@ -381,7 +381,7 @@ impl AdminSource for NodeSource {
                 let missing = vec!["this node is stopping".to_owned()];
                 return Convergence { converged: false, replicated: false, missing };
             };
-            let Agreement { problems: lacks, under_replicated } = agreement;
+            let Agreement { problems: lacks, under_replicated, is_roster_changing } = agreement;
             let own = self.0.reasons().into_iter().map(|why| format!("this node: {why}"));
             let others = lacks.into_iter().filter(|(node, _)| *node != self.0.me);
             let mut missing: Vec<String> =
@@ -389,6 +389,8 @@ impl AdminSource for NodeSource {
             let converged = missing.is_empty();
             if under_replicated > 0 {
                 missing.push(format!("{under_replicated} slots lack a copy"));
+            } else if converged && is_roster_changing {
+                missing.push("the nodes are deciding which copies are current".to_owned());
             }
             Convergence { converged, replicated: missing.is_empty(), missing }
         })

@@ -356,6 +356,8 @@ pub struct RosterStatus {
     pub id: RosterId,
     /// Whether it has accepted a change of that roster, which may have been decided.
     pub has_accepted: bool,
+    /// Whether it proposes a change, or has found a member unreachable and so may request one.
+    pub may_change: bool,
     /// The number of the roster up to which it has started the slots of its resets.
     pub started: u64,
     /// Whether its disk stores votes.

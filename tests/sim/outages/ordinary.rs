@@ -63,6 +63,15 @@ cases! {
         "nodes=4 copies=3 ring_grace=30; stop 1; exit; crash 0; refuses 2; boot 1; serves 2; \
          boot 0; end whole",
     ]
+    /// The slow disks still decide on the strike when the cut has ended.
+    a_crash_after_a_short_cut_loses_nothing_once_the_cluster_is_replicated: [
+        "nodes=3 ring_grace=30; disk 0 takes 700; disk 2 takes 250; load writes; cut 1; wait 1500; \
+         heal; replicated 1; crash 0; resumes 1; finds 1 all; boot 0; end",
+    ]
+    a_junior_with_a_failed_disk_does_not_become_the_only_voter: [
+        "nodes=2 ring_grace=30; disk 1 fails; stop 0; exit; boot 0; replicated 0; \
+         crash 1; serves 0; finds 0 all; boot 1; end",
+    ]
     a_failed_disk_and_a_crash_block_the_crashed_nodes_slots_until_a_repair_or_form: [
         "nodes=3 ring_grace=30; disk 1 fails; serves 1; crash 2; lacks 0; \
          disk 1 recovers; serves 0; boot 2; end whole",

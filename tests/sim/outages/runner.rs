@@ -309,6 +309,12 @@ impl Runner {
                 };
                 assert_eq!(found, *share, "the keys that n{host} finds");
             }
+            Expectation::Replicated => {
+                let deadline = self.stage.elapsed() + TIMEOUT;
+                while let Err(missing) = self.operate(host, Verb::CheckReplicated) {
+                    assert!(self.stage.elapsed() < deadline, "n{host} still waits: {missing}");
+                }
+            }
             Expectation::Says(text) => self.await_verdict(host, text),
             Expectation::Keeps => {
                 self.await_verdict(host, "set aside");

@@ -183,6 +183,8 @@ pub(super) enum Expectation {
     Lacks,
     /// `finds 0 all`: once the waits have passed, these keys have their last values.
     Finds(Share),
+    /// `replicated 0`: `chickadee status --wait replicated` succeeds there.
+    Replicated,
     /// `says 0 text`: within seconds, its verdict has the text.
     Says(String),
     /// `keeps 0`: it has set keys aside in a file, and says so.
@@ -238,6 +240,7 @@ fn parse_step(text: &str) -> Step {
         ["finds", host, "some"] => expect(host, Expectation::Finds(Share::Some)),
         ["finds", host, "none"] => expect(host, Expectation::Finds(Share::None)),
         ["says", host, ref words @ ..] => expect(host, Expectation::Says(words.join(" "))),
+        ["replicated", host] => expect(host, Expectation::Replicated),
         ["keeps", host] => expect(host, Expectation::Keeps),
         ["end"] => Step::End(Ending::Any),
         ["end", "whole"] => Step::End(Ending::Whole),

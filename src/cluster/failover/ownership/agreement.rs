@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use chickadee_base::types::{NodeId, Phase, Slot, SlotSet};
 use chickadee_peer::wire::message::{Request, Response, SlotReport};
+use chickadee_peer::wire::roster::{RosterId, RosterStatus};
 
 use super::Reconciler;
 use crate::limits::REPORT_TIMEOUT;
@@ -37,6 +38,8 @@ pub struct Agreement {
     /// The number of slots with fewer in-sync copies than configured, or with a copy that missed
     /// writes.
     pub under_replicated: usize,
+    /// Whether a change of the roster is under way. It may strike a copy that is in sync now.
+    pub is_roster_changing: bool,
 }
 
 impl Reconciler {
@@ -51,18 +54,25 @@ impl Reconciler {
         let calls = self.calls.call_each(view.peers(), &request.encode(), timeout);
         let mut reports = BTreeMap::from([(view.me, Some(self.roles.own_report()))]);
         let mut lagging = self.replication.lagging(&view);
+        let mut is_roster_changing = !is_at_rest(&self.roles.roster_status(), view.roster.id);
         for (node, call) in calls {
             let report = call.await.ok().and_then(|answer| match Response::decode(&answer) {
                 Some(Response::SlotReport(report, aside)) => {
                     lagging.union_with(&aside.lagging);
+                    is_roster_changing |= !is_at_rest(&aside.roster, view.roster.id);
                     Some(report)
                 }
                 _ => None,
             });
             reports.insert(node, report);
         }
-        summarize(&view, &reports, &lagging)
+        Agreement { is_roster_changing, ..summarize(&view, &reports, &lagging) }
     }
+}
+
+/// Returns whether a member has this roster, and knows of no change to it.
+fn is_at_rest(status: &RosterStatus, roster: RosterId) -> bool {
+    status.id == roster && !status.has_accepted && !status.may_change
 }
 
 /// Summarizes the slot reports. `None` stands for a member that did not answer, and `lagging` has

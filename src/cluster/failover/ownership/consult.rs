@@ -63,6 +63,9 @@ pub(crate) struct Mandate {
     pub(crate) proposer: Option<NodeId>,
     /// The changes that are due, and that nothing waits for.
     pub(crate) change: Change,
+    /// Whether this node has accepted a change that is not decided. It then requests one, even an
+    /// empty one. Otherwise a much later attempt would inherit it, and might strike the last copy.
+    pub(crate) has_accepted: bool,
 }
 
 impl Reconciler {
@@ -114,6 +117,7 @@ impl Reconciler {
         self.roles.gate.confirm();
         self.depart_if_due(&attendance).await;
         let proposer = Some(attendance.proposer());
+        let has_accepted = attendance.own().status.has_accepted;
         let awaited = attendance.awaited_slots(&overdue);
         let is_held = self.is_restart_held(&attendance, &awaited);
         let mut accounted = awaited.clone();
@@ -123,14 +127,21 @@ impl Reconciler {
         if is_held || is_loading || !self.roles.unseal(CHANGE_WAIT).await {
             let change = attendance.admission(false).into_iter().collect();
             let (withheld, is_idle) = (SlotSet::full(), !attendance.has_loading_node());
-            return Mandate { is_confirmed: true, is_idle, withheld, proposer, change };
+            return Mandate {
+                is_confirmed: true,
+                is_idle,
+                withheld,
+                proposer,
+                change,
+                has_accepted,
+            };
         }
         let mut is_idle = !self.strike_absent(silence).await;
         let withheld = self.reset_orphans(silence, &overdue).await;
         // Another node is about to claim or reset the remaining slots.
         is_idle &= withheld.is_empty() && accounted == SlotSet::full();
         let change = routine_change(&self.attendance(&self.context.view(), silence), &overdue);
-        Mandate { is_confirmed: true, is_idle, withheld, proposer, change }
+        Mandate { is_confirmed: true, is_idle, withheld, proposer, change, has_accepted }
     }
 
     /// Adopts the newest roster that a peer reports, or that of a history which prevails. Returns

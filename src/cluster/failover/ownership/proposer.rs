@@ -55,6 +55,8 @@ pub(crate) async fn run(reconciler: Arc<Reconciler>, mut stop: Stop) {
             if !changes.is_empty() {
                 outbid_by = reconciler.propose(base, combine(changes), outbid_by).await;
             }
+            let waiting = lock(&proposals.waiting);
+            reconciler.roles.standing().is_proposing = !waiting.is_empty();
         }
     };
     stop.until(proposing).await;
@@ -87,6 +89,7 @@ impl Reconciler {
                 let mut waiting = lock(&proposals.waiting);
                 let has_room = waiting.len() < REQUESTS_MAX;
                 waiting.extend(Some(request).filter(|_| has_room));
+                self.roles.standing().is_proposing = true;
             }
             proposals.added.notify_one();
             let _dropped_at_the_end = ended.await;

@@ -66,6 +66,8 @@ pub(crate) struct Standing {
     /// The time at which the quorum was last lost or regained.
     since: Option<Instant>,
     pub(crate) absences: Absences,
+    /// Whether a request for a change waits at this node, or is being decided.
+    pub(crate) is_proposing: bool,
     /// The members that have answered neither this node nor a witness in the last full round.
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// The number of the roster of which this node has requested resets, until it has started them.
@@ -180,10 +182,12 @@ impl Roles {
             self.roster_store.read(|it| (it.votes.roster().id, it.votes.has_accepted()));
         let stage = self.gate.stage();
         let can_vote = self.roster_store.is_working();
+        let has_doubts = !self.links.unresponsive(&self.context.view.load()).is_empty();
         let standing = self.standing();
         RosterStatus {
             id,
             has_accepted,
+            may_change: standing.is_proposing || has_doubts || !standing.unreachable.is_empty(),
             started: standing.resets_base.unwrap_or(id.number),
             can_vote,
             load: stage.load,

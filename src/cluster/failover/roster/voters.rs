@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use chickadee_base::types::{NodeId, Phase};
-use chickadee_peer::wire::roster::{Amendment, Change, Voter};
+use chickadee_peer::wire::roster::{Amendment, Change, Voter, is_quorum};
 
 use super::attendance::Attendance;
 use crate::fault_injection::Rule;
@@ -124,12 +124,15 @@ impl Attendance<'_> {
         let me = self.view.me;
         let leaves = self.view.phase == Phase::Leaving;
         let remaining = roster.voter_ids().filter(|node| !leaves || *node != me);
-        let removed: BTreeSet<_> =
-            if chickadee_peer::wire::roster::is_quorum(remaining, keeps_running) {
-                roster.voter_ids().filter(|node| leaves && *node == me).collect()
-            } else {
-                roster.voter_ids().filter(has_stopped).collect()
-            };
-        (!removed.is_empty()).then_some(Amendment::Remove(removed))
+        let removed: BTreeSet<_> = if is_quorum(remaining, keeps_running) {
+            roster.voter_ids().filter(|node| leaves && *node == me).collect()
+        } else {
+            roster.voter_ids().filter(has_stopped).collect()
+        };
+        // Voters that store no vote could not even admit this node again.
+        let remaining = roster.voter_ids().filter(|node| !removed.contains(node));
+        let may_vote = |node| self.present.get(&node).is_none_or(|it| it.status.can_vote);
+        let is_stuck = !is_quorum(remaining, may_vote);
+        (!removed.is_empty() && !is_stuck).then_some(Amendment::Remove(removed))
     }
 }

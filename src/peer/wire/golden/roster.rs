@@ -71,9 +71,10 @@ fn the_messages_of_the_roster_keep_their_bytes() {
     golden.check_enum("RosterAnswer", &answers);
     golden.check_enum("Load", &[Load::Done, Load::Running, Load::Stalled]);
     // Each flag is set in one sample.
-    let statuses = [0, 1, 2, 3, 4, 5, 6, 7].map(|flag| RosterStatus {
+    let statuses = [0, 1, 2, 3, 4, 5, 6, 7, 8].map(|flag| RosterStatus {
         id: RosterId { history: 9, number: 10 },
         has_accepted: flag == 0,
+        may_change: flag == 8,
         started: 8,
         can_vote: flag == 1,
         load: Load::Stalled,

@@ -165,6 +165,7 @@ impl Ownership {
         self.clocks.agree()
             && self.links.unresponsive(view).is_empty()
             && !self.roles.lacks_quorum()
+            && !self.roles.roster_store.read(|it| it.votes.has_accepted())
             && self.replication.lagging(view).is_empty()
     }
 }
