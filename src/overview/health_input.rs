@@ -36,6 +36,8 @@ pub struct HealthInput {
     pub snapshots: SnapshotState,
     /// The voters with their names, the senior one first. A node without a roster has none.
     pub voters: Vec<(NodeId, String)>,
+    /// The nodes for which the writes of some slot wait.
+    pub holders: BTreeSet<NodeId>,
     /// Whether `cluster.minority` is `serve` on the observing node.
     pub serves_minority: bool,
     /// The minority that the observing node is in; `None` if it has a quorum.

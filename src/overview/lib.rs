@@ -585,6 +585,7 @@ mod tests {
             ring_grace: Duration::from_secs(30),
             members: (0..nodes).map(member).collect(),
             voters: (0..nodes).map(member).map(|it| (it.node, it.name)).collect(),
+            holders: (0..nodes).map(|it| member(it).node).collect(),
             ..HealthInput::default()
         }
     }

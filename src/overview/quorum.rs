@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chickadee_base::types::StatId;
+use chickadee_base::types::{MemberState, StatId};
 use serde::{Deserialize, Serialize};
 
 use super::Level;
@@ -176,6 +176,14 @@ pub(super) fn with_quorum_risk(input: &HealthInput, mut verdict: Verdict) -> Ver
     verdict
 }
 
+/// Returns whether an operator has dealt with an absent voter: it is forgotten, or a new node runs
+/// under its name.
+fn is_settled(input: &HealthInput, name: &str) -> bool {
+    let is_voter = |member: &Member| input.voters.iter().any(|(node, _)| *node == member.node);
+    let namesakes = || input.members.iter().filter(|member| member.name == name);
+    namesakes().any(|it| if is_voter(it) { it.state == MemberState::Left } else { it.is_well() })
+}
+
 /// Returns the verdict of a node without a quorum.
 pub(super) fn lacks_quorum(input: &HealthInput) -> Option<Verdict> {
     let minority = input.minority.as_ref()?;
@@ -187,8 +195,12 @@ pub(super) fn lacks_quorum(input: &HealthInput) -> Option<Verdict> {
     } else {
         "This node serves no key until a quorum is back, or it has given the others up by itself."
     };
-    let silent = all_names(minority.silent.iter().map(String::as_str));
-    let lost = if minority.silent.len() == 1 { "it is" } else { "they are" };
+    let mut awaited: Vec<_> = minority.silent.iter().map(String::as_str).collect();
+    if !awaited.iter().all(|name| is_settled(input, name)) {
+        awaited.retain(|name| !is_settled(input, name));
+    }
+    let silent = all_names(awaited.iter().copied());
+    let lost = if awaited.len() == 1 { "it is" } else { "they are" };
     Some(Verdict {
         level: Level::Bad,
         said: format!("{own} has no quorum: it reaches {seen} of {voters} voters{tie}."),
@@ -200,7 +212,9 @@ pub(super) fn lacks_quorum(input: &HealthInput) -> Option<Verdict> {
 /// Returns the verdict on a quorum that cannot store the change which an absence needs.
 pub(super) fn lacks_votes(input: &HealthInput) -> Option<Verdict> {
     let quorum = Quorum::of(input)?;
-    let absent = all_names(quorum.names(|voter| !voter.present));
+    let holders = input.voters.iter().filter(|(node, _)| input.holders.contains(node));
+    let holds = |voter: &Voter| holders.clone().any(|(_, name)| *name == voter.name);
+    let absent = all_names(quorum.names(|voter| !voter.present && holds(voter)));
     let failing = all_names(quorum.names(|voter| voter.disk_failing));
     let is_stuck = input.slots.short > 0 && !is_quorum(&quorum.voters, Voter::can_vote);
     (is_stuck && !absent.is_empty() && !failing.is_empty()).then(|| Verdict {
@@ -216,7 +230,7 @@ pub(super) fn lacks_votes(input: &HealthInput) -> Option<Verdict> {
 
 #[cfg(test)]
 mod tests {
-    use chickadee_base::types::{MemberState, Phase};
+    use chickadee_base::types::Phase;
 
     use super::*;
     use crate::Minority;
@@ -333,5 +347,24 @@ mod tests {
         (input.members[2].state, input.slots.short) = (MemberState::Dead, 9);
         let said = "The cluster cannot go on without node3: node2 cannot store a vote.";
         assert_eq!(verdict(&input).said, said);
+        input.holders.remove(&input.members[2].node);
+        assert!(
+            !verdict(&input).advice.contains("chickadee form"),
+            "no write waits for a struck node"
+        );
+    }
+
+    #[test]
+    fn a_refusing_node_does_not_ask_for_a_forgotten_or_replaced_voter() {
+        let mut input = health_input(5);
+        input.voters.pop();
+        let silent = input.members[1..4].iter().map(|member| member.name.clone()).collect();
+        input.minority = Some(Minority { seen: 1, silent, is_refusing: true });
+        input.members[1].state = MemberState::Left;
+        input.members[2].state = MemberState::Dead;
+        input.members[3].state = MemberState::Dead;
+        input.members[4].name = "node3".to_owned();
+        let advice = verdict(&input).advice;
+        assert!(advice.starts_with("Start or reconnect node4. Only if it is lost"), "{advice}");
     }
 }

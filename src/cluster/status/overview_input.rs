@@ -181,6 +181,7 @@ impl StatusReporter {
         awaited.sort_unstable();
         HealthInput {
             voters: view.roster.voter_ids().map(|node| (node, view.name_of(node))).collect(),
+            holders: view.roster.holders.keys().copied().collect(),
             serves_minority: false,
             awaited,
             wait_left: wait.map(|it| it.left).unwrap_or_default(),
