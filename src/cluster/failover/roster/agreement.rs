@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chickadee_base::types::{NodeId, SlotSet};
 use chickadee_peer::wire::roster::{
-    Amendment, Ballot, Change, Roster, RosterAnswer, RosterRequest,
+    Amendment, Ballot, Change, Roster, RosterAnswer, RosterRequest, is_quorum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -141,7 +141,9 @@ impl Proposal {
             _ => return Step::Wait,
         }
         self.agreed.insert(voter);
-        if !self.base.is_quorum(|node| self.agreed.contains(&node)) {
+        if !self.base.is_quorum(|node| self.agreed.contains(&node))
+            || self.awaits_remaining_voters()
+        {
             Step::Wait
         } else if std::mem::replace(&mut self.is_prepared, true) {
             let change = self.change.clone();
@@ -150,6 +152,21 @@ impl Proposal {
             self.agreed.clear();
             Step::Ask
         }
+    }
+
+    /// Returns whether this node's own change removes voters, and no quorum of the others has
+    /// promised yet. Only that shows that their disks work, so that they can decide again.
+    fn awaits_remaining_voters(&self) -> bool {
+        let is_removed = |node: &NodeId| {
+            self.change
+                .iter()
+                .any(|it| matches!(it, Amendment::Remove(nodes) if nodes.contains(node)))
+        };
+        let remaining = || self.base.voter_ids().filter(|node| !is_removed(node));
+        !self.is_prepared
+            && self.inherited.is_none()
+            && remaining().next().is_some()
+            && !is_quorum(remaining(), |node| self.agreed.contains(&node))
     }
 }
 
