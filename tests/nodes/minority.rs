@@ -142,6 +142,11 @@ fn restart_after_suspension(is_late: bool) {
     cluster.nodes[2].signal("CONT");
     cluster.nodes[2].wait_logged("fenced");
     if is_late {
+        // At first it closes the connections that may have waited during its stall.
+        wait_for("the verdict names the missing quorum", || {
+            let said = cluster.nodes[2].status()?["verdict"]["said"].take();
+            said.as_str()?.contains("has no quorum").then_some(())
+        });
         wait_refusing(&cluster.nodes[2]);
     }
     assert_eq!(cluster.nodes[2].terminate(), Some(0));

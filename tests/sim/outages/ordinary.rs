@@ -147,3 +147,15 @@ cases! {
         "nodes=3; save 0; write 0; crash 012; boot 12; finds 1 some; serves 2; end reported",
     ]
 }
+
+/// Over slow links, a voter often has an accepted change when its round begins. Its request to
+/// complete that must not apply to the next roster, or no reset would find the roster unchanged.
+#[test]
+fn completing_a_change_does_not_keep_the_roster_changing() {
+    let story = "nodes=3 copies=2 ring_grace=3 slow_syncs; disk 0 takes 10; link 1 40; \
+                 disk 2 takes 10; link 2 20; load writes; wait 220; crash 1; wait 1760; wait 230; \
+                 crash 0; wait 550; wipe 0; wait 19040; stop 2; resume 9000; boot 2; wait 170; \
+                 boot 1; wait 620; boot 0; wait 1290; wait 1760; write 0; wait 3820; wait 3490; \
+                 read 1; end";
+    check_seeds(&[541], |_| story.to_owned());
+}

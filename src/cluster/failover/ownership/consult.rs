@@ -20,7 +20,7 @@ use std::time::Duration;
 use chickadee_base::log;
 use chickadee_base::types::{NodeId, Phase, SlotSet};
 use chickadee_peer::membership::service::MemberInfo;
-use chickadee_peer::wire::roster::{Amendment, Change, Load, Rank, RosterRequest};
+use chickadee_peer::wire::roster::{Amendment, Change, Load, Rank, RosterId, RosterRequest};
 use chickadee_system::config::Acks;
 use chickadee_system::runtime::clock::within;
 
@@ -63,9 +63,9 @@ pub(crate) struct Mandate {
     pub(crate) proposer: Option<NodeId>,
     /// The changes that are due, and that nothing waits for.
     pub(crate) change: Change,
-    /// Whether this node has accepted a change that is not decided. It then requests one, even an
-    /// empty one. Otherwise a much later attempt would inherit it, and might strike the last copy.
-    pub(crate) has_accepted: bool,
+    /// The roster of which this node has accepted a change. If that is still its roster, it requests
+    /// one, even an empty one. A much later attempt would inherit it, and might strike the last copy.
+    pub(crate) undecided: Option<RosterId>,
 }
 
 impl Reconciler {
@@ -117,31 +117,25 @@ impl Reconciler {
         self.roles.gate.confirm();
         self.depart_if_due(&attendance).await;
         let proposer = Some(attendance.proposer());
-        let has_accepted = attendance.own().status.has_accepted;
+        let own = attendance.own().status;
+        let undecided = own.has_accepted.then_some(own.id);
         let awaited = attendance.awaited_slots(&overdue);
         let is_held = self.is_restart_held(&attendance, &awaited);
         let mut accounted = awaited.clone();
         attendance.present.values().for_each(|it| accounted.union_with(&it.report.primary));
         self.roles.set_blocked(if is_held { SlotSet::full() } else { awaited });
-        let is_loading = attendance.own().status.load != Load::Done;
+        let is_loading = own.load != Load::Done;
         if is_held || is_loading || !self.roles.unseal(CHANGE_WAIT).await {
             let change = attendance.admission(false).into_iter().collect();
             let (withheld, is_idle) = (SlotSet::full(), !attendance.has_loading_node());
-            return Mandate {
-                is_confirmed: true,
-                is_idle,
-                withheld,
-                proposer,
-                change,
-                has_accepted,
-            };
+            return Mandate { is_confirmed: true, is_idle, withheld, proposer, change, undecided };
         }
         let mut is_idle = !self.strike_absent(silence).await;
         let withheld = self.reset_orphans(silence, &overdue).await;
         // Another node is about to claim or reset the remaining slots.
         is_idle &= withheld.is_empty() && accounted == SlotSet::full();
         let change = routine_change(&self.attendance(&self.context.view(), silence), &overdue);
-        Mandate { is_confirmed: true, is_idle, withheld, proposer, change, has_accepted }
+        Mandate { is_confirmed: true, is_idle, withheld, proposer, change, undecided }
     }
 
     /// Adopts the newest roster that a peer reports, or that of a history which prevails. Returns

@@ -412,7 +412,7 @@ impl Round {
         if !plan.listings.is_empty() {
             change.push(Amendment::List { node: self.view.me, slots: plan.listings });
         }
-        let is_due = !change.is_empty() || self.mandate.has_accepted;
+        let is_due = !change.is_empty() || self.mandate.undecided == Some(self.view.roster.id);
         if let Some(proposer) = self.mandate.proposer.filter(|_| is_due) {
             let base = Arc::clone(&self.view.roster);
             self.actions.push_back(Action::Amend(ChangeRequest { proposer, base, change }));
