@@ -402,7 +402,7 @@ pub struct PeerConfig {
     pub max_mtu: u16,
     /// `peer.disable_gso`.
     pub disable_gso: bool,
-    /// `peer.sync_rate`: bytes per second that syncs may send; 0 = unlimited.
+    /// `peer.sync_rate`: bytes per second that each sync may send; 0 = unlimited.
     pub sync_rate: ByteSize,
     /// `peer.compression`.
     pub compression: Compression,

@@ -521,7 +521,7 @@ pub const SETTINGS: &[Setting] = &[
         kind: Kind::Size { min: 64 * KIB, max: 1 << 40, zero: Some("unlimited") },
         default: "0B",
         change: Change::Reload,
-        doc: "The bytes per second that syncs may send, before compression. Repair is not limited.",
+        doc: "The bytes per second that each sync may send, before compression. Repair is not limited.",
         put: |c, v| c.peer.sync_rate = v.size(),
         get: |c| Value::Size(c.peer.sync_rate),
         ..BLANK
