@@ -63,8 +63,9 @@ pub(crate) struct Mandate {
     pub(crate) proposer: Option<NodeId>,
     /// The changes that are due, and that nothing waits for.
     pub(crate) change: Change,
-    /// The roster of which this node has accepted a change. If that is still its roster, it requests
-    /// one, even an empty one. A much later attempt would inherit it, and might strike the last copy.
+    /// The roster of which this node has accepted a change. While that is its roster, it requests
+    /// a change, even an empty one. Otherwise a much later attempt would inherit the accepted one,
+    /// and might strike the last copy.
     pub(crate) undecided: Option<RosterId>,
 }
 
