@@ -126,7 +126,7 @@ fn stored_ring() -> StoredRing {
         zone: 316,
     };
     let members = vec![placeholder(&identity, None, true)];
-    StoredRing { members, reserved: true, has_held_keys: false }
+    StoredRing { members, reserved: true, ..StoredRing::default() }
 }
 
 /// The tests of `wire::golden` pin the requests and responses of that level.

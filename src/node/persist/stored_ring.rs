@@ -9,7 +9,7 @@ use chickadee_peer::wire::member::Ancestry;
 use serde::{Deserialize, Serialize};
 
 /// The third trailer of the node file. Releases without level 6 omit it, and those without a roster
-/// append further fields, which are skipped.
+/// have further contents after `has_held_keys`, which are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredRing {
     /// The placeholders of the other members.
@@ -18,6 +18,10 @@ pub(crate) struct StoredRing {
     pub reserved: bool,
     /// Whether the cluster has ever held a key.
     pub has_held_keys: bool,
+    /// Two empty fields that the layout requires. Without them, an earlier release would call the
+    /// file damaged and advise removing it, instead of naming its level.
+    #[serde(skip_deserializing)]
+    pub padding: [u8; 2],
 }
 
 /// Returns the record that stands for a member until it appears.
