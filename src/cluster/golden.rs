@@ -594,7 +594,8 @@ fn the_stored_roster_keeps_its_bytes() {
     votes.handle(node, RosterRequest::Prepare { base: id, ballot: ballot(313) });
     let file = SnapshotId { taken_at: WallMillis(314), clock: 315 };
     let mark = SnapshotMark { file, copies: vec![(source, slots(390))], sealed: slots(400) };
-    golden.check_postcard("full", &StoredRoster { votes, snapshot: Some(mark) });
+    let losses = [Some((WallMillis(316), 317)), None, Some((WallMillis(318), 319))];
+    golden.check_postcard("full", &StoredRoster { votes, snapshot: Some(mark), losses });
     golden.check_postcard("empty", &StoredRoster::default());
     golden.finish();
 }

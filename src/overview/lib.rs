@@ -57,6 +57,7 @@ use history::{History, proxied_in_span};
 pub use hot_spot::hot_spots;
 use journal::Journal;
 pub use journal::{Event, Kind};
+pub use losses::RecentLosses;
 pub use quorum::{Quorum, QuorumRisk, Voter};
 pub use restart::USERS_UNCONFIRMED;
 pub use secret::{SecretStatus, has_refused_file};
@@ -270,6 +271,16 @@ impl Observer {
     pub fn judge(&mut self, mut input: HealthInput) -> Verdict {
         let observations = self.note(&mut input);
         verdict_with(&input, observations, self.rollouts.warnings(&input))
+    }
+
+    /// Returns the losses that the next process of this node must still report.
+    pub fn recent_losses(&self) -> RecentLosses {
+        self.losses.recent()
+    }
+
+    /// Adopts the losses that an earlier process of `node` has stored.
+    pub fn restore_losses(&mut self, node: NodeId, stored: RecentLosses) {
+        self.losses.restore(node, stored);
     }
 
     /// Returns the number of slots that the cluster has lost recently.

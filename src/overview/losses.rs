@@ -2,7 +2,8 @@
 //!
 //! Each member counts the losses that it has found since its start, and every node adds up the
 //! growth of those counts. A node that starts later has missed some, so it *inherits* the sums of
-//! the members that started before it. Sums pass only from older to younger nodes.
+//! the members that started before it. Sums pass only from older to younger nodes. A node also
+//! stores the sums and inherits them from itself, so a restart of all nodes hides no loss.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,9 @@ const CLOCK_STEP_MILLIS: u64 = 30_000;
 /// The time of the last loss in a series, and the total of that series. A series ends after
 /// `SHOWN_MILLIS` without a loss.
 pub(super) type Series = Option<(WallMillis, u64)>;
+
+/// The series of the lost, the rolled-back and the stale slots. This is a stored format.
+pub type RecentLosses = [Series; 3];
 
 /// One process of a member. Older processes sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,6 +147,18 @@ impl Losses {
     /// Returns the slots that went back to a copy that had missed writes.
     pub(super) fn stale(&self) -> Series {
         self.stale.known()
+    }
+
+    pub(super) fn recent(&self) -> RecentLosses {
+        [self.slots(), self.rolled_back(), self.stale()]
+    }
+
+    /// Inherits the sums of an earlier process of `node`.
+    pub(super) fn restore(&mut self, node: NodeId, stored: RecentLosses) {
+        let tallies = [&mut self.slots, &mut self.rolled_back, &mut self.stale];
+        for (tally, series) in tallies.into_iter().zip(stored) {
+            tally.inherited.insert(Run { started: 0, node }, series);
+        }
     }
 
     /// Records a health input, and returns the number of newly lost slots.

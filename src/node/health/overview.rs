@@ -98,6 +98,8 @@ impl CounterSample {
 impl NodeState {
     /// Starts a task on `executor` that observes the cluster every second until the node stops.
     pub(crate) fn spawn_overview(self: &Arc<Self>, executor: &Executor) {
+        let stored = self.cluster_state.roster_store().losses();
+        lock(&self.overview.observer).restore_losses(self.me, stored);
         let inner = Arc::clone(self);
         self.tasks.spawn_on(executor, "overview", async move {
             let mut stop = inner.tasks.stop_signal();
@@ -173,7 +175,7 @@ impl NodeState {
 
     /// Records the current health input. Builds an overview from it only if the overview has a
     /// subscriber.
-    fn observe_cluster(&self) {
+    pub(crate) fn observe_cluster(&self) {
         let mut observer = lock(&self.overview.observer);
         let mut minority = self.cluster_state.minority();
         if let Some(minority) = &mut minority {
@@ -191,6 +193,7 @@ impl NodeState {
                 .latest
                 .send_replace(Arc::new(OverviewSnapshot::new(observer.observe(input))));
         }
+        self.cluster_state.roster_store().set_losses(observer.recent_losses());
         self.metrics.view.slots_lost.set(observer.lost_slots());
         self.metrics.view.slots_rolled_back.set(observer.rolled_back_slots());
     }

@@ -44,6 +44,8 @@ const CLIENT_ACTIVITY: Duration = Duration::from_secs(2);
 const REPORT_GRACE: Duration = Duration::from_secs(2);
 /// How long a pausing node waits for an exchange with its peers.
 const ANNOUNCEMENT_GRACE: Duration = Duration::from_millis(500);
+/// How long a stopping node waits for the disk to store a recent loss.
+const LOSSES_GRACE: Duration = Duration::from_secs(2);
 /// How long a stopping node tries to leave the others a quorum.
 const VOTE_GRACE: Duration = Duration::from_secs(15);
 
@@ -224,6 +226,7 @@ impl NodeState {
         self.redirect_cluster_clients().await;
         self.close_clients().await;
         self.resign().await;
+        self.store_losses().await;
         let saved = self.save_final_snapshot(slots, left).await;
         self.give_up_vote().await;
         if phase == Phase::Leaving {
@@ -264,6 +267,15 @@ impl NodeState {
         let deadline = self.clock.now() + RESIGN_WAIT;
         self.wait_until(deadline, |_| (!state.awaits_resignations(), 0)).await;
         state.refuse_writes();
+    }
+
+    /// Stores the recent losses, including those since the last observation.
+    async fn store_losses(&self) {
+        self.observe_cluster();
+        let file = self.cluster_state.roster_store();
+        if file.losses().iter().any(Option::is_some) && !file.stored(LOSSES_GRACE).await {
+            log::warn!("a recent loss was not stored in time: the next start may not report it");
+        }
     }
 
     /// Changes the voters, if the nodes that keep running would otherwise lack a quorum.

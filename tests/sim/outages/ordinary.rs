@@ -68,6 +68,9 @@ cases! {
         "nodes=3 ring_grace=30; disk 0 takes 700; disk 2 takes 250; load writes; cut 1; wait 1500; \
          heal; replicated 1; crash 0; resumes 1; finds 1 all; boot 0; end",
     ]
+    a_restart_of_all_nodes_hides_no_loss: [
+        "nodes=2; crash 01; boot 01; resume 20000; wait 200; stop 01; boot 01; end reported",
+    ]
     a_junior_with_a_failed_disk_does_not_become_the_only_voter: [
         "nodes=2 ring_grace=30; disk 1 fails; stop 0; exit; boot 0; replicated 0; \
          crash 1; serves 0; finds 0 all; boot 1; end",

@@ -1,4 +1,5 @@
-//! The state of the roster's file: the roster, this node's votes, and the mark of its snapshot.
+//! The state of the roster's file: the roster, this node's votes, the mark of its snapshot, and
+//! the recent losses.
 //!
 //! A change takes effect in memory at once. Whoever needs it on disk waits for
 //! [`RosterStore::stored`].
@@ -7,6 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use chickadee_base::types::{Instant, NodeId, SlotSet, WallMillis};
+use chickadee_overview::RecentLosses;
 use chickadee_peer::wire::roster::{Rank, RankedCopies, Roster};
 use chickadee_system::runtime::clock::{SharedClock, within};
 use chickadee_system::runtime::tasks::lock;
@@ -50,6 +52,7 @@ impl SnapshotMark {
 pub struct StoredRoster {
     pub(crate) votes: Votes,
     pub(crate) snapshot: Option<SnapshotMark>,
+    pub(crate) losses: RecentLosses,
 }
 
 impl StoredRoster {
@@ -110,8 +113,20 @@ impl RosterStore {
         result
     }
 
+    /// Returns the recent losses, which are those of the last process until [`Self::set_losses`].
+    pub fn losses(&self) -> RecentLosses {
+        self.read(|stored| stored.losses)
+    }
+
+    /// Stores the losses that the next process must still report.
+    pub fn set_losses(&self, losses: RecentLosses) {
+        if self.losses() != losses {
+            self.update(|stored| stored.losses = losses);
+        }
+    }
+
     /// Waits up to `timeout` until all changes so far are on disk. Returns whether they are.
-    pub(crate) async fn stored(&self, timeout: Duration) -> bool {
+    pub async fn stored(&self, timeout: Duration) -> bool {
         let mut file = self.file.subscribe();
         let revision = file.borrow().revision;
         let has_ended = |it: &FileState| it.stored.max(it.failed) >= revision;
