@@ -438,7 +438,8 @@ async fn keys_after(mut fleet: Fleet, spoil: impl FnOnce(&MemoryStorage, &mut Co
     fleet.ready().await;
     let keys = fleet.keys().await.len();
     assert!(fleet.file(0, "snapshot-unused-1") == spoiled, "the file is set aside");
-    fleet.restart_after(0, &[0]).await;
+    // The report of the loss expires meanwhile.
+    fleet.restart_after(20 * MINUTE, &[0]).await;
     assert!(fleet.file(0, "snapshot-unused-1") == spoiled, "the file survives a restart");
     assert!(fleet.node(0).metrics().contains("snapshot_files_unused 1"));
     fleet.verdict(0, "n0 has set aside a snapshot file").await;
