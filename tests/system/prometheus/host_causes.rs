@@ -39,11 +39,11 @@ impl MonitoredCluster {
         self.wait_healthy();
     }
 
-    /// Blocks a node's peer port, while its gossip keeps it alive.
+    /// Blocks a node's peer port, while its gossip keeps it alive. Its copies are struck.
     pub(crate) fn a_peer_answers_gossip_only(&self) {
         namespace::drop_datagrams(&[self.cluster.nodes[2].address("peer").port()]);
-        wait_for("blocked repair rounds raise an alert", || {
-            self.is_firing("ChickadeeAntiEntropyStalled").then_some(())
+        wait_for("its outdated copies raise an alert", || {
+            self.is_firing("ChickadeeUnderReplicated").then_some(())
         });
         namespace::drop_nothing();
         self.wait_healthy();
